@@ -32,11 +32,11 @@ from paxos_rsm.structs import frozen, mutable
 PROTOCOL_VERSIONS = (1,)
 """Versions of the peer protocol that this code supports."""
 
-LEVEL = 4
+LEVEL = 5
 """Extensions of the protocol that this code supports. Each level includes those below it. Level 1: the message
 StateDigest, and the command that sets the quota of the key-value store. Level 2: users of frames, and access control.
-Level 3: TimerRequest and TimerReply. Level 4: alarms that people set. A server uses an extension only if all servers
-concerned support it."""
+Level 3: TimerRequest and TimerReply. Level 4: alarms that people set. Level 5: rules that make the commands of objects
+independent of the process. A server uses an extension only if all servers concerned support it."""
 
 LEVEL_OF: Mapping[type, int] = MappingProxyType({StateDigest: 1, TimerRequest: 3, TimerReply: 3})
 """Level that a peer needs for messages that the first version does not know."""
