@@ -6,14 +6,15 @@ same peer or after a restart. The peer answers at a limited rate that leaves cap
 sign of life, the fetch ends after the first wait without progress, so that another peer can be asked.
 
 **The file decides where a fetch continues.** A part is written only if it starts at the end of the file, which may be
-that of an earlier fetch or of another snapshot. Therefore each report of a write names the end of the file. If this end
-is below the last reported one, or above everything that has arrived, the transfer requests parts from there on.
+that of an earlier fetch or of another snapshot. Therefore each report of a write names the end of the file. Unless a
+part that has arrived or is expected next starts exactly there, the transfer requests parts from there on.
 
 The driver performs :data:`SnapshotTask` objects in order, and reports their results in the same order.
 """
 
 from collections import deque
 from collections.abc import Callable
+from dataclasses import field
 from typing import TypeAlias
 
 from paxos_rsm.paxos.core import Ticks
@@ -28,7 +29,7 @@ QUESTIONS_MAX = 2 * WINDOW_PARTS
 """Maximum waiting requests of one peer. A peer that sends more is repeating lost ones."""
 TRIES_MAX = 5
 SILENT_TRIES_MAX = 2
-"""Tries with a peer that has not answered yet. Nothing is lost by trying another one."""
+"""Tries with a peer that has not sent a part yet. Nothing is lost by trying another one."""
 SNAPSHOT_BYTES_MAX = 1 << 40
 """Maximum size of a snapshot, more than a state in memory can have. Guards against creating a file of a wrong size."""
 
@@ -79,9 +80,11 @@ class _Fetch:
     asked: int = 0
     come: int = 0
     written: int = 0
+    unwritten: list[int] = field(default_factory=list)
+    """Offsets of the parts that have arrived and wait to be written."""
     tries: int = 0
     heard: bool = False
-    """Whether this peer has answered."""
+    """Whether this peer has sent a part."""
 
 
 class Transfer:
@@ -190,7 +193,8 @@ class Transfer:
         fetch = self._fetch
         if fetch is None:  # not simulated: wrong use
             return
-        if not fetch.slot:
+        if not fetch.come:
+            # A peer answers a request for the first part with its newest snapshot, whichever that is.
             self._send(fetch.peer, FetchSnapshot(self._at_least, 0))
             return
         while fetch.asked < fetch.size and fetch.asked < fetch.written + WINDOW_PARTS * self._part:
@@ -202,13 +206,12 @@ class Transfer:
         fetch = self._fetch
         if fetch is None or sender != fetch.peer:
             return
-        fetch.heard = True
         if not message.data:  # not simulated: rare
             self._gone(fetch, message)
             return
         if message.size > SNAPSHOT_BYTES_MAX:  # not simulated: servers are honest
             return
-        if not fetch.slot and message.offset == 0 and message.slot >= self._at_least:
+        if not fetch.come and message.offset == 0 and message.slot >= self._at_least:
             fetch.slot, fetch.size = message.slot, message.size
             fetch.asked = len(message.data)
         if message.slot == fetch.slot and message.size != fetch.size:  # not simulated: rare
@@ -218,8 +221,9 @@ class Transfer:
             return
         if (message.slot, message.size, message.offset) != (fetch.slot, fetch.size, fetch.come):
             return
+        fetch.unwritten.append(message.offset)
         fetch.come += len(message.data)
-        fetch.progress_at, fetch.tries = self.ticks.now, 0
+        fetch.progress_at, fetch.tries, fetch.heard = self.ticks.now, 0, True
         self._tasks.append(WritePart(fetch.slot, fetch.size, message.offset, message.data))
 
     def _gone(self, fetch: _Fetch, message: SnapshotChunk) -> None:  # not simulated: rare
@@ -234,8 +238,12 @@ class Transfer:
         fetch = self._fetch
         if fetch is None or fetch.slot != slot or fetch.written == fetch.size:  # not simulated: rare
             return
-        if not fetch.written <= through <= fetch.come:  # not simulated: rare
-            fetch.come = fetch.asked = through
+        if through in fetch.unwritten:
+            del fetch.unwritten[: fetch.unwritten.index(through)]
+        else:
+            fetch.unwritten.clear()
+            if through != fetch.come:  # not simulated: rare
+                fetch.come = fetch.asked = through
         fetch.written = through
         fetch.progress_at = self.ticks.now
         if through == fetch.size:

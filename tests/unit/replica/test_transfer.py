@@ -209,6 +209,8 @@ class FileEnd(End):
     ("resumed", "written"),
     [
         (0, 2.3),  # another peer had a different file, so the transfer started again
+        (0, 0.8),  # the file ends within the first part
+        (5, 6.5),  # or within a later one that has arrived
         (0, 9),
         (5, 0),  # a snapshot of another slot has replaced the file
         (5, 2.3),
@@ -224,6 +226,53 @@ def test_a_fetch_continues_at_the_end_of_its_file(resumed, written):
     pair.run(PATIENCE - 1)
     assert end.finished == [90]
     assert end.content() == data
+
+
+def test_a_fetch_whose_file_is_gone_takes_the_newest_snapshot_of_the_peer(transfer):
+    transfer.resume(90, 9 * PART_BYTES, PART_BYTES)
+    transfer.want(B, 50)
+    transfer.chunk(B, SnapshotChunk(90, 9 * PART_BYTES, PART_BYTES, b"x"))
+    transfer.take()
+    transfer.written(90, 0)
+    assert transfer.take()[0] == [Envelope(B, FetchSnapshot(50, 0))]
+    transfer.chunk(B, SnapshotChunk(120, 1, 0, b"y"))
+    assert transfer.take()[1] == [WritePart(120, 1, 0, b"y")]
+
+
+def test_a_peer_that_only_says_it_has_no_such_snapshot_is_left_like_a_silent_one(transfer):
+    transfer.want(B, 50)
+    transfer.chunk(B, SnapshotChunk(90, 0, 0, b""))
+    pass_ticks(transfer, PATIENCE)
+    pass_ticks(transfer, 2 * PATIENCE)
+    assert not transfer.fetching
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_without_lost_messages_a_fetch_never_needs_a_time_out(seed):
+    """The file ends anywhere, the transfer believes anything, and parts and reports come in any interleaving."""
+    chance, size, part = random.Random(seed), 100, 10
+    file_end = chance.choice([0, chance.randrange(size)])
+    transfer = Transfer(Ticks(), 1, PATIENCE, part)
+    transfer.resume(90, size, chance.choice([0, chance.randrange(size)]))
+    transfer.want(B, 50)
+    requests, writes = [], []
+    while FinishFetch(90, size) not in writes:
+        assert requests or writes or transfer.has_output, "the fetch waits for nothing"
+        if requests and chance.random() < 0.6:
+            offset = requests.pop(0).message.offset
+            transfer.chunk(B, SnapshotChunk(90, size, offset, bytes(min(part, size - offset))))
+        elif writes and chance.random() < 0.9:
+            task = writes.pop(0)
+            file_end += len(task.data) if task.offset == file_end else 0
+            transfer.written(90, file_end)
+        elif chance.random() < 0.2:
+            transfer.lost(B)
+            requests.clear()
+            transfer.want(B, 50)
+        messages, tasks = transfer.take()
+        requests += messages
+        writes += tasks
+    assert file_end == size
 
 
 def test_a_complete_file_is_checked_once(transfer):
