@@ -754,6 +754,11 @@ def member_id_of(name: str, peer_url: str, token: str) -> int:
     return _id_of("member", token, name, peer_url)
 
 
+def substitute_id_of(member_id: int) -> int:
+    """Computes the id of the member that replaces another one, so that a repeated replacement finds its result."""
+    return _id_of("substitute", f"{member_id:x}")
+
+
 def _id_of(*parts: str) -> int:
     """Hashes texts to 63 bits, which fit the signed integers of other languages. Never returns 0."""
     hashed = blake2b(digest_size=8)

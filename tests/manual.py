@@ -35,7 +35,7 @@ NOT_RUN = {
         "paxos-rsm cert paxos,": "needs Kubernetes; tests/integration/test_kubernetes.py plays these steps",
         "kubectl exec paxos-0 -- paxos-rsm member add paxos-3": "the same",
         "kubectl exec paxos-0 -- paxos-rsm member remove paxos-3": "the same",
-        "kubectl exec paxos-0 -- paxos-rsm member remove paxos-2": "the same",
+        "kubectl delete pvc data-paxos-2 --wait=false": "the same",
         "--cert-file db1.crt": "tests/integration/test_tls.py changes a running cluster to TLS",
         "paxos-rsm member update n1": "the same",
         '{"time"': "output",

@@ -59,6 +59,11 @@ class ClusterStub(object):
                 request_serializer=paxos__rsm_dot_v1_dot_cluster__pb2.MemberPromoteRequest.SerializeToString,
                 response_deserializer=paxos__rsm_dot_v1_dot_cluster__pb2.MemberPromoteResponse.FromString,
                 _registered_method=True)
+        self.MemberReplace = channel.unary_unary(
+                '/paxos_rsm.v1.Cluster/MemberReplace',
+                request_serializer=paxos__rsm_dot_v1_dot_cluster__pb2.MemberReplaceRequest.SerializeToString,
+                response_deserializer=paxos__rsm_dot_v1_dot_cluster__pb2.MemberReplaceResponse.FromString,
+                _registered_method=True)
 
 
 class ClusterServicer(object):
@@ -94,6 +99,14 @@ class ClusterServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def MemberReplace(self, request, context):
+        """Removes a member that does not run, and adds one with its name and peer URL, in one step. May be repeated. etcd does
+        not have this method.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ClusterServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -121,6 +134,11 @@ def add_ClusterServicer_to_server(servicer, server):
                     servicer.MemberPromote,
                     request_deserializer=paxos__rsm_dot_v1_dot_cluster__pb2.MemberPromoteRequest.FromString,
                     response_serializer=paxos__rsm_dot_v1_dot_cluster__pb2.MemberPromoteResponse.SerializeToString,
+            ),
+            'MemberReplace': grpc.unary_unary_rpc_method_handler(
+                    servicer.MemberReplace,
+                    request_deserializer=paxos__rsm_dot_v1_dot_cluster__pb2.MemberReplaceRequest.FromString,
+                    response_serializer=paxos__rsm_dot_v1_dot_cluster__pb2.MemberReplaceResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -258,6 +276,33 @@ class Cluster(object):
             '/paxos_rsm.v1.Cluster/MemberPromote',
             paxos__rsm_dot_v1_dot_cluster__pb2.MemberPromoteRequest.SerializeToString,
             paxos__rsm_dot_v1_dot_cluster__pb2.MemberPromoteResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def MemberReplace(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/paxos_rsm.v1.Cluster/MemberReplace',
+            paxos__rsm_dot_v1_dot_cluster__pb2.MemberReplaceRequest.SerializeToString,
+            paxos__rsm_dot_v1_dot_cluster__pb2.MemberReplaceResponse.FromString,
             options,
             channel_credentials,
             insecure,

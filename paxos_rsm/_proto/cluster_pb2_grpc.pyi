@@ -38,6 +38,10 @@ class ClusterStub:
     MemberUpdate: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.MemberUpdateRequest, _cluster_pb2.MemberUpdateResponse]
     MemberList: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.MemberListRequest, _cluster_pb2.MemberListResponse]
     MemberPromote: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.MemberPromoteRequest, _cluster_pb2.MemberPromoteResponse]
+    MemberReplace: _grpc.UnaryUnaryMultiCallable[_cluster_pb2.MemberReplaceRequest, _cluster_pb2.MemberReplaceResponse]
+    """Removes a member that does not run, and adds one with its name and peer URL, in one step. May be repeated. etcd does
+    not have this method.
+    """
 
 @_typing.type_check_only
 class ClusterAsyncStub(ClusterStub):
@@ -47,6 +51,10 @@ class ClusterAsyncStub(ClusterStub):
     MemberUpdate: _aio.UnaryUnaryMultiCallable[_cluster_pb2.MemberUpdateRequest, _cluster_pb2.MemberUpdateResponse]  # type: ignore[assignment]
     MemberList: _aio.UnaryUnaryMultiCallable[_cluster_pb2.MemberListRequest, _cluster_pb2.MemberListResponse]  # type: ignore[assignment]
     MemberPromote: _aio.UnaryUnaryMultiCallable[_cluster_pb2.MemberPromoteRequest, _cluster_pb2.MemberPromoteResponse]  # type: ignore[assignment]
+    MemberReplace: _aio.UnaryUnaryMultiCallable[_cluster_pb2.MemberReplaceRequest, _cluster_pb2.MemberReplaceResponse]  # type: ignore[assignment]
+    """Removes a member that does not run, and adds one with its name and peer URL, in one step. May be repeated. etcd does
+    not have this method.
+    """
 
 class ClusterServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -83,5 +91,15 @@ class ClusterServicer(metaclass=_abc_1.ABCMeta):
         request: _cluster_pb2.MemberPromoteRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_cluster_pb2.MemberPromoteResponse, _abc.Awaitable[_cluster_pb2.MemberPromoteResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def MemberReplace(
+        self,
+        request: _cluster_pb2.MemberReplaceRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_cluster_pb2.MemberReplaceResponse, _abc.Awaitable[_cluster_pb2.MemberReplaceResponse]]:
+        """Removes a member that does not run, and adds one with its name and peer URL, in one step. May be repeated. etcd does
+        not have this method.
+        """
 
 def add_ClusterServicer_to_server(servicer: ClusterServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1149,6 +1149,7 @@ class Change(_message.Message):
     REMOVE_FIELD_NUMBER: _builtins.int
     UPDATE_FIELD_NUMBER: _builtins.int
     PROMOTE_FIELD_NUMBER: _builtins.int
+    REPLACE_FIELD_NUMBER: _builtins.int
     remove: _builtins.int
     """a member id"""
     promote: _builtins.int
@@ -1165,6 +1166,8 @@ class Change(_message.Message):
     def update(self) -> Global___Member:
         """replaces the name and addresses of the member with this id"""
 
+    @_builtins.property
+    def replace(self) -> Global___Replacement: ...
     def __init__(
         self,
         *,
@@ -1173,16 +1176,40 @@ class Change(_message.Message):
         remove: _builtins.int = ...,
         update: Global___Member | None = ...,
         promote: _builtins.int = ...,
+        replace: Global___Replacement | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "change", b"change", "join", b"join", "promote", b"promote", "remove", b"remove", "update", b"update"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "change", b"change", "join", b"join", "promote", b"promote", "remove", b"remove", "replace", b"replace", "update", b"update"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "change", b"change", "join", b"join", "promote", b"promote", "remove", b"remove", "update", b"update"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add", b"add", "change", b"change", "join", b"join", "promote", b"promote", "remove", b"remove", "replace", b"replace", "update", b"update"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["add", "join", "remove", "update", "promote"]  # noqa: Y015
+    _WhichOneofReturnType_change: _TypeAlias = _typing.Literal["add", "join", "remove", "update", "promote", "replace"]  # noqa: Y015
     _WhichOneofArgType_change: _TypeAlias = _typing.Literal["change", b"change"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_change) -> _WhichOneofReturnType_change | None: ...
 
 Global___Change: _TypeAlias = Change  # noqa: Y015
+
+@_typing.final
+class Replacement(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MEMBER_ID_FIELD_NUMBER: _builtins.int
+    SUBSTITUTE_ID_FIELD_NUMBER: _builtins.int
+    member_id: _builtins.int
+    substitute_id: _builtins.int
+    """of the new member with the same name and peer URL"""
+    def __init__(
+        self,
+        *,
+        member_id: _builtins.int = ...,
+        substitute_id: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["member_id", b"member_id", "substitute_id", b"substitute_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Replacement: _TypeAlias = Replacement  # noqa: Y015
 
 @_typing.final
 class HandOver(_message.Message):

@@ -36,7 +36,7 @@ def check_directory(directory: Path) -> list[pb.Problem]:
         text = f"the files in {directory} were not checked, because a server is using them"
         return [*problems, pb.Problem(text=text, remedy="Stop the server first, if you suspect damage")]
     except LogIOError as error:
-        remedy = "Replace the disk, and then the member"
+        remedy = "Replace the disk, and then the member (`paxos-rsm member replace NAME`)"
         return [*problems, pb.Problem(critical=True, text=describe(error), remedy=remedy)]
     if report.verdict is not Verdict.SOUND:
         is_refused = report.verdict is Verdict.REFUSED
@@ -44,7 +44,8 @@ def check_directory(directory: Path) -> list[pb.Problem]:
         where = f" ({first.name}: {first.problem})" if first is not None else ""
         remedy = "Start the server, which fetches what is missing from the other members"
         if is_refused:
-            remedy = "Replace the member: remove it, and add it again with an empty directory"
+            name = report.identity.name if report.identity is not None else "NAME"
+            remedy = f"Replace the member (`paxos-rsm member replace {name}`), and start its server again"
         text = f"{directory} is damaged{where}: {'; '.join(report.meaning)}"
         problems.append(pb.Problem(critical=is_refused, text=text, remedy=remedy))
     return problems

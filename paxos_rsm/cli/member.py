@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from paxos_rsm.cli.answers import show, show_or_say
-from paxos_rsm.cli.connect import dial
+from paxos_rsm.cli.connect import dial, missing_quorum
 from paxos_rsm.cli.direct import ask_any
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import Parsed, Settings, command_group, option, subcommand
-from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.text_files import unquoted
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ T = TypeVar("T")
 WHAT_TO_DO = {
     "etcdserver: Peer URLs already exists": (
         "`paxos-rsm member list` shows which member has this address. If that member has not started yet, start its "
-        "server. If its server is lost, remove the member first"
+        "server. If its server is lost, use `paxos-rsm member replace`"
     ),
     "etcdserver: given member URLs are invalid": "give one address, such as http://10.0.0.4:2380",
     "etcdserver: member not found": "`paxos-rsm member list` prints the members with their IDs",
@@ -41,18 +41,22 @@ WHAT_TO_DO = {
     ),
     "etcdserver: too many learner members in cluster": "promote or remove the other learner first",
 }
-
+WITHOUT_A_QUORUM = (
+    "Start the other missing members first, then repeat this command. If the disks of a majority are lost, no member "
+    "can be replaced: start a remaining server with --force-new-cluster, or restore a backup"
+)
 
 URL = Parsed("URL", unquoted)
 
 
 @command_group("member")
 def member() -> None:
-    """List, add, update, promote and remove members of the cluster.
+    """List, add, update, promote, replace and remove members of the cluster.
 
     Examples:
       paxos-rsm member list -w table
       paxos-rsm member add n4 --peer-urls http://10.0.0.4:2380
+      paxos-rsm member replace n2
       paxos-rsm member remove n2
 
     `member list` prints for each member its ID in hexadecimal, whether it was ever started, its name, its peer and
@@ -99,7 +103,7 @@ def add(settings: Settings, name: str, peer_urls: str, learner: bool) -> None:
             if each.name == name:
                 raise InvalidArgument(
                     f"member {name} already exists, with ID {each.id:x} at {','.join(each.peer_urls)}. Choose another "
-                    f"name, or if its server is lost, run `paxos-rsm member remove {name}` first"
+                    f"name, or if its server is lost, run `paxos-rsm member replace {name}`"
                 )
         return await add_member(calls, peer_urls, learner, settings.command_timeout_s)
 
@@ -111,12 +115,53 @@ def add(settings: Settings, name: str, peer_urls: str, learner: bool) -> None:
 
 def start_with(name: str, answer: "cluster_pb2.MemberAddResponse") -> Iterable[str]:
     """Yields the environment variables for the server of a new member."""
-    urls = {each.name: each.peerURLs[0] for each in answer.members if each.name and each.peerURLs}
-    url = urls[name] = answer.member.peerURLs[0]
     yield f'PAXOS_RSM_NAME="{name}"'
-    yield f'PAXOS_RSM_INITIAL_CLUSTER="{",".join(f"{each}={at}" for each, at in urls.items())}"'
-    yield f'PAXOS_RSM_INITIAL_ADVERTISE_PEER_URLS="{url}"'
+    yield f'PAXOS_RSM_INITIAL_CLUSTER="{_initial_cluster(name, answer)}"'
+    yield f'PAXOS_RSM_INITIAL_ADVERTISE_PEER_URLS="{answer.member.peerURLs[0]}"'
     yield 'PAXOS_RSM_INITIAL_CLUSTER_STATE="existing"'
+
+
+def _initial_cluster(
+    name: str, answer: "cluster_pb2.MemberAddResponse | cluster_pb2.MemberReplaceResponse"
+) -> str:
+    urls = {each.name: each.peerURLs[0] for each in answer.members if each.name and each.peerURLs}
+    urls[name] = answer.member.peerURLs[0]
+    return ",".join(f"{each}={at}" for each, at in urls.items())
+
+
+@subcommand("replace", member)
+@click.argument("which", metavar="MEMBER")
+def replace(settings: Settings, which: str) -> None:
+    """Let a server whose data is lost, old or damaged return as a new member.
+
+    Examples:
+      paxos-rsm member replace n2 --endpoints 10.0.0.1:2379
+      paxos-rsm member replace 8e9e05c52164694d
+
+    Then start the server with the settings that it has. It moves its old data to set-aside/ in its data directory,
+    fetches the state from the others, and votes again when it has caught up. The member must be down, and a quorum of
+    the others must run. The command may be repeated.
+    """
+    from paxos_rsm.client.members import ask_members, member_names, replace_member
+
+    async def work(calls: "Calls") -> "tuple[str, cluster_pb2.MemberReplaceResponse]":
+        try:
+            members = await member_names(calls, settings.command_timeout_s)
+            member_id = member_ref(members, which)
+            answer = await replace_member(calls, member_id, settings.command_timeout_s)
+        except Unavailable as error:
+            rows = await ask_members(settings.endpoints, settings.dial_timeout_s)
+            if missing := missing_quorum(rows):
+                raise Failure(f"{missing}. {WITHOUT_A_QUORUM}") from error
+            raise
+        return next((name for name, each in members if each in (member_id, answer.member.ID)), which), answer
+
+    name, answer = _run(settings, work)
+    if _show_change(settings, answer, answer.member.ID, f"replaces {name} in"):
+        click.echo(
+            f"\nStart the server of {name} with the settings that it has. It sets its old data aside and joins.\n"
+            f"Only if its --initial-cluster names no other running member, set it to {_initial_cluster(name, answer)}"
+        )
 
 
 @subcommand("remove", member)

@@ -122,6 +122,13 @@ async def _list(calls: Calls, timeout_s: float) -> pb.MemberListResponse:
     return await calls.ask(f"{SERVICE}MemberList", request, pb.MemberListResponse, timeout_s)
 
 
+async def member_names(calls: Calls, timeout_s: float) -> list[tuple[str, int]]:
+    """Returns the name and id of each member. Unlike etcd's list, this names substitutes that have not started."""
+    await _list(calls, timeout_s)  # waits until the server knows the latest members
+    status = await calls.ask(STATUS, admin_pb2.StatusRequest(), admin_pb2.StatusResponse, timeout_s)
+    return [(member.name, member.member_id) for member in status.members]
+
+
 def member_of(listed: pb.ClusterMember) -> Member:
     return Member(listed.ID, listed.name, tuple(listed.peerURLs), tuple(listed.clientURLs), listed.isLearner)
 
@@ -165,6 +172,11 @@ async def change_member(
     """Removes, updates or promotes a member. ``fields`` are those of the request, without the ID."""
     member_id = await find_member(calls, member, timeout_s)
     answer: Changed = await _change(calls, change, timeout_s, ID=member_id, **fields)
+    return answer
+
+
+async def replace_member(calls: Calls, member_id: int, timeout_s: float) -> pb.MemberReplaceResponse:
+    answer: pb.MemberReplaceResponse = await _change(calls, "MemberReplace", timeout_s, ID=member_id)
     return answer
 
 

@@ -189,6 +189,10 @@ def _change_from(message: pb.Change) -> c.Change:
             return c.RemoveMember(message.remove)
         case "promote":
             return c.PromoteMember(message.promote)
+        case "replace":
+            if not 0 < message.replace.substitute_id <= NUMBER_MAX:
+                raise ConfigError(f"the member id {message.replace.substitute_id} is invalid")
+            return c.ReplaceMember(message.replace.member_id, message.replace.substitute_id)
     raise ConfigError("it has no change that this version knows")
 
 
@@ -208,6 +212,10 @@ def _change_to_pb(change: c.Change) -> pb.Change:
             return pb.Change(remove=change.member_id)
         case c.PromoteMember():
             return pb.Change(promote=change.member_id)
+        case c.ReplaceMember():
+            return pb.Change(
+                replace=pb.Replacement(member_id=change.member_id, substitute_id=change.substitute_id)
+            )
 
 
 def _data(owner: pb.SnapshotChunk, field: str) -> bytes:

@@ -78,6 +78,10 @@ class Reason(enum.IntEnum):
     """The remaining members that can be reached would not be a quorum."""
     LAST_VOTER = 14
     INVALID = 15
+    STILL_RUNNING = 16
+    """The leader hears the member that was to be replaced."""
+    NEVER_STARTED = 17
+    """The member that was to be replaced has not joined."""
 
 
 @frozen
@@ -122,7 +126,18 @@ class PromoteMember:
     member_id: int
 
 
-Change: TypeAlias = AddMember | JoinMember | RemoveMember | UpdateMember | PromoteMember
+@frozen
+class ReplaceMember:
+    """Removes a member, and adds its substitute with the same name and peer URL.
+
+    The substitute is a learner that has not joined, so the voters change as by :class:`RemoveMember`.
+    """
+
+    member_id: int
+    substitute_id: int
+
+
+Change: TypeAlias = AddMember | JoinMember | RemoveMember | UpdateMember | PromoteMember | ReplaceMember
 
 
 def changed(configuration: Configuration, change: Change, request_id: int) -> Configuration:
@@ -132,9 +147,9 @@ def changed(configuration: Configuration, change: Change, request_id: int) -> Co
     members = _CHANGES[type(change)](configuration, change)  # type: ignore[operator]
     if members == configuration.members:
         return configuration
-    removed = configuration.removed
-    if type(change) is RemoveMember:
-        removed += tuple(configuration.everybody.difference(m.incarnation for m in members))
+    removed = configuration.removed + tuple(
+        configuration.everybody.difference(m.incarnation for m in members)
+    )
     voters = sum(not member.learner for member in members)
     following = replace(
         configuration,
@@ -166,6 +181,18 @@ def check_reach(configuration: Configuration, following: Configuration, reach: C
             Reason.NOT_ENOUGH_STARTED,
             f"of the {sizes.members} voters that would remain, {len(left)} can be reached, but "
             f"{max(sizes.phase1, sizes.phase2)} are needed. Start the others first, or remove one that is down",
+        )
+
+
+def check_silent(configuration: Configuration, member_id: int, reach: Collection[int]) -> None:
+    """Raises MembershipRefused if the member is in ``reach``, so that it needs no replacement."""
+    member = configuration.by_member_id(member_id)
+    if member is not None and member.incarnation in reach:
+        raise _refused(
+            Reason.STILL_RUNNING,
+            f"member {member.name!r} is running and the cluster accepts it, so it was not replaced. If a server with "
+            "this name was refused, that server is a copy: do not start it again. To replace the member anyway, stop "
+            "its server first",
         )
 
 
@@ -276,10 +303,26 @@ def _promote(configuration: Configuration, change: PromoteMember) -> tuple[Membe
     return _replaced(configuration, member, replace(member, learner=False, promote=False))
 
 
+def _substitute(configuration: Configuration, change: ReplaceMember) -> tuple[Member, ...]:
+    if configuration.by_member_id(change.substitute_id) is not None:
+        return configuration.members
+    member = _found(configuration, change.member_id)
+    if member.is_substitute:
+        return configuration.members
+    if not member.incarnation:
+        raise _refused(
+            Reason.NEVER_STARTED, f"member {change.member_id:x} has never started: start its server"
+        )
+    promote = member.promote or not member.learner
+    substitute = Member(0, change.substitute_id, member.name, member.peer_url, learner=True, promote=promote)
+    return (*_remove(configuration, RemoveMember(change.member_id)), substitute)
+
+
 _CHANGES = {
     AddMember: _add,
     JoinMember: _join,
     RemoveMember: _remove,
     UpdateMember: _update,
     PromoteMember: _promote,
+    ReplaceMember: _substitute,
 }

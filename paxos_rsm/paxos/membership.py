@@ -23,6 +23,11 @@ class Member:
     promote: bool = False
     """Whether a learner becomes a voter automatically, once it has caught up."""
 
+    @property
+    def is_substitute(self) -> bool:  # not simulated: only services use it
+        """Whether it replaces a member and has not joined yet. Other new members have no name until they join."""
+        return not self.incarnation and bool(self.name)
+
 
 @frozen
 class Configuration:

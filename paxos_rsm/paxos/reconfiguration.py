@@ -14,8 +14,10 @@ from paxos_rsm.paxos.configuration_changes import (
     PromoteMember,
     Reason,
     RemoveMember,
+    ReplaceMember,
     changed,
     check_reach,
+    check_silent,
 )
 from paxos_rsm.paxos.core import Core
 from paxos_rsm.paxos.election import Election
@@ -201,6 +203,8 @@ class Reconfiguration:
             following = changed(configuration, asked.change, asked.request_id)
             if type(asked.change) is RemoveMember:
                 check_reach(configuration, following, self._election.reach())
+            if type(asked.change) is ReplaceMember:  # not simulated: only services use it
+                check_silent(configuration, asked.change.member_id, self._election.reach())
             if type(asked.change) is PromoteMember and following is not configuration:
                 self._check_close(configuration, asked.change.member_id)
         except MembershipRefused as refusal:

@@ -41,7 +41,7 @@ from paxos_rsm.server.etcd.rights import check_call
 from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.health import HealthService
 from paxos_rsm.server.http_server import HttpServer
-from paxos_rsm.server.joining import identified, publish_addresses
+from paxos_rsm.server.joining import publish_addresses
 from paxos_rsm.server.listening import client_server, require_free, watch_descriptors
 from paxos_rsm.server.logging import configure_logging
 from paxos_rsm.server.machine_code import MachineCode, users_machines
@@ -50,6 +50,7 @@ from paxos_rsm.server.monitoring import Monitoring
 from paxos_rsm.server.origins import Origins
 from paxos_rsm.server.other_members import record_others
 from paxos_rsm.server.overview import Overview, over_http
+from paxos_rsm.server.preparation import prepared
 from paxos_rsm.server.reflection import ReflectionService
 from paxos_rsm.server.rpc import methods_of
 from paxos_rsm.server.samples import Samples
@@ -148,11 +149,12 @@ class Server:
 
     async def _bring_up(self) -> None:
         self.config.validate()
-        config = self.config = await identified(self.config, self._host.files)
+        config = self.config
         require_free(config.listen_client_urls, "--listen-client-urls", "clients")
         require_free(config.listen_peer_urls, "--listen-peer-urls", "peers")
         require_free(config.listen_http_urls, "--listen-http-urls", "HTTP")
         require_free(config.listen_metrics_urls, "--listen-metrics-urls", "HTTP")
+        config = self.config = await prepared(config, self._host.files)
         machine = self._machine = self._choose_machine()
         machines = users_machines(machine)
         classes = [type(getattr(each, "object", each)) for each in machines]

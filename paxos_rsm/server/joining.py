@@ -22,7 +22,7 @@ from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.files import FileSystem, storage_error
-from paxos_rsm.storage.identity import coming_identity
+from paxos_rsm.storage.identity import Identity, coming_identity
 from paxos_rsm.transport.describe import Description, describe, join_identity
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.wire.channel import Channel
@@ -36,12 +36,17 @@ CHANGES_LEVEL = 1
 """Protocol level (transport/handshake.py) from which servers support changes of the members."""
 
 
-async def identified(config: ServerConfig, files: FileSystem) -> ServerConfig:
-    """Returns ``config`` with the ids of this server. Raises ConfigError, RefusedByCluster or StorageError."""
+async def stored_identity(config: ServerConfig, files: FileSystem) -> Identity | None:
+    """Returns the identity in the data directory, if it has one. Raises StorageError."""
     try:
-        identity = await asyncio.to_thread(coming_identity, files, str(config.directory))
+        return await asyncio.to_thread(coming_identity, files, str(config.directory))
     except OSError as error:
         raise storage_error(error, f"reading the data directory {config.directory} (--data-dir)") from error
+
+
+async def identified(config: ServerConfig, files: FileSystem) -> ServerConfig:
+    """Returns ``config`` with the ids of this server. Raises ConfigError, RefusedByCluster or StorageError."""
+    identity = await stored_identity(config, files)
     if identity is not None:
         config = renamed(config, identity.name)
         if identity.restored_from:

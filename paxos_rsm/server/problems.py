@@ -152,7 +152,7 @@ def _listed(names: Sequence[str]) -> str:
 
 def _never_started(member: pb.MemberStatus) -> pb.Problem:
     name = member.name or f"{member.member_id:x}"
-    remedy = f"Start its server. If it was added by mistake: `paxos-rsm member remove {name}`"
+    remedy = f"Start its server. If it was added by mistake: `paxos-rsm member remove {member.member_id:x}`"
     return _problem("PaxosMemberDown", member.name, f"{name} has never started at {member.peer_url}", remedy)
 
 
@@ -160,10 +160,7 @@ def _down(server: pb.ServerOverview, member: pb.MemberStatus | None, *, has_lead
     """Describes a member that no server hears. It can only be replaced while there is a leader."""
     name, remedy = server.status.name, "" if has_leader else WITHOUT_A_LEADER
     if has_leader and member is not None:
-        remedy = (
-            f"{REMEDIES['PaxosMemberDown']}: `paxos-rsm member remove {name}`, then "
-            f"`paxos-rsm member add {name} --peer-urls {member.peer_url}`"
-        )
+        remedy = f"{REMEDIES['PaxosMemberDown']}: `paxos-rsm member replace {name}`"
     text = f"{name or f'{server.status.member_id:x}'} does not answer: {server.error}"
     return _problem("PaxosMemberDown", name, text, remedy)
 

@@ -222,7 +222,7 @@ class LockedFiles(RealFiles):
         self._lock = lock
 
     def lock(self, path: str, note: bytes) -> Lock:
-        return held_lock(self._lock, note)
+        return held_lock(os.dup(self._lock), note)  # the directory stays locked when this one is closed
 
 
 def main() -> None:

@@ -24,6 +24,8 @@ from paxos_rsm.structs import mutable
 DrawBits = Callable[[int], int]
 """Injected source of randomness: returns an integer of this many random bits. Servers use ``secrets.randbits``."""
 
+REPLACE_MEMBER = "replace this member (`paxos-rsm member replace NAME`) and start its server again"
+"""Advice for a data directory that may have lost votes, as half a sentence."""
 
 WriteBatch: TypeAlias = tuple[int, Sequence[Write], bool]
 """Arguments of :meth:`LogWriter.submit`: a number, writes, and whether to sync them."""

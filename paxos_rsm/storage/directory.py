@@ -5,6 +5,7 @@
     initial     initial.py, if the initial state came from a backup
     log/        segments.py, start.py
     snapshots/  snapshot_files.py
+    set-aside/  set_aside.py, if the directory has had another member
 
 At the first start each step is durable before the next one. The boot count is increased last, before any other server
 hears of this member. So an interrupted first start is repeated, and a used directory is never treated as new: an
@@ -22,7 +23,7 @@ import os
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, DiskFull, IdentityMismatch, LogDamaged
 from paxos_rsm.paxos.ready import WriteCompacted
 from paxos_rsm.paxos.types import NO_BALLOT
-from paxos_rsm.storage.base import DrawBits, Recovered
+from paxos_rsm.storage.base import REPLACE_MEMBER, DrawBits, Recovered
 from paxos_rsm.storage.files import FileSystem, Lock, is_no_space, storage_error
 from paxos_rsm.storage.identity import (
     IDENTITY_NAME,
@@ -37,8 +38,6 @@ from paxos_rsm.storage.replacement import finish_replacement
 from paxos_rsm.storage.segments import SEGMENT_BYTES, SegmentLog
 from paxos_rsm.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotStore
 from paxos_rsm.structs import mutable
-
-_ADD_ANEW = "remove this member from the cluster and add it anew with an empty data directory"
 
 
 @mutable
@@ -98,7 +97,7 @@ class DataDirectory:
                 if identity.boot_count == 0 and (recovered.slots or recovered.promised != NO_BALLOT):
                     raise LogDamaged(
                         f"{directory}/{IDENTITY_NAME} is older than the log: it says that no server has run here "
-                        f"yet, but the log has votes. Restore the files that belong together, or {_ADD_ANEW}"
+                        f"yet, but the log has votes. Restore the files that belong together, or {REPLACE_MEMBER}"
                     )
                 _reconcile(snapshots, log, recovered, identity)
                 hold_owed_us = identity.hold_us
@@ -187,7 +186,7 @@ def _identify(files: FileSystem, directory: str, wanted: Identity, draw_bits: Dr
         if segment_sequences(files, log_directory):
             raise LogDamaged(
                 f"{directory}/{IDENTITY_NAME} is missing, and there is a log, so the incarnation under which this "
-                f"member has voted is unknown. Restore the file from a copy of this directory, or {_ADD_ANEW}"
+                f"member has voted is unknown. Restore the file from a copy of this directory, or {REPLACE_MEMBER}"
             )
         if not {INITIAL_NAME, NEXT_INITIAL_NAME}.isdisjoint(files.names(directory)):
             raise DirectoryUnusable(

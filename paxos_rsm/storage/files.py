@@ -65,7 +65,7 @@ class FileSystem(Protocol):
         """Reads a whole file. Raises FileNotFoundError."""
 
     def rename(self, old: str, new: str) -> None:
-        """Renames a file within its directory, atomically. Replaces a file of the new name."""
+        """Renames a file within its file system, atomically. Replaces a file of the new name."""
 
     def remove(self, path: str) -> None:
         """Removes a file. Raises FileNotFoundError."""

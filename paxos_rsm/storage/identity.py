@@ -11,7 +11,7 @@ from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import storage_pb2
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
-from paxos_rsm.storage.base import DrawBits
+from paxos_rsm.storage.base import REPLACE_MEMBER, DrawBits
 from paxos_rsm.storage.files import FileSystem
 from paxos_rsm.storage.small_files import payload_of, replace_file
 from paxos_rsm.structs import frozen
@@ -28,10 +28,7 @@ IDENTITY_NAME = "identity"
 NEXT_IDENTITY_NAME = "identity.next"
 """The next identity during a replacement; see replacement.py."""
 _MAGIC = b"paxos_rsm identity\n\0"
-_ADD_ANEW = (
-    "Restore the file from a copy of this directory, or remove this member from the cluster and add it anew with an "
-    "empty data directory"
-)
+_ADD_ANEW = f"Restore the file from a copy of this directory, or {REPLACE_MEMBER}"
 _NUMBER_MAX = (1 << 63) - 1
 
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from paxos_rsm.errors import SnapshotDamaged
 from paxos_rsm.storage.backup_format import Backup, check_backup, read_slices
+from paxos_rsm.storage.base import REPLACE_MEMBER
 from paxos_rsm.storage.files import FileSystem, storage_error
 
 INITIAL_NAME = "initial"
@@ -34,8 +35,8 @@ def read_initial(files: FileSystem, directory: str, restored_from: str) -> Initi
             backup = check_backup(file, path)
     except FileNotFoundError:
         raise SnapshotDamaged(
-            f"{path} is missing: it is the state that this directory was restored with. Restore the file, or remove "
-            "this member from the cluster and add it anew with an empty data directory"
+            f"{path} is missing: it is the state that this directory was restored with. Restore the file, or "
+            f"{REPLACE_MEMBER}"
         ) from None
     except OSError as error:
         raise storage_error(error, f"reading {path}") from error

@@ -26,7 +26,7 @@ from dataclasses import field
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
 from paxos_rsm.paxos.ready import WriteAccepted, WriteDecided
 from paxos_rsm.paxos.types import Ballot, Slot
-from paxos_rsm.storage.base import Recovered
+from paxos_rsm.storage.base import REPLACE_MEMBER, Recovered
 from paxos_rsm.storage.files import FileSystem, names_in
 from paxos_rsm.storage.headers import (
     HEADER_BYTES,
@@ -46,8 +46,8 @@ from paxos_rsm.structs import mutable
 LOG_NAME = "log"
 """Name of the log's directory in a data directory."""
 WHAT_TO_DO = (
-    "Votes of this server may be lost, so it does not start. Restore the disk to its earlier state, or remove this "
-    "member from the cluster and add it anew with an empty data directory; do not edit or delete the file"
+    "Votes of this server may be lost, so it does not start. Restore the disk to its earlier state, or "
+    f"{REPLACE_MEMBER}; do not edit or delete the file"
 )
 
 _EMPTY_BLOCK = bytes(4096)

@@ -15,9 +15,10 @@ from paxos_rsm.storage.directory import make_and_lock, sync_above
 from paxos_rsm.storage.files import File, FileSystem, is_no_space, names_in, storage_error
 from paxos_rsm.storage.identity import Identity, draw_incarnation, write_identity
 from paxos_rsm.storage.initial import INITIAL_NAME, NEXT_INITIAL_NAME
+from paxos_rsm.storage.set_aside import SET_ASIDE_NAME
 
-_LEFT_OVERS = frozenset(["LOCK", INITIAL_NAME, NEXT_INITIAL_NAME, "identity.new"])
-"""Files that an interrupted restore may leave."""
+_LEFT_OVERS = frozenset(["LOCK", INITIAL_NAME, NEXT_INITIAL_NAME, "identity.new", SET_ASIDE_NAME])
+"""Files that an interrupted restore may leave, and data that was set aside."""
 _OF_THE_VOLUME = frozenset(["lost+found", ".snapshot", ".DS_Store", ".Trash-0"])
 """Files that file systems and desktops create in the root of a volume."""
 _COPY_BYTES = 1 << 20

@@ -5,7 +5,8 @@ know yet that the new one was added, so the new server asks for some seconds bef
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+import contextlib
+from collections.abc import Callable, Iterable, Sequence
 
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.entries import configuration_from_pb, configuration_to_pb
@@ -27,6 +28,8 @@ LAG_S = 5.0
 """Seconds until the servers that answer must know the new member."""
 PAUSE_S = 0.25
 CALL_S = 3.0
+STRAGGLERS_S = 0.1
+"""Seconds for which :func:`newest_description` waits for further answers after the first one."""
 
 MEMBERS_SHOWN_MAX = 20
 
@@ -93,8 +96,7 @@ def join_identity(description: Description, name: str, peer_url: str) -> tuple[i
     for member in ours:
         raise RefusedByCluster(
             f"{_who(member)} has already joined {where} with another data directory. Start this server with that "
-            f"directory. If it is lost, run `paxos-rsm member remove {member.member_id:x}` and add this server as a "
-            f"new member: {how}"
+            f"directory. If it is lost, run `paxos-rsm member replace {shown(member.name)}`, and start it again"
         )
     for member in configuration.members:
         if member.name == name:
@@ -189,6 +191,33 @@ async def describe(
                 "--initial-cluster-state new"
             )
         await asyncio.sleep(PAUSE_S)
+
+
+async def newest_description(channels: Iterable[Channel]) -> Description | None:
+    """Asks all servers once, at the same time. Returns the newest configuration, or None if no server has told one."""
+    calls = [asyncio.create_task(_ask(channel)) for channel in channels]
+    told: list[Description] = []
+    try:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(None) as limit:
+                waiting = set(calls)
+                while waiting:
+                    done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+                    answers = (call.result() for call in calls if call in done)
+                    told += [each for each in answers if isinstance(each, Description) and each.configuration]
+                    if told and limit.when() is None:
+                        limit.reschedule(asyncio.get_running_loop().time() + STRAGGLERS_S)
+    finally:
+        for call in calls:
+            call.cancel()
+        await asyncio.gather(*calls, return_exceptions=True)
+    return max(told, key=_progress, default=None)
+
+
+def _progress(description: Description) -> tuple[int, ...]:
+    """Returns a value that grows with each removal of a member and each join."""
+    configuration = description.configuration
+    return (len(configuration.removed), len(configuration.everybody)) if configuration is not None else ()
 
 
 async def _ask(channel: Channel) -> Description | str:

@@ -24,6 +24,7 @@ from types import MappingProxyType
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.entries import ballot_to_pb, member_from_pb, member_to_pb
 from paxos_rsm.codec.messages import NUMBER_MAX, MalformedMessage, read_ballot
+from paxos_rsm.paxos.configuration_changes import ReplaceMember
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import StateDigest, TimerReply, TimerRequest
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId
@@ -38,7 +39,9 @@ StateDigest, and the command that sets the quota of the key-value store. Level 2
 Level 3: TimerRequest and TimerReply. Level 4: alarms that people set. Level 5: rules that make the commands of objects
 independent of the process. A server uses an extension only if all servers concerned support it."""
 
-LEVEL_OF: Mapping[type, int] = MappingProxyType({StateDigest: 1, TimerRequest: 3, TimerReply: 3})
+LEVEL_OF: Mapping[type, int] = MappingProxyType(
+    {StateDigest: 1, TimerRequest: 3, TimerReply: 3, ReplaceMember: 5}
+)
 """Level that a peer needs for messages that the first version does not know."""
 
 TEXT_CHARS_MAX = 4_096

@@ -29,7 +29,6 @@ from typing import Any
 
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.messages import MalformedMessage, parse
-from paxos_rsm.config import Port, ports_of
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Accepted, Envelope, Message, Promise
@@ -54,16 +53,15 @@ from paxos_rsm.transport.lookout import (
     is_not_called,
     is_not_reached,
 )
-from paxos_rsm.transport.options import TransportOptions, wire_limits
+from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.peer_frames import Packed, pack
 from paxos_rsm.transport.peer_link import PeerLink, PeerTraffic
+from paxos_rsm.transport.peer_port import peer_server
 from paxos_rsm.transport.peer_service import SERVICE, PeerService
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.transport.signs_of_life import SignsOfLife
-from paxos_rsm.wire.codes import PEER_PORT, RpcError, StatusCode
+from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.rpc_server import Server
-from paxos_rsm.wire.server_call import ServerCalls
-from paxos_rsm.wire.tls_listener import PortTls
 
 REMOVED_GRACE_S = 5.0
 """Seconds until the streams with a removed member are closed."""
@@ -71,9 +69,6 @@ REMOVED_GRACE_S = 5.0
 REPORT_METHOD = f"/{SERVICE}/Report"
 
 logger = logging.getLogger(__name__)
-
-STREAMS_MAX = 1_024
-"""Maximum incoming streams, including those of callers that have not said who they are."""
 
 
 @mutable
@@ -181,16 +176,9 @@ class Transport:
 
     async def start(self) -> None:
         """Listens, and begins to connect to the peers. Raises ConfigError if an address cannot be used."""
-        calls = ServerCalls(self._service.methods(), STREAMS_MAX, no_method=PEER_PORT)
-        self._server = Server(calls, wire_limits(self.options))
-        for port in ports_of(self.listen_urls):
-            try:
-                self._server.add_port(port.address, self._port_tls(port) if port.is_secure else None)
-            except OSError as error:
-                raise ConfigError(
-                    f"cannot listen for peers on {port.url}: {error.strerror}. Stop what listens there, or change "
-                    "--listen-peer-urls"
-                ) from None
+        self._server = peer_server(
+            self._service.methods(), self.listen_urls, self.tls, self.options, self._log
+        )
         await self._server.start()
         self._started = True
         for link in self._links.values():
@@ -199,17 +187,6 @@ class Transport:
             self._signs_of_life.start()
         self._met_at = asyncio.get_running_loop().time()
         self._look_out()
-
-    def _port_tls(self, port: Port) -> PortTls:
-        if self.tls.incoming is None:
-            raise ConfigError(f"{port.url} needs a certificate for TLS")
-
-        def refused(host: str, why: str) -> None:
-            self._log.say(
-                logging.WARNING, f"TLS {host} {why}", f"refused a peer's TLS connection from {host}: {why}"
-            )
-
-        return PortTls(self.tls.incoming, port.is_mixed, on_refused=refused)
 
     def send(self, envelopes: Iterable[Envelope]) -> None:
         """Sends messages to connected peers. Never blocks. Call it once a turn, so that each peer gets one frame."""

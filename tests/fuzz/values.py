@@ -17,6 +17,7 @@ from paxos_rsm.paxos.configuration_changes import (
     JoinMember,
     PromoteMember,
     RemoveMember,
+    ReplaceMember,
     UpdateMember,
 )
 from paxos_rsm.paxos.membership import Configuration, Member
@@ -142,7 +143,7 @@ def configuration(rng):
 
 
 def change(rng):
-    match rng.randrange(5):
+    match rng.randrange(6):
         case 0:
             return AddMember(replace(learner(rng, 0), incarnation=0))
         case 1:
@@ -151,6 +152,8 @@ def change(rng):
             return RemoveMember(counter(rng))
         case 3:
             return UpdateMember(counter(rng), text(rng), several(rng, text, 2))
+        case 4:
+            return ReplaceMember(counter(rng), number(rng))
         case _:
             return PromoteMember(counter(rng))
 

@@ -204,13 +204,12 @@ def test_pods_are_replaced_added_upgraded_and_removed(pods):
     pods.run("paxos-0", "put a 1")
     # From now on, pods with an empty volume join.
     pods.settings["PAXOS_RSM_INITIAL_CLUSTER_STATE"] = "existing"
-    # A lost volume: the pod is refused until it is added as a new member.
+    # A lost volume: the pod is refused until its member is replaced.
     pods[lost].kill()
     pods[lost].wipe()
     pods.create(lost)
     assert pods[lost].wait(TIMEOUT_S) == 1
-    pods.run("paxos-0", f"member remove {lost}")
-    pods.run("paxos-0", f"member add {lost} --peer-urls {pods.peer_url(lost)}")
+    pods.run("paxos-0", f"member replace {lost}")
     pods.start(lost)
     # Scale up.
     pods.settings["PAXOS_RSM_INITIAL_CLUSTER"] += f",{added}=https://{added}.paxos:2380"

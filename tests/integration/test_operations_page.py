@@ -64,7 +64,7 @@ def test_the_operations_page(terminal, here, tmp_path):
     (
         (doctor,), (bundle,), (top,),
         (regular,), (save,), (status,), trial, (restore,), (bumped,), (verify,),
-        (force,), (force_for_good,), replace, (return_,), members, make_authority, trust_both, tokens,
+        (force,), (force_for_good,), (replace,), (add,), (join,), members, make_authority, trust_both, tokens,
     ) = (typed(here(block.text)) for block in blocks("docs/OPERATIONS.md"))  # fmt: skip
 
     (tmp_path / "var/log/paxos").mkdir(parents=True)
@@ -92,9 +92,13 @@ def test_the_operations_page(terminal, here, tmp_path):
     terminal.type(bumped.replace("...", "--data-dir bumped"))
 
     terminal.kill(servers["n2"])
-    terminal.type("rm -r var/lib/paxos/n2", *replace)
-    terminal.start(return_)
+    terminal.type("rm -r var/lib/paxos/n2")
+    eventually(lambda: terminal.run(replace)[0] == 0, "the leader to miss n2")
+    servers["n2"] = start("n2")
     eventually(lambda: re.search(r"started *│ n2 .* false", terminal.type(*members)), "n2 as a voter")
+    terminal.type(add)
+    terminal.start(join)
+    eventually(lambda: re.search(r"started *│ n4 .* false", terminal.type(*members)), "n4 as a voter")
 
     terminal.type("paxos-rsm cert db1", *make_authority, *trust_both)
     *make_keys, serve = tokens

@@ -20,12 +20,14 @@ from paxos_rsm.paxos.configuration_changes import (
     PromoteMember,
     Reason,
     RemoveMember,
+    ReplaceMember,
     UpdateMember,
 )
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.rpc import StatusError
+from paxos_rsm.settings import substitute_id_of
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
 
@@ -84,6 +86,26 @@ class ClusterService:
 
     async def MemberPromote(self, request: Any, call: ServerCall) -> pb.MemberPromoteResponse:
         return pb.MemberPromoteResponse(**await self._changed(PromoteMember(request.ID), call))
+
+    async def MemberReplace(self, request: Any, call: ServerCall) -> pb.MemberReplaceResponse:
+        if not self._replica.network.all_know(ReplaceMember):
+            raise StatusError(
+                FAILED,
+                "paxos_rsm: a running server has a version that cannot replace members. Upgrade it first, or use "
+                "`paxos-rsm member remove` and `paxos-rsm member add`",
+            )
+        change = ReplaceMember(request.ID, substitute_id_of(request.ID))
+        configuration = await self._change(change, call)
+        # If the member was a substitute itself, nothing has changed.
+        substitute = configuration.by_member_id(change.substitute_id) or configuration.by_member_id(
+            request.ID
+        )
+        if substitute is None:  # another client has removed it since
+            raise StatusError(*REFUSALS[Reason.MEMBER_NOT_FOUND])
+        header = self._calls.headers.make()
+        return pb.MemberReplaceResponse(
+            header=header, member=_as_pb(substitute), members=_listed(configuration)
+        )
 
     async def _changed(self, change: Change, call: ServerCall) -> dict[str, Any]:
         members = _listed(await self._change(change, call))

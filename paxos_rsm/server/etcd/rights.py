@@ -50,7 +50,9 @@ RIGHTS: Mapping[str, Mapping[str, Need | Callable[[bytes], Need]]] = {
     "Election": dict.fromkeys(("Campaign", "Proclaim", "Leader", "Observe", "Resign"), CHECKED),
     "Cluster": {
         "MemberList": USER,
-        **dict.fromkeys(("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote"), ROOT),
+        **dict.fromkeys(
+            ("MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote", "MemberReplace"), ROOT
+        ),
     },
     "Maintenance": {
         "Alarm": _alarm,

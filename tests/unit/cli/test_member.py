@@ -61,7 +61,7 @@ def test_a_refusal_is_one_line_that_says_what_to_do():
         assert "'n=4' cannot be a name" in refused(*add, "n=4")
         sentence = refused(*add, "n1", code=1)
         assert "member n1 already exists, with ID 1 at" in sentence
-        assert "`paxos-rsm member remove n1` first" in sentence
+        assert "`paxos-rsm member replace n1`" in sentence
         clients = f"http://{one.endpoint}"
         sentence = refused("member", "add", "n4", "--peer-urls", clients, *at, code=1)
         assert f"at {clients}, member n1 serves clients: give the new server's peer URL" in sentence

@@ -12,9 +12,11 @@ from paxos_rsm.paxos.configuration_changes import (
     PromoteMember,
     Reason,
     RemoveMember,
+    ReplaceMember,
     UpdateMember,
     changed,
     check_reach,
+    check_silent,
     resized,
 )
 from paxos_rsm.paxos.quorum import QuorumSizes
@@ -172,3 +174,33 @@ def test_a_live_voter_is_not_removed_where_the_rest_would_be_no_quorum():
     flexible = members(5, phase2=2)
     with pytest.raises(MembershipRefused):
         check_reach(flexible, changed(flexible, RemoveMember(103), 1), {1, 2, 3})
+
+
+# ---- replacement ---------------------------------------------------------------------------------------------
+
+
+def test_a_replacement_removes_a_voter_and_keeps_its_place_for_a_substitute():
+    old = THREE.by_incarnation(3)
+    replaced = after(THREE, ReplaceMember(old.member_id, 7))
+    substitute = replaced.by_member_id(7)
+    assert (replaced.nodes, replaced.removed, replaced.quorum) == ({1, 2}, (3,), QuorumSizes.majority(2))
+    assert (substitute.name, substitute.peer_url, substitute.is_substitute) == (old.name, old.peer_url, True)
+    assert substitute.promote
+    for repeated in (ReplaceMember(old.member_id, 7), ReplaceMember(7, 8)):
+        assert after(replaced, repeated) is replaced
+    assert refusal(replaced, JoinMember(7, 3))[0] is Reason.WAS_REMOVED
+    assert not after(replaced, JoinMember(7, 33)).by_member_id(7).is_substitute
+
+
+def test_a_replaced_learner_stays_one():
+    added = after(THREE, AddMember(replace(coming(4), name="", promote=False)))
+    assert refusal(added, ReplaceMember(104, 7))[0] is Reason.NEVER_STARTED
+    assert not after(added, JoinMember(104, 44, "n4"), ReplaceMember(104, 7)).by_member_id(7).promote
+
+
+def test_neither_the_last_voter_nor_a_running_member_is_replaced():
+    first = THREE.by_incarnation(1).member_id
+    assert refusal(members(1), ReplaceMember(first, 7))[0] is Reason.LAST_VOTER
+    check_silent(THREE, first, {2, 3})
+    with pytest.raises(MembershipRefused, match="is running"):
+        check_silent(THREE, first, {1, 2})

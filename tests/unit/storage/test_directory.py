@@ -69,7 +69,7 @@ def test_how_long_a_process_may_hold_for_a_leader_is_told_to_every_later_one():
 def test_a_log_without_its_identity_is_refused():
     files = used()
     files.remove(IDENTITY)
-    with pytest.raises(LogDamaged, match=r"identity is missing, and there is a log.*add it anew"):
+    with pytest.raises(LogDamaged, match=r"identity is missing, and there is a log.*member replace NAME"):
         start(files)
     assert not any(name.startswith("identity") for name in files.names(PATH))
 
@@ -81,7 +81,9 @@ def test_an_identity_without_its_log_is_refused():
         copy.mkdir(path)
     copy.create(IDENTITY, 0).pwrite(files.read(IDENTITY), 0)  # without the directory of the log
     for each in (files, copy):
-        with pytest.raises(LogDamaged, match=r"the log is missing from /var/paxos/n1/log.*add it anew"):
+        with pytest.raises(
+            LogDamaged, match=r"the log is missing from /var/paxos/n1/log.*member replace NAME"
+        ):
             start(each)
         assert not names_in(each, f"{PATH}/log")
 

@@ -34,7 +34,7 @@ def test_an_identity_comes_back_and_there_may_be_none():
 def test_a_damaged_identity_is_refused():
     files = directory_of()
     files.flip("/d/identity", 300)
-    with pytest.raises(LogDamaged, match=r"/d/identity is damaged.*add it anew"):
+    with pytest.raises(LogDamaged, match=r"/d/identity is damaged.*member replace NAME"):
         read_identity(files, "/d")
 
 
@@ -55,7 +55,7 @@ def test_a_later_format_is_told():
 )
 def test_an_identity_that_cannot_be_is_damage(change):
     """The checksum was right, but the numbers were once not checked (fuzzing)."""
-    with pytest.raises(LogDamaged, match=r"which cannot be\. .*add it anew"):
+    with pytest.raises(LogDamaged, match=r"which cannot be\. .*member replace NAME"):
         read_identity(directory_of(**change), "/d")
 
 

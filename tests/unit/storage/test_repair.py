@@ -132,7 +132,7 @@ def test_a_flipped_bit_marks_a_slot_or_is_refused_or_changes_nothing():
             assert found == expected, "promises and marks have no payload"
         outcomes.append(found is None or bool(found.unreadable))
     assert 0 < sum(outcomes) < len(outcomes)
-    assert re.search(r"Restore the disk .*add it anew .*do not edit or delete", str(caught.value))
+    assert re.search(r"Restore the disk .*member replace NAME.*do not edit or delete", str(caught.value))
 
 
 def test_several_are_lost_and_the_others_are_there():

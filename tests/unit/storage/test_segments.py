@@ -37,7 +37,7 @@ def test_real_files(tmp_path):
 
 def test_a_log_that_is_not_there_is_not_made_in_silence():
     files = disk()
-    with pytest.raises(LogDamaged, match=r"missing from /log.*add it anew"):
+    with pytest.raises(LogDamaged, match=r"missing from /log.*member replace NAME"):
         open_log(files)
     assert files.names(LOG) == []
 

@@ -58,7 +58,7 @@ def test_a_server_joins_as_the_member_that_waits_under_its_url():
             configuration_of(N1, N2, N3),
             "n3",
             url_of(2383),
-            ["already joined", "`paxos-rsm member remove 3`", "`paxos-rsm member add n3 --peer-urls"],
+            ["already joined", "`paxos-rsm member replace n3`"],
         ),
         (
             pending(),

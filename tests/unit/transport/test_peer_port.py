@@ -1,0 +1,38 @@
+import asyncio
+
+import pytest
+
+from paxos_rsm.paxos.membership import Member
+from paxos_rsm.paxos.types import NO_BALLOT
+from paxos_rsm.testing import PortHolder
+from paxos_rsm.transport.handshake import Hello
+from paxos_rsm.transport.peer_port import is_called
+from paxos_rsm.transport.peer_tls import PeerTls
+from paxos_rsm.transport.transport import Transport
+
+
+@pytest.fixture
+async def called_url():
+    """Returns a URL to which a member of cluster 7 keeps connecting."""
+    with PortHolder() as ports:
+        own, called = (f"http://127.0.0.1:{port}" for port in ports.take(2))
+        me = Member(1, 1, "n1", own)
+        callbacks = ("on_messages", "on_peer_up", "on_peer_alive", "on_peer_down", "on_refused", "on_failed")
+        transport = Transport(
+            me=me,
+            hello=lambda: Hello(7, me, 1, NO_BALLOT, True),
+            peers=[Member(0, 2, "n2", called)],
+            listen_urls=[own],
+            late_s=None,
+            **dict.fromkeys(callbacks, pytest.fail),
+        )
+        await transport.start()
+        yield called
+        await transport.close()
+
+
+async def test_only_a_call_of_the_own_cluster_counts(called_url):
+    assert not await is_called(8, [called_url], PeerTls(), 0.4)
+    assert await is_called(7, [called_url], PeerTls(), 60)
+    with pytest.raises(ConnectionRefusedError):
+        await asyncio.open_connection(*called_url.removeprefix("http://").split(":"))
