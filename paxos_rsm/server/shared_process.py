@@ -132,14 +132,14 @@ class Workers(threading.Thread):
         try:
             with selectors.DefaultSelector() as selector:
                 selector.register(self._listener, selectors.EVENT_READ)
-                while not self._is_outdated() and self._handle(selector):
+                while not self._is_outdated() and self._await_workers(selector):
                     pass
         finally:
             self._is_over = True
             self._tell({"ready": False})
             os.kill(os.getpid(), signal.SIGTERM)
 
-    def _handle(self, selector: selectors.BaseSelector) -> bool:
+    def _await_workers(self, selector: selectors.BaseSelector) -> bool:
         """Waits for workers that come, speak or leave. Returns False if there has been none for too long."""
         events = selector.select(None if self._connected else self._linger_s)
         for key, _ in events:
