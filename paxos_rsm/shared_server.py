@@ -269,7 +269,10 @@ class _Supervisor(threading.Thread):
             )
         self._early_ends += 1
         if self._early_ends > EARLY_ENDS_MAX and not self.failure:
-            self._fail(f"it has ended {self._early_ends} times before it accepted clients; its log says why")
+            self._fail(
+                f"it has ended {self._early_ends} times before it accepted clients; its log says why, or "
+                f"{self._config.data_dir}/{OUTPUT_NAME}"
+            )
         self._not_ready()
 
     def _introduction(self) -> dict[str, Any]:

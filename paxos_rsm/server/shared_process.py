@@ -21,6 +21,7 @@ import signal
 import socket
 import sys
 import threading
+import traceback
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from typing import Any
@@ -110,17 +111,24 @@ class Workers(threading.Thread):
                 worker.send(json.dumps(news).encode())
 
     def write(self, text: str) -> None:
-        """Takes a part of the log. Lines are JSON, except tracebacks and the last line of a server that fails."""
+        """Takes a part of the log. Lines are JSON, except tracebacks and the last line of a server that fails.
+
+        These also go to the real stderr, a file in the data directory, because a worker may never read them.
+        """
         *lines, self._line = (self._line + text).split("\n")
         for line in lines:
+            if line.startswith("{") and self._send_to_one(line):
+                continue
             if line.startswith("Error: "):
                 self._tell({"failure": line.removeprefix("Error: ")})
             elif not line.startswith("{"):
-                line = json.dumps({"level": "error", "logger": "server", "msg": line})
-            with self._lock:
-                is_sent = any(each.send(line.encode()) for each in self._connected.values() if line[0] == "{")
-            if not is_sent and sys.__stderr__ is not None:
+                self._send_to_one(json.dumps({"level": "error", "logger": "server", "msg": line}))
+            if sys.__stderr__ is not None:
                 print(line, file=sys.__stderr__, flush=True)
+
+    def _send_to_one(self, line: str) -> bool:
+        with self._lock:
+            return any(each.send(line.encode()) for each in self._connected.values())
 
     def flush(self) -> None:
         """Does nothing: lines are sent at once."""
@@ -134,6 +142,8 @@ class Workers(threading.Thread):
                 selector.register(self._listener, selectors.EVENT_READ)
                 while not self._is_outdated() and self._await_workers(selector):
                     pass
+        except Exception:
+            self.write(traceback.format_exc())  # now, because the signal may end the process at once
         finally:
             self._is_over = True
             self._tell({"ready": False})

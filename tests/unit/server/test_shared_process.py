@@ -113,6 +113,27 @@ def test_its_log_goes_to_one_worker_and_its_failure_to_all(serve, monkeypatch):
     second.leave()
 
 
+def test_a_bug_in_its_thread_is_in_the_file_before_the_process_ends(serve, ended, monkeypatch):
+    workers, connect = serve
+    file = io.StringIO()
+    monkeypatch.setattr(sys, "__stderr__", file)
+    at_the_end = []
+
+    def kill(_pid, number):
+        ended.append(number)
+        at_the_end.append(file.getvalue())
+
+    monkeypatch.setattr(shared_process.os, "kill", kill)
+    monkeypatch.setattr(workers, "_introduce", None)
+    worker = connect(11, 5.0, CONFIG)
+    worker.next()
+    assert worker.next()["msg"] == "Traceback (most recent call last):"
+    workers.join(60)
+    assert at_the_end[0].startswith("Traceback (most recent call last):\n")
+    assert at_the_end[0].endswith("TypeError: 'NoneType' object is not callable\n")
+    worker.leave()
+
+
 def test_workers_know_whether_somebody_else_has_stopped_the_server(serve, ended):
     workers, connect = serve
     worker = connect(11, 5.0, CONFIG)
