@@ -4,6 +4,7 @@ The log contains commands, not their effects. A server that starts executes the 
 With changed code, its state would then differ from that of the others. So a server takes a snapshot when it stops, and
 records a hash of the code in the file ``machine``. After a crash, there may be commands to repeat, and changed code is
 refused. New members must not execute the old commands either. So a server with changed code removes them from its log.
+The hashes are those of bytecode. After an upgrade of Python, hashes of the source decide instead.
 
 For replicated objects, the log itself says which form of the class counts (``machines/object_machine.py``). The record
 only matters if the log comes from an earlier release and does not say it yet. Then a command that changed without a new
@@ -15,6 +16,7 @@ import inspect
 import json
 import logging
 import platform
+import sys
 from collections.abc import Collection, Iterator, Mapping
 from dis import get_instructions
 from hashlib import blake2b
@@ -35,7 +37,12 @@ if TYPE_CHECKING:
 
 NAME = "machine"
 CONSTANTS = (int, float, str, bytes)
+ANNOTATING = "__annotate_func__"
+"""The method into which Python compiles the annotations of a class since 3.14. An earlier release recorded it."""
 MAGIC = b"paxos_rsm machine\n\0"
+
+Hashes = Mapping[str, Mapping[str, str]]
+"""By class, and by method or constant."""
 
 log = logging.getLogger(__name__)
 
@@ -51,6 +58,11 @@ class MachineCode:
         self._code = {title: code_of(type(each.object)) for title, each in self._objects.items()}
         self._code |= {
             _title(type(each)): code_of(type(each)) for each in machines if not hasattr(each, "object")
+        }
+        self._sources = {
+            _title(type(each)): code_of(type(each), by_source=True)
+            for each in machines
+            if not hasattr(each, "object")
         }
         self._earlier: Mapping[str, Collection[str]] = {}
         """The names in the classes that ran before, until the log says their form."""
@@ -72,27 +84,27 @@ class MachineCode:
         self._earlier = before.get("earlier", before.get("classes", {}))
         for title, machine in self._objects.items():
             machine.withheld = self._code[title].keys() - self._earlier.get(title, self._code[title])
-        changed = {
-            title: [
-                f"{title}.{name}"
-                for name, digest in before.get("classes", {}).get(title, {}).items()
-                if code.get(name) != digest
-            ]
-            for title, code in self._code.items()
-        }
+        changed = _changed(before.get("classes", {}), self._code)
         for title, number in before.get("forms", {}).items():
             if not before["stopped"] and title in self._objects and number != self._forms()[title]:
                 changed[title] = changed[title] or [title]  # such as a new field
-        names = [name for each in changed.values() for name in each]
-        if names and before["python"] == _python():
+        is_same = not any(changed.values())
+        if before.get("python") != _python():
+            changed = {}
+        if before.get("release") != platform.python_version() and "sources" in before:
+            # Even a patch of Python may compile otherwise. So bytecode counts only where there is no source.
+            for title, found in _changed(before["sources"], self._sources).items():
+                known = {f"{title}.{name}" for name in before["sources"].get(title, ())}
+                changed[title] = found + [each for each in changed.get(title, ()) if each not in known]
+        if names := [name for each in changed.values() for name in each]:
             for title, machine in self._objects.items():
-                if changed[title]:
+                if changed.get(title):
                     machine.changed = self._refusal(changed[title], machine, stopped=before["stopped"])
             others = [name for title, each in changed.items() if title not in self._objects for name in each]
             if others and not before["stopped"]:
                 raise ConfigError(self._refusal(others, None, stopped=False))
             log.info("the code of the state machine has changed", extra={"changed": ",".join(names)})
-        return not names
+        return is_same and not names
 
     def _forms(self) -> dict[str, int]:
         return {title: machine.forms[VERSION] for title, machine in self._objects.items()}
@@ -124,7 +136,9 @@ class MachineCode:
         """Records the code. ``stopped``: a snapshot contains everything that it has executed."""
         record = {
             "python": _python(),
+            "release": platform.python_version(),
             "classes": self._code,
+            "sources": self._sources,
             "stopped": stopped,
             "forms": self._forms(),
             "accepts_changes": any(each.accepts_changes for each in self._objects.values()),
@@ -156,11 +170,24 @@ def users_machines(machine: StateMachine) -> list[Any]:
     )
 
 
-def code_of(cls: type) -> dict[str, str]:
+def _changed(before: Hashes, now: Hashes) -> dict[str, list[str]]:
+    """Returns the methods and constants that have changed or are gone, by class."""
+    return {
+        title: [
+            f"{title}.{name}"
+            for name, digest in before.get(title, {}).items()
+            if code.get(name) != digest and name != ANNOTATING
+        ]
+        for title, code in now.items()
+    }
+
+
+def code_of(cls: type, *, by_source: bool = False) -> dict[str, str]:
     """Returns a hash of each method and constant of a class, by name.
 
     Comments, docstrings and other lines make no difference. The commands and queries of replicated objects have their
-    names in calls, and their hashes include the methods that they call.
+    names in calls, and their hashes include the methods that they call. ``by_source``: the version of Python
+    makes no difference, but the comments in a method do.
     """
     methods = _methods_of(cls)
     names = {name: method.sent_as.partition("@")[0] for name, method in methods.items()}
@@ -171,13 +198,19 @@ def code_of(cls: type) -> dict[str, str]:
             continue
         for name, value in vars(each).items():
             function = inspect.unwrap(getattr(value, "fget", value))
-            if inspect.isfunction(function):
+            if inspect.isfunction(function) and name != ANNOTATING:
+                if by_source and not _source_of(function):
+                    continue
                 defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
                 constants = [each for each in defaults if isinstance(each, CONSTANTS)]
-                code[name] = f"{_described(function.__code__, names, function.__doc__)} {constants}"
+                code[name] = (
+                    f"{_source_of(function)} {constants!a}"
+                    if by_source
+                    else f"{_described(function.__code__, names, function.__doc__)} {constants}"
+                )
                 used[name] = dict.fromkeys(_used_by(function.__code__))
             elif isinstance(value, CONSTANTS) and not name.startswith("__"):
-                code[name] = repr(value)
+                code[name] = ascii(value) if by_source else repr(value)
     found = {}
     for name in code:
         parts = [name]
@@ -187,6 +220,17 @@ def code_of(cls: type) -> dict[str, str]:
         called = methods[name].sent_as if name in methods else name
         found[called] = blake2b(described.encode(), digest_size=8).hexdigest()
     return found
+
+
+def _source_of(function: Any) -> str:
+    """Returns the source of a function. Empty: there is none, or it is a part of Python."""
+    package = (function.__module__ or "").partition(".")[0]
+    if package in sys.stdlib_module_names or function.__code__.co_filename.startswith("<"):
+        return ""
+    try:
+        return inspect.getsource(function)
+    except OSError:
+        return ""
 
 
 def _methods_of(cls: type) -> "Mapping[str, Method]":

@@ -2,6 +2,7 @@
 
 import json
 import logging
+import sys
 import types
 
 import pytest
@@ -59,6 +60,11 @@ def test_only_a_change_of_the_code_counts():
     assert code_of(SimpleMachine) == {}
 
 
+def test_annotations_do_not_count():
+    """Python 3.14 compiles them into a method."""
+    assert code_of(total(OLD.replace("total = 0", "total: int = 0"))) == code_of(total(OLD))
+
+
 def test_classes_with_one_name_are_told_apart_and_removed_methods_are_missed():
     files = MemoryFiles()
     files.mkdir("/data")
@@ -77,6 +83,26 @@ def test_classes_with_one_name_are_told_apart_and_removed_methods_are_missed():
         code(first, second).check()
     code(total(OLD), second).write(stopped=True)  # the earlier code has executed its commands
     assert not code(first, second).check()
+
+
+@pytest.mark.parametrize("release", ["3.10.0", f"{sys.version_info[0]}.{sys.version_info[1]}.999"])
+def test_after_a_crash_another_python_is_no_change_and_hides_none(release, tmp_path):
+    files = MemoryFiles()
+    files.mkdir("/data")
+
+    def code(name, text):
+        (tmp_path / name).write_text(text)
+        machine = total(compile(text, tmp_path / name, "exec"))()
+        return MachineCode(types.SimpleNamespace(path="/data"), files, [machine])
+
+    code("old.py", OLD).write(stopped=False)
+    record = json.loads(payload_of(files.read("/data/machine"), MAGIC))
+    record |= {"release": release, "python": release.rpartition(".")[0]}
+    record["classes"]["total.Total"]["dump"] = "other bytecode"
+    replace_file(files, "/data", "machine", (MAGIC, json.dumps(record).encode()), temporary="new")
+    code("same.py", OLD).check()
+    with pytest.raises(ConfigError, match=r"^total.Total.apply changed since this server was killed"):
+        code("new.py", NEW).check()
 
 
 async def test_new_code_continues_where_the_old_one_stopped(caplog):
