@@ -18,6 +18,7 @@ In the order of reading: ``replicated.py`` has the public names. ``annotations.p
 ``journal.py`` undoes their changes. ``events.py`` and ``watching.py`` have the events, ``leasing.py`` the
 leases, ``folder.py`` many objects of a class, ``packing.py`` smaller snapshots, and ``stubs.py`` types for callers.
 ``forms.py`` compares the classes of different servers, with ``function_text.py``, ``narrowing.py`` and ``retired.py``.
+``dialects.py`` hides how versions of Python differ.
 ``encodings.py`` has the types that msgspec does not know. ``determinism.py`` and ``lost_changes.py`` find mistakes in
 the source of a class, ``given.py`` notices others when they happen, and ``advice.py`` marks messages for the logs.
 """

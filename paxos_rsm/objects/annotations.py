@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+import sys
 import textwrap
 import typing
 from collections import deque
@@ -19,7 +20,7 @@ def attributes_of(cls: type) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for each in reversed(cls.__mro__[:-1]):
         if "__init__" in vars(each):
-            found |= _annotated_in(vars(each)["__init__"], each.__qualname__)
+            found |= _annotated_in(vars(each)["__init__"], each)
     found |= _hints(cls, cls.__qualname__)
     for name in dir(cls):
         value = getattr(cls, name)
@@ -40,7 +41,8 @@ def attributes_of(cls: type) -> dict[str, Any]:
 def signature_of(function: Callable[..., Any], cls: type) -> tuple[list[inspect.Parameter], Any]:
     """Returns the parameters of a method after ``self``, with their types, and the type of its result."""
     title = function.__qualname__
-    hints, bound = _hints(function, title), _bound(cls)
+    owner = next((each for each in cls.__mro__ if function.__name__ in vars(each)), cls)
+    hints, bound = _hints(function, title, _variables_of(owner) or None), _bound(cls)
     found = []
     for each in list(inspect.signature(function).parameters.values())[1:]:
         if each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD):
@@ -53,35 +55,69 @@ def signature_of(function: Callable[..., Any], cls: type) -> tuple[list[inspect.
     return found, _filled(hints.get("return", Any), bound)
 
 
-def _hints(declared: Any, title: str) -> dict[str, Any]:
+def parameters_of(cls: type) -> Mapping[str, inspect.Parameter]:
+    """Returns the parameters of a constructor, also if some of their types are not defined."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(cls, annotation_format=Format.FORWARDREF).parameters
+    return inspect.signature(cls).parameters
+
+
+def unaliased(annotation: Any) -> Any:
+    """Returns what a ``type`` statement of Python 3.12 stands for. Any other annotation stays."""
+    alias = typing.get_origin(annotation) or annotation
+    if type(alias).__name__ != "TypeAliasType":
+        return annotation
+    given = dict(zip(alias.__type_params__, typing.get_args(annotation), strict=False))
+    return unaliased(_filled(alias.__value__, given))
+
+
+def hints_as_far_as_known(cls: type) -> dict[str, Any]:
+    """Returns the types of the fields of a class. If one of them is not defined, they are as the class writes them."""
     try:
-        return typing.get_type_hints(declared, include_extras=True)
+        return typing.get_type_hints(cls, include_extras=True)
+    except Exception:  # not in the state, or its types would have been refused
+        if sys.version_info >= (3, 14):
+            from annotationlib import Format, get_annotations
+
+            return get_annotations(cls, format=Format.FORWARDREF)
+        return dict(getattr(cls, "__annotations__", {}))
+
+
+def _hints(declared: Any, title: str, names: dict[str, Any] | None = None) -> dict[str, Any]:
+    try:
+        return typing.get_type_hints(declared, localns=names, include_extras=True)
     except NameError as error:
         raise TypeError(f"{title}: {error}. {AT_TOP}") from None
 
 
-def _annotated_in(function: Any, title: str) -> dict[str, Any]:
+def _annotated_in(function: Any, owner: type) -> dict[str, Any]:
     """Returns the types of ``self.NAME: TYPE = ...``. Python does not keep them, so this reads the source."""
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(function)))
     except (OSError, TypeError, SyntaxError):
         return {}  # there is no source. Only attributes that are declared in the class will be accepted.
     own = next(iter(inspect.signature(function).parameters), "")
+    names = getattr(function, "__globals__", {}) | _variables_of(owner)
     found: dict[str, Any] = {}
     for node in ast.walk(tree):
         match node:
             case ast.AnnAssign(target=ast.Attribute(value=ast.Name(id=name), attr=attribute)) if name == own:
                 try:
-                    annotation = eval(ast.unparse(node.annotation), function.__globals__)
-                    found[attribute] = (
-                        eval(annotation, function.__globals__) if isinstance(annotation, str) else annotation
-                    )
+                    annotation = eval(ast.unparse(node.annotation), names)
+                    found[attribute] = eval(annotation, names) if isinstance(annotation, str) else annotation
                 except NameError as error:
-                    raise TypeError(f"{title}.{attribute}: {error}. {AT_TOP}") from None
+                    raise TypeError(f"{owner.__qualname__}.{attribute}: {error}. {AT_TOP}") from None
     return found
 
 
 # ---- generic classes ---------------------------------------------------------------------------------------
+
+
+def _variables_of(cls: type) -> dict[str, Any]:
+    """Returns the variables of ``class Queue[T]`` (Python 3.12), by name. The module does not have them."""
+    return {each.__name__: each for each in vars(cls).get("__type_params__", ())}
 
 
 def _bound(cls: type) -> dict[Any, Any]:

@@ -17,6 +17,8 @@ from typing import Any, ClassVar
 import msgspec
 from msgspec import inspect
 
+from paxos_rsm.objects.annotations import unaliased
+
 TO_BYTES = msgspec.msgpack.Encoder(order="deterministic").encode
 
 
@@ -188,7 +190,8 @@ def known(annotation: Any) -> Any:
     except TypeError:  # not hashable
         return annotation
     found = _without_stand_ins(annotation)
-    if not _is_known(found) and (kind := _kind_of(found)):
+    if not _is_known(found) and (kind := _kind_of(unaliased(found))):
+        found = unaliased(found)
         cls = _class_of(found)
         named = {"annotation": found, "cls": cls, "is_changeable": cls in CHANGEABLE}
         found = _Accepted(kind.__name__, (kind,), named)

@@ -9,19 +9,21 @@ import typing
 from dataclasses import MISSING, is_dataclass
 from dataclasses import fields as fields_of
 from enum import Enum
-from functools import cache
+from functools import cache, cached_property
 from hashlib import blake2b
 from types import FunctionType, UnionType
 from typing import Annotated, Any
 
 import msgspec
 
-from paxos_rsm.objects.annotations import signature_of
+from paxos_rsm.objects.annotations import hints_as_far_as_known, signature_of
 from paxos_rsm.objects.containers import ENCODE
 from paxos_rsm.objects.definition import Definition
+from paxos_rsm.objects.dialects import EARLIER, STANDARD, Dialect
 from paxos_rsm.objects.function_text import FunctionTexts, hashed
 from paxos_rsm.objects.narrowing import Narrowing
 from paxos_rsm.objects.shapes import EventsShape
+from paxos_rsm.objects.source_code import ANNOTATING
 
 GENERATED = frozenset(
     [
@@ -41,6 +43,8 @@ GENERATED = frozenset(
     ]
 )
 """Methods that Python makes for dataclasses and named tuples, from their fields."""
+OF_RECORDS = ("__dataclass_fields__", "__attrs_attrs__", "_field_defaults")
+"""Attributes of the classes that get such methods, also if they have no fields."""
 
 
 ALL = "the list of all fields and members"
@@ -80,12 +84,14 @@ class Form(msgspec.Struct, frozen=True):
 class OwnForm:
     """The form of a class of this process."""
 
-    def __init__(self, definition: Definition) -> None:
+    def __init__(self, definition: Definition, dialect: Dialect = STANDARD) -> None:
         cls = definition.cls
+        self._definition = definition
+        self._dialect = dialect
         self._name = definition.name
         self._types: dict[str, TypeForm] = {}
         self._classes: dict[type, str] = {}
-        self._texts = texts = FunctionTexts(cls, definition.shapes, self._described_class)
+        self._texts = texts = FunctionTexts(cls, definition.shapes, self._described_class, dialect)
         retired = definition.retired
         commands, uses, used, only_timers, of_all = {}, {}, {}, [], []
         for name, method in definition.methods.items():
@@ -94,7 +100,7 @@ class OwnForm:
             parameters, _ = signature_of(method.function, cls)
             declared = [f"{each.kind} {self._described(each.annotation)}" for each in parameters]
             raised = [self._described(each) for each in method.raises]
-            described = f"{declared} {raised} {method.grants_lease} {method.has_order}"
+            described = f"{dialect.text_of(declared)} {raised} {method.grants_lease} {method.has_order}"
             commands[method.sent_as] = texts.hash_of(method.function, described)
             uses[method.sent_as] = sorted(texts.named)
             if texts.uses_all:
@@ -119,7 +125,9 @@ class OwnForm:
             else self._described(definition.annotations[name])
             for name, shape in definition.shapes.items()
         }
-        texts.parts[ALL] = hashed(repr(sorted((name, each.fields) for name, each in self._types.items())))
+        texts.parts[ALL] = hashed(
+            dialect.text_of(sorted((name, each.fields) for name, each in self._types.items()))
+        )
         for name in of_all:
             commands[name] += texts.parts[ALL]
             uses[name].append(ALL)
@@ -139,6 +147,19 @@ class OwnForm:
 
     def problems(self, form: Form) -> str:
         """Returns why this class cannot do what a form needs. Empty: it can."""
+        found = self._differences(form)
+        return found and min(
+            [found, *(each._differences(form) for each in self._in_earlier_dialects)], key=len
+        )
+
+    @cached_property
+    def _in_earlier_dialects(self) -> "list[OwnForm]":
+        """This form as an earlier release has stored it under other versions of Python."""
+        if OwnForm(self._definition).content != self.content:
+            return []  # the source has changed since the import
+        return [OwnForm(self._definition, each) for each in EARLIER]
+
+    def _differences(self, form: Form) -> str:
         own, found = self.content, []
         removed = [name for name in form.commands if name not in own.commands and name not in form.retired]
         found += [f"{self._name}.{name} is missing" for name in removed]
@@ -185,25 +206,28 @@ class OwnForm:
     def _described(self, annotation: Any) -> str:
         """Returns the text of a type."""
         origin, given = typing.get_origin(annotation), typing.get_args(annotation)
+        text_of = self._dialect.text_of
         if origin is Annotated:
             limits = [
-                repr(each) if isinstance(each, msgspec.Meta) else self._texts.value(each)
+                text_of(each) if isinstance(each, msgspec.Meta) else self._texts.value(each)
                 for each in given[1:]
             ]
-            return f"{self._described(given[0])} {limits}"
+            return f"{self._described(given[0])} {text_of(limits)}"
         if origin in (typing.Union, UnionType):
             return " | ".join(sorted(map(self._described, given)))
         if origin is typing.Literal:
-            return f"Literal{sorted(map(repr, given))}"
+            return f"Literal{text_of(sorted(map(text_of, given)))}"
         if origin is not None:
             return f"{self._described(origin)}[{', '.join(map(self._described, given))}]"
         if isinstance(annotation, list | tuple):
             return f"({', '.join(map(self._described, annotation))})"
+        if isinstance(annotation, typing.ForwardRef):
+            return f"ForwardRef({annotation.__forward_arg__!r})"
         if not isinstance(annotation, type):
             inner = getattr(annotation, "__supertype__", None) or getattr(annotation, "__value__", None)
-            return repr(annotation) if inner is None else self._described(inner)
+            return text_of(annotation) if inner is None else self._described(inner)
         if not self._texts.is_own(annotation):
-            return annotation.__qualname__
+            return self._dialect.name_of(annotation)
         return self._described_class(annotation)
 
     def _described_class(self, cls: type) -> str:
@@ -216,13 +240,18 @@ class OwnForm:
         self._classes[cls] = name
         self._types[name] = TypeForm([], {})  # a class may contain itself
         fields = self._fields_of(cls)
+        is_record = fields or any(hasattr(cls, each) for each in OF_RECORDS)
         code = {}
         for each, value in vars(cls).items():
             function = getattr(value, "__func__", getattr(value, "fget", value))
             if isinstance(function, FunctionType):
-                if (fields and each in GENERATED) or not self._texts.is_own(function):
+                if (
+                    (is_record and each in GENERATED)
+                    or each in ANNOTATING
+                    or not self._texts.is_own(function)
+                ):
                     continue
-                code[each] = FunctionTexts(cls, (), self._described_class).hash_of(function)
+                code[each] = FunctionTexts(cls, (), self._described_class, self._dialect).hash_of(function)
             elif not fields and not each.startswith("__") and (text := self._texts.value(value)):
                 code[each] = hashed(text)
         config = getattr(cls, "__struct_config__", None)
@@ -232,7 +261,7 @@ class OwnForm:
 
     def _fields_of(self, cls: Any) -> list[tuple[str, str]]:
         if issubclass(cls, Enum):
-            return [(name, repr(each.value)) for name, each in cls.__members__.items()]
+            return [(name, self._dialect.text_of(each.value)) for name, each in cls.__members__.items()]
         if is_dataclass(cls):
             declared = [(each.name, each.default, each.default_factory) for each in fields_of(cls)]
         elif issubclass(cls, msgspec.Struct):
@@ -245,10 +274,7 @@ class OwnForm:
             declared = [(name, cls._field_defaults.get(name, MISSING), MISSING) for name in cls._fields]
         else:
             return []
-        try:
-            types = typing.get_type_hints(cls, include_extras=True)
-        except Exception:  # not in the state, or its types would have been refused
-            types = dict(getattr(cls, "__annotations__", {}))
+        types = hints_as_far_as_known(cls)
         return [
             (name, f"{self._described(types.get(name, Any))} = {self._first(default)}{self._first(factory)}")
             for name, default, factory in declared

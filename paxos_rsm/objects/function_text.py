@@ -2,7 +2,7 @@
 
 The text of a function is its syntax. Names that stand for a function, a constant or a class are replaced by what they
 stand for. So comments, docstrings, annotations, other lines, the version of Python and the names of helpers make no
-difference. But a change of a helper or of a constant does.
+difference (``dialects.py``). But a change of a helper or of a constant does.
 
 If the running code has no source, or the source has changed since the import, the text is the bytecode. Then it also
 depends on the version of Python.
@@ -23,9 +23,11 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, TypeAlias
 from uuid import UUID
 
+from paxos_rsm.objects.annotations import parameters_of
+from paxos_rsm.objects.dialects import STANDARD, Dialect
 from paxos_rsm.objects.encodings import fields_of
 from paxos_rsm.objects.methods import METHOD
-from paxos_rsm.objects.source_code import node_of, with_inner
+from paxos_rsm.objects.source_code import ANNOTATING, node_of, with_inner
 
 Syntax: TypeAlias = list[ast.AST]
 Told: TypeAlias = Callable[[str, Any], str]
@@ -46,11 +48,14 @@ BYTECODE = "bytecode of Python " + ".".join(platform.python_version_tuple()[:2])
 class FunctionTexts:
     """Describes the functions that the methods of a class call."""
 
-    def __init__(self, cls: type, state: Collection[str], on_class: Callable[[type], str]) -> None:
+    def __init__(
+        self, cls: type, state: Collection[str], on_class: Callable[[type], str], dialect: Dialect = STANDARD
+    ) -> None:
         """``state``: the attributes of the state. ``on_class`` gets each class that is used, and returns its text."""
         self._cls = cls
         self._state = state
         self._on_class = on_class
+        self._dialect = dialect
         self._packages = {each.__module__.partition(".")[0] for each in cls.__mro__} - {"builtins", "typing"}
         self.parts: dict[str, str] = {}
         """Hashes of the functions and constants that were described, by name."""
@@ -88,7 +93,7 @@ class FunctionTexts:
                 return name
             return self._described(name, found, order)
 
-        reader = _Reader(scope, self._state)
+        reader = _Reader(scope, self._state, self._dialect)
         node = node_of(function)
 
         def read(told: Told) -> str:
@@ -120,7 +125,7 @@ class FunctionTexts:
         elif isinstance(found, cached_property):
             found = found.func
         if isinstance(found, type):
-            return self._on_class(found) if self.is_own(found) else found.__qualname__
+            return self._on_class(found) if self.is_own(found) else self._dialect.name_of(found)
         function = found if isinstance(found, FunctionType) else getattr(found, "__wrapped__", found)
         if isinstance(function, FunctionType):
             if not self.is_own(function):
@@ -141,7 +146,7 @@ class FunctionTexts:
     def value(self, value: Any) -> str:
         """Returns the text of a constant. Empty: it is none."""
         if value is None or isinstance(value, PLAIN):
-            return repr(value)
+            return self._dialect.text_of(value)
         if isinstance(value, Enum):
             return f"{self._on_class(type(value))}.{value.name}"
         if isinstance(value, Mapping):
@@ -150,7 +155,7 @@ class FunctionTexts:
             return f"{{{', '.join(sorted(map(self.value, value)))}}}"
         if names := () if isinstance(value, type) else fields_of(value):
             # Without defaults, because the class may get more fields.
-            parameters = inspect.signature(type(value)).parameters
+            parameters = parameters_of(type(value))
             given = {name: getattr(value, name) for name in names}
             inner = [
                 f"{name}={self.value(each)}"
@@ -191,7 +196,8 @@ class _Scope:
         code = function.__code__
         self.own = code.co_varnames[0] if self._owner is not None and code.co_argcount else ""
         """The name of ``self``."""
-        self._locals = {name for each in with_inner(code) for name in (*each.co_varnames, *each.co_cellvars)}
+        written = [each for each in with_inner(code) if each.co_name not in ANNOTATING]
+        self._locals = {name for each in written for name in (*each.co_varnames, *each.co_cellvars)}
         self.replicated = object()
         """What ``self`` stands for."""
 
@@ -239,8 +245,9 @@ class _Scope:
 class _Reader:
     """Reads the text of a function."""
 
-    def __init__(self, scope: _Scope, state: Collection[str]) -> None:
+    def __init__(self, scope: _Scope, state: Collection[str], dialect: Dialect) -> None:
         self._scope = scope
+        self._dialect = dialect
         self._state = state
         self.used: set[str] = set()
         """The attributes of the state that were read."""
@@ -255,12 +262,14 @@ class _Reader:
                 self.uses_all |= self._is_enum(value)
             case ast.Call(func=function, args=values) if getattr(function, "id", "") not in OF_CLASSES:
                 self.uses_all |= any(map(self._is_enum, values))
+            case ast.FormattedValue(value=value, conversion=conversion, format_spec=ast.expr() as spec):
+                node = ast.FormattedValue(value, conversion, self._dialect.format_of(spec))
         if isinstance(node, list):
             for each in node:
                 yield from self.syntax(each, told)
                 yield ","
         elif not isinstance(node, ast.AST):
-            yield repr(node)
+            yield self._dialect.text_of(node)
         elif (
             isinstance(node, ast.Attribute)
             and node.attr in self._state

@@ -19,6 +19,7 @@ import msgspec
 from msgspec import inspect
 
 from paxos_rsm.objects.advice import advice, without_values
+from paxos_rsm.objects.annotations import unaliased
 from paxos_rsm.objects.containers import (
     ENCODE,
     Tracked,
@@ -217,11 +218,12 @@ COLLECTIONS: Mapping[Any, Callable[..., Shape]] = {
 
 def shape_of(annotation: Any, name: str) -> Shape:
     """Returns the shape of an annotation. ``name`` is for messages. Raises TypeError if it is not supported."""
-    kind = typing.get_origin(annotation) or annotation
+    plain = unaliased(annotation)
+    kind = typing.get_origin(plain) or plain
     made = COLLECTIONS.get(kind) if isinstance(kind, type) else None
     if made is None:
         return _value_of(annotation, name)
-    contents = typing.get_args(annotation)
+    contents = typing.get_args(plain)
     if not contents:
         example = "dict[str, int]" if kind is dict else f"{kind.__name__}[str]"
         raise TypeError(

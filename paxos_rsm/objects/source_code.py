@@ -7,6 +7,8 @@ from types import CodeType, FunctionType
 
 IGNORE = "# paxos_rsm: ignore"
 """A comment for lines that are right, although a check objects to them."""
+ANNOTATING = ("__annotate__", "__annotate_func__")
+"""Names of the functions into which Python compiles annotations since 3.14. They have no source."""
 
 
 def node_of(function: FunctionType) -> ast.FunctionDef | ast.Lambda | None:

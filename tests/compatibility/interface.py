@@ -52,6 +52,8 @@ MADE_BY_CLIENTS = tuple(
     for name in ("AsyncElection", "AsyncLease", "AsyncLock", "AsyncScan", "Election", "Lock", "Scan", "Watch")
 )
 """Constructors with private parameters. Programs use methods such as ``client.lock(...)``."""
+OF_ENUMS = "(value, names=..., *, module=..., "
+"""Parameters of the constructor of an enum. They are those of the interpreter, and differ between its versions."""
 
 
 def broken(then: Iterable[str], now: Iterable[str]) -> list[str]:
@@ -63,6 +65,7 @@ def broken(then: Iterable[str], now: Iterable[str]) -> list[str]:
         for line in then
         if line not in kept
         and not line.startswith(MADE_BY_CLIENTS)
+        and OF_ENUMS not in line
         and not takes_the_same(line.partition("(")[2], signatures.get(line.partition("(")[0]))
     ]
 

@@ -1,0 +1,69 @@
+"""Forms that a release has stored under any version of Python stay valid under this one."""
+
+import platform
+import re
+import tomllib
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.forms import OwnForm, own_form
+from tests.compatibility.recipes import READ
+from tests.pythons import STORED_FORMS, shop
+from tests.test_house import ROOT
+
+RELEASES = sorted(file.stem for file in STORED_FORMS.glob("*.json"))
+FIRST = "3.11.7"
+
+
+def stored(release, name):
+    return READ((STORED_FORMS / f"{release}.json").read_bytes())[name]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_same_class_continues_what_any_version_has_stored(release):
+    assert own_form(definition_of(shop.Shop)).problems(stored(release, "Shop")) == ""
+
+
+@pytest.mark.parametrize("release", sorted({FIRST, platform.python_version()}.intersection(RELEASES)))
+def test_rare_code_continues_what_the_same_interpreter_has_stored(release):
+    assert own_form(definition_of(shop.Rarities)).problems(stored(release, "Rarities")) == ""
+
+
+@pytest.mark.parametrize("cls", [shop.Shop, shop.Rarities])
+def test_hashes_are_those_of_the_first_version(cls):
+    own, first = own_form(definition_of(cls)).content, stored(FIRST, cls.__name__)
+    assert (own.commands, own.parts, own.attributes) == (first.commands, first.parts, first.attributes)
+
+
+@pytest.fixture(scope="module")
+def changed(tmp_path_factory):
+    """The form of a shop whose command has another format."""
+    file = tmp_path_factory.mktemp("changed") / "shop.py"
+    file.write_text(Path(shop.__file__).read_text().replace(":<{width}", ":>{width}"))
+    module = ModuleType(shop.__name__)
+    exec(compile(file.read_text(), file, "exec"), vars(module))
+    return OwnForm(definition_of(module.Shop))
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_real_change_is_refused_and_is_all_that_is_named(release, changed):
+    assert changed.problems(stored(release, "Shop")) == "Item.line changed"
+
+
+def test_a_source_that_has_changed_since_the_import_hides_no_change(tmp_path):
+    """Otherwise the other dialects would have hashes of bytecode, which are compared with nothing."""
+    file = tmp_path / "shop.py"
+    file.write_text(Path(shop.__file__).read_text().replace(">20}", ">21}"))
+    module = ModuleType(shop.__name__)
+    exec(compile(file.read_text(), file, "exec"), vars(module))
+    own = OwnForm(definition_of(module.Rarities))
+    file.write_text("")
+    assert own.problems(stored(FIRST, "Rarities")) == "Rarities.ruled changed"
+
+
+def test_the_package_names_the_versions_that_were_tested():
+    named = "\n".join(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["classifiers"])
+    assert set(re.findall(r"Python :: (3\.\d+)", named)) == {each.rpartition(".")[0] for each in RELEASES}
