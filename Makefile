@@ -38,6 +38,13 @@ PACKAGE_TESTS := $(addprefix tests/,unit/cli unit/client unit/codec unit/server 
     unit/objects/test_methods.py unit/objects/test_shapes.py \
     integration/test_command_line.py integration/test_etcd_services.py integration/test_gateway.py)
 
+# What depends on the interpreter: it reads code and annotations, or uses threads, event loops, processes or TLS.
+PYTHON_TESTS := $(addprefix tests/,pythons test_private_names.py compatibility unit/objects unit/recipes unit/client \
+    unit/server unit/testing unit/local unit/test_structs.py unit/test_shared_server.py unit/test_tls.py \
+    unit/test_package.py unit/machines/test_object_machine.py unit/machines/test_forms_in_log.py \
+    unit/machines/test_any_upgrade.py sim integration/test_shared_server.py integration/test_client_surroundings.py \
+    integration/test_user_machine.py integration/test_tls.py)
+
 NOT_FOREIGN := $(ETCD_TESTS:%=--ignore %) --ignore tests/interop
 
 # What the style tools look at; folders that are not there (yet) are left out.
@@ -51,8 +58,8 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test test-unit test-integration test-long test-cases test-lowest test-etcd test-interop campaigns sim worlds \
-        model fuzz mutants crash-images chaos bench bench-peers docs check lint types floors check-gen fmt gen hooks build clean distclean
+.PHONY: help setup demo test test-unit test-integration test-long test-cases test-lowest test-pythons test-etcd test-interop \
+        campaigns sim worlds model fuzz mutants crash-images chaos bench bench-peers docs check lint types floors check-gen fmt gen hooks build clean distclean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z][a-z-]*:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -85,6 +92,20 @@ test-lowest: ## what calls other packages, with the oldest ones that pyproject.t
 	@mkdir -p build
 	@sed -nE '/^dev =/q; s/^ *"([a-z0-9-]+)>=([0-9.]+).*/\1==\2/p' pyproject.toml >build/lowest.txt
 	$(MAKE) test VENV=build/lowest PIP_ARGS='-c build/lowest.txt' TESTS='$(PACKAGE_TESTS)'
+
+test-pythons: $(STAMP) ## what depends on the interpreter, with each other Python of pyenv and PATH, in build/py3*
+	@set -e; mkdir -p build; $(BIN)/python tools/pythons.py >build/pythons.txt; \
+	test -s build/pythons.txt || { echo "NOT RUN: pyenv and PATH have no other version of Python"; exit 0; }; \
+	others=; red=; \
+	while read -r version python <&3; do \
+	    printf '\n== %s\n' "$$("$$python" --version)"; \
+	    $(MAKE) --no-print-directory setup PYTHON="$$python" VENV=build/py$$version; \
+	    $(MAKE) --no-print-directory test VENV=build/py$$version TESTS='$(PYTHON_TESTS)' || red="$$red py$$version"; \
+	    others="$$others build/py$$version/bin/python"; \
+	done 3<build/pythons.txt; \
+	printf '\n== all versions together\n'; \
+	TEST_PYTHONS="$$others" $(BIN)/pytest -q tests/pythons/test_together.py || red="$$red together"; \
+	test -z "$$red" || { echo "failed:$$red" >&2; exit 1; }
 
 test-etcd: $(STAMP) ## etcd's own etcdctl against us, and a real etcd beside us (Debian: etcd-server, etcd-client)
 	@for tool in "$${ETCD:-etcd}" "$${ETCDCTL:-etcdctl}"; do command -v "$$tool" >/dev/null || { \
