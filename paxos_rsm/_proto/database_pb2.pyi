@@ -56,7 +56,9 @@ class StoredUser(_message.Message):
     password: _builtins.bytes
     """bcrypt"""
     @_builtins.property
-    def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """etcd does not check that names are UTF-8"""
+
     @_builtins.property
     def options(self) -> _access_pb2.UserAddOptions: ...
     def __init__(
@@ -64,7 +66,7 @@ class StoredUser(_message.Message):
         *,
         name: _builtins.bytes = ...,
         password: _builtins.bytes = ...,
-        roles: _abc.Iterable[_builtins.str] | None = ...,
+        roles: _abc.Iterable[_builtins.bytes] | None = ...,
         options: _access_pb2.UserAddOptions | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["options", b"options"]  # noqa: Y015

@@ -380,7 +380,9 @@ def _from_etcd(source: "File", path: str, bump: int) -> Callable[["File"], None]
     from paxos_rsm.storage.backup_format import BackupHead
     from paxos_rsm.storage.etcd_backup import read_etcd_backup
 
-    content, objects = read_etcd_backup(source, path)
+    content, objects = read_etcd_backup(
+        source, path, lambda loss: click.echo(f"Warning: {path}: {loss}", err=True)
+    )
     machine = STORE_WITH_OBJECTS if objects else STORE
     head = BackupHead(bytes=0, cluster_id=0, member_id=0, applied_slot=0, revision=0, machine=machine)
     return _store_writer(head, content, bump, objects)

@@ -13,13 +13,16 @@ themselves.
 
 If the servers have replicated objects, these are in a bucket that etcd ignores. So a file of ``etcdctl`` restores the
 whole state of our servers.
+
+etcd starts with databases that break the rules of our store. The reader repairs these, and reports each loss.
 """
 
 import struct
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from itertools import chain, islice, starmap
 from struct import Struct
+from typing import TypeAlias
 
 from google.protobuf.message import DecodeError
 
@@ -29,9 +32,9 @@ from paxos_rsm.codec.kv import fill_kv, permission_to_pb
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.machines.kv.access import FIRST_REVISION, AccessControl, User
 from paxos_rsm.machines.kv.access_commands import Permission, Right
-from paxos_rsm.machines.kv.leases import LEASE_TTL_MIN_S, Lease, Leases
+from paxos_rsm.machines.kv.leases import LEASE_TTL_MAX_S, LEASE_TTL_MIN_S, Lease, Leases
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.records import KEY, MOD, VERSION, Record, deletion, mod_of
+from paxos_rsm.machines.kv.records import KEY, LEASE, MOD, VERSION, Record, deletion, mod_of
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.store_snapshot import REVISION_MAX, Restored
 from paxos_rsm.machines.kv.view import BATCH_RECORDS, StoreView
@@ -49,35 +52,56 @@ COMPACTIONS = (b"scheduledCompactRev", b"finishedCompactRev")
 ENABLED, ACCESS_REVISION = b"authEnabled", b"authRevision"
 LOG_POSITION = (b"consistent_index", b"term")
 
+Warn: TypeAlias = Callable[[str], object]
+"""Called with a sentence for each kind of content that is not restored as it was."""
+
 
 # ---- reading -------------------------------------------------------------------------------------------------
 
 
-def read_store(database: Database) -> Restored:
-    """Reads the store and the access control. Raises ValueError if they are invalid."""
+class BrokenHistory(ValueError):
+    """The versions in a database do not follow from each other. Its newest ones may still be readable."""
+
+
+def read_store(database: Database, warn: Warn = lambda _: None, *, with_history: bool = True) -> Restored:
+    """Reads the store and the access control. Raises ValueError if they are invalid.
+
+    Without history, the store is compacted at its newest revision.
+    """
     if KEYS not in database.buckets:
         raise ValueError("it is not a database of etcd 3, because it has no keys")
     try:
         meta = _small(database, META)
         # An interrupted compaction counts. etcd completes it at the next start.
         compacted = max([REVISION.unpack(meta[each])[0] for each in COMPACTIONS if each in meta], default=-1)
-        if not -1 <= compacted <= REVISION_MAX:
-            raise ValueError(f"it was compacted at the revision {compacted}")
         base: dict[bytes, Record] = {}
         log: list[Record] = []
         for items in database.items(KEYS):
             for record in map(_record, items):
+                if not with_history:
+                    compacted = max(compacted, record[MOD])
                 if record[MOD] > compacted:
                     log.append(record)
                 elif record[VERSION]:
                     base[record[KEY]] = record
                 else:
                     base.pop(record[KEY], None)
+        if not -1 <= compacted <= REVISION_MAX:
+            raise ValueError(f"it was compacted at the revision {compacted}")
         base.pop(b"", None)  # `etcdutl snapshot restore --bump-revision` marks the revision with it
-        store = MultiVersionStore.from_view(
-            log[-1][MOD] if log else max(compacted, 1), compacted, _leases(database), base.values(), log
-        )
-        return Restored(store, _access(database))
+        leases = _leases(database)
+        orphans = _detach_orphans(base, log, leases)
+        revision = log[-1][MOD] if log else max(compacted, 1)
+        try:
+            store = MultiVersionStore.from_view(revision, compacted, leases, base.values(), log)
+        except ValueError as error:
+            raise BrokenHistory(error) from None
+        if orphans:
+            warn(
+                f"the lease of {len(orphans)} of its keys does not exist, for example of {min(orphans)[:64]!r}. "
+                "They are restored without a lease, and stay until you delete them, as in etcd"
+            )
+        return Restored(store, _access(database, warn))
     except (DecodeError, struct.error) as error:
         raise ValueError(f"a value is not one of etcd's: {error}") from None
 
@@ -115,31 +139,66 @@ def _record(item: Item) -> Record:
 def _leases(database: Database) -> Leases:
     found = [database_pb2.StoredLease.FromString(each) for each in _small(database, LEASES).values()]
     found.sort(key=lambda lease: lease.ID)
-    rows = [(lease.ID, max(lease.TTL, LEASE_TTL_MIN_S), armed) for armed, lease in enumerate(found, 1)]
+    rows = [
+        # Early releases of etcd had no maximum.
+        (lease.ID, min(max(lease.TTL, LEASE_TTL_MIN_S), LEASE_TTL_MAX_S), armed)
+        for armed, lease in enumerate(found, 1)
+    ]
     return Leases.from_view(len(rows), rows)
 
 
-def _access(database: Database) -> AccessControl:
+def _detach_orphans(base: dict[bytes, Record], log: list[Record], leases: Leases) -> list[bytes]:
+    """Removes leases that do not exist from the newest versions of keys. Returns these keys."""
+    newest_at = {record[KEY]: at for at, record in enumerate(log)}
+    orphans = []
+    for record in chain(base.values(), log):
+        key, at = record[KEY], newest_at.get(record[KEY])
+        if record[LEASE] and record[LEASE] not in leases and (at is None or log[at] is record):
+            orphans.append(key)
+            detached = (*record[:5], 0)
+            if at is None:
+                base[key] = detached
+            else:
+                log[at] = detached
+    return orphans
+
+
+def _access(database: Database, warn: Warn) -> AccessControl:
     access, settings = AccessControl(), _small(database, ACCESS)
     access.is_enabled = settings.get(ENABLED) == b"\1"
-    if ACCESS_REVISION in settings:
-        access.revision = max(FIRST_REVISION, *NUMBER.unpack(settings[ACCESS_REVISION]))
-    for name, value in _small(database, USERS).items():
+    for name, value in _named(database, USERS, "user", warn):
         user = database_pb2.StoredUser.FromString(value)
         password = None if user.options.no_password else user.password
-        access.users[name.decode()] = User(password, tuple(user.roles))
-    for name, value in _small(database, ROLES).items():
+        access.users[name] = User(password, tuple([role.decode() for role in user.roles if _is_text(role)]))
+    for name, value in _named(database, ROLES, "role", warn):
         role = database_pb2.StoredRole.FromString(value)
-        access.roles[name.decode()] = tuple(
+        access.roles[name] = tuple(
             [
                 Permission(each.permType, each.key, each.range_end)
                 for each in role.keyPermission
-                if each.permType <= max(Right)  # etcd stores others, which allow nothing
+                if min(Right) <= each.permType <= max(Right)  # etcd stores others, which allow nothing
             ]
         )
-    if access.revision <= FIRST_REVISION and (access.is_enabled or access.users or access.roles):
-        raise ValueError(f"it has access control at revision {access.revision}")
+    # Early releases of etcd did not count the changes of access control.
+    is_used = access.is_enabled or access.users or access.roles
+    (stored,) = NUMBER.unpack(settings.get(ACCESS_REVISION, bytes(NUMBER.size)))
+    access.revision = max(stored, FIRST_REVISION + 1 if is_used else FIRST_REVISION)
     return access
+
+
+def _named(database: Database, bucket: bytes, kind: str, warn: Warn) -> Iterator[tuple[str, bytes]]:
+    """Yields the users or roles whose names are text."""
+    for name, value in _small(database, bucket).items():
+        if _is_text(name):
+            yield name.decode(), value
+        else:
+            warn(
+                f"the {kind} {name[:64]!r} is left out, because its name is not UTF-8. Add it under another name"
+            )
+
+
+def _is_text(name: bytes) -> bool:
+    return name.decode(errors="ignore").encode() == name
 
 
 # ---- writing -------------------------------------------------------------------------------------------------
@@ -251,7 +310,7 @@ def _lease(lease: Lease) -> Item:
 
 def _user(name: str, user: User) -> Item:
     message = database_pb2.StoredUser(
-        name=name.encode(), password=user.password_hash or b"", roles=user.roles
+        name=name.encode(), password=user.password_hash or b"", roles=map(str.encode, user.roles)
     )
     message.options.no_password = user.password_hash is None
     return message.name, message.SerializeToString()

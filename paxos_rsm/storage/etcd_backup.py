@@ -8,7 +8,7 @@ from itertools import chain
 from paxos_rsm.codec.bbolt import Database, is_database
 from paxos_rsm.codec.crc32c import BLOCK_BYTES as CRC_BYTES
 from paxos_rsm.codec.crc32c import crc32c
-from paxos_rsm.codec.etcd_database import KEYS, read_objects, read_store, revision_of
+from paxos_rsm.codec.etcd_database import KEYS, BrokenHistory, Warn, read_objects, read_store, revision_of
 from paxos_rsm.machines.kv.store_snapshot import Restored
 from paxos_rsm.storage.backup_format import (
     BLOCK_BYTES,
@@ -36,11 +36,20 @@ def is_etcd_backup(file: File) -> bool:
     return is_database(file.pread(BLOCK_BYTES, 0))
 
 
-def read_etcd_backup(file: File, path: str) -> tuple[Restored, list[bytes]]:
+def read_etcd_backup(file: File, path: str, warn: Warn = lambda _: None) -> tuple[Restored, list[bytes]]:
     """Reads the store in a backup, and the slices of replicated objects. Raises SnapshotDamaged and OSError."""
     try:
         database = _opened(file)
-        return read_store(database), list(read_objects(database))
+        try:
+            content = read_store(database, warn)
+        except BrokenHistory as error:
+            # etcd does not check its history. Its own bugs, repair tools and the migration from etcd 2 leave gaps.
+            content = read_store(database, warn, with_history=False)
+            warn(
+                f"its history is incomplete ({error}). Every key is restored with its newest version, and the "
+                f"store is compacted at revision {content.store.revision}"
+            )
+        return content, list(read_objects(database))
     except ValueError as error:
         raise damaged_backup(path, str(error)) from None
 

@@ -4,10 +4,13 @@ from random import Random
 
 import pytest
 
+from paxos_rsm._proto.database_pb2 import StoredLease, StoredRole, StoredUser
 from paxos_rsm._proto.kv_pb2 import KeyValue
 from paxos_rsm.codec.bbolt import Plan, Writer
 from paxos_rsm.codec.etcd_database import COMPACTIONS, REVISION, DatabaseWriter, read_store
 from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.machines.kv.access import User
+from paxos_rsm.machines.kv.leases import LEASE_TTL_MAX_S
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put
 from tests.databases import content, database_of, opened, random_store, store_in
@@ -53,9 +56,14 @@ def written(buckets):
     return b"".join(Writer(plans).pages({name: [items] for name, items in buckets.items()}))
 
 
-def version(revision, place=0, *, key=b"k", create=None, number=1, value=b"v"):
+def version(revision, place=0, *, key=b"k", create=None, number=1, value=b"v", lease=0):
     kv = KeyValue(
-        key=key, create_revision=create or revision, mod_revision=revision, version=number, value=value
+        key=key,
+        create_revision=create or revision,
+        mod_revision=revision,
+        version=number,
+        value=value,
+        lease=lease,
     )
     return REVISION.pack(revision, b"_", place), kv.SerializeToString()
 
@@ -104,6 +112,53 @@ def test_a_database_of_etcd_3_6():
     ):
         buckets[name] = sorted(buckets[name] + added)
     assert content(store_in(written(buckets))) == content(machine)
+
+
+def warnings_of(data):
+    warnings = []
+    read_store(opened(data), warnings.append)
+    return warnings
+
+
+def test_keys_whose_lease_is_gone_stay_without_one():
+    keys = [
+        version(2, key=b"compacted", lease=9),
+        version(3, key=b"written again", lease=9),
+        version(4, key=b"written again", create=3, number=2, lease=7),
+        version(5, key=b"recent", lease=9),
+    ]
+    data = written(
+        {
+            b"key": keys,
+            b"lease": [(b"7", StoredLease(ID=7, TTL=2**62).SerializeToString())],
+            b"meta": [(COMPACTIONS[0], REVISION.pack(2, b"_", 0))],
+        }
+    )
+    machine = store_in(data)
+    require_invariants(machine._store)
+    found = content(machine)
+    assert [record[-1] for record in found["compacted"] + found["changes"]] == [0, 9, 7, 0]
+    assert found["leases"] == [(7, LEASE_TTL_MAX_S, [b"written again"])]
+    [warning] = warnings_of(data)
+    assert "the lease of 2 of its keys does not exist, for example of b'compacted'" in warning
+
+
+def test_access_control_that_etcd_has_not_checked():
+    user = StoredUser(password=b"hash", roles=[b"r\xf4le", b"staff"]).SerializeToString()
+    role = StoredRole(keyPermission=[{"permType": -1, "key": b"a"}]).SerializeToString()
+    data = written(
+        {
+            b"key": [],
+            b"auth": [(b"authEnabled", b"\1")],  # without a revision
+            b"authUsers": [(b"ann", user), (b"j\xf6rg", user)],
+            b"authRoles": [(b"r\xf4le", role), (b"staff", role)],
+        }
+    )
+    assert content(store_in(data))["access"] == (True, 2, {"ann": User(b"hash", ("staff",))}, {"staff": ()})
+    assert [warning.partition(" is left out")[0] for warning in warnings_of(data)] == [
+        "the user b'j\\xf6rg'",
+        "the role b'r\\xf4le'",
+    ]
 
 
 def test_what_is_not_a_store_of_etcd_is_named():

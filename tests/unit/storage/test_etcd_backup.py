@@ -9,10 +9,11 @@ from paxos_rsm.codec.bbolt import PAGE_BYTES
 from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.errors import SnapshotDamaged
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import Compact, Put
+from paxos_rsm.machines.kv.types import Compact, Put, Range
 from paxos_rsm.storage.etcd_backup import check_etcd_backup, is_etcd_backup, read_etcd_backup
 from paxos_rsm.storage.memory import MemoryFiles
 from tests.databases import database_of
+from tests.unit.codec.test_etcd_database import database, deleted, version
 
 
 @pytest.fixture(scope="module")
@@ -57,3 +58,21 @@ def test_every_flipped_bit_is_noticed(data):
         changed[random.randrange(len(data))] ^= 1 << random.randrange(8)
         with pytest.raises(SnapshotDamaged):
             read_etcd_backup(file_of(bytes(changed)), "b")
+
+
+@pytest.mark.parametrize(
+    "keys",
+    [
+        [version(2), version(4, create=2, number=2)],
+        [version(2), version(3, create=2, number=2), version(4, create=2, number=2)],
+        [version(2), deleted(3, b"never written"), version(4, create=2, number=2)],
+    ],
+    ids=["a revision is missing", "a version is repeated", "a deletion has no key"],
+)
+def test_a_broken_history_is_compacted(keys):
+    warnings = []
+    store = read_etcd_backup(file_of(database(keys)), "b", warnings.append)[0].store
+    assert (store.revision, store.compacted_revision) == (4, 4)
+    assert store.range(Range(b"\0", b"\0")).kvs == ((b"k", 2, 4, 2, b"v", 0),)
+    [warning] = warnings
+    assert "its history is incomplete" in warning
