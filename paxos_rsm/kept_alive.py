@@ -5,6 +5,9 @@ the last acknowledged one. Until that time is over no server has expired the lea
 Then the holder treats it as lost for good, whatever a later response says. ``alive`` checks the time itself, because
 timers may be late after a pause of the process.
 
+The time is that of ``steady_clock``, which continues while the machine sleeps. The timers of the event loop stop then.
+So each event loop with leases compares both clocks from time to time, and checks its leases after a sleep.
+
 A keep-alive is sent after about a third of the time, at a multiple of a tenth of it. So the keep-alives of one machine
 share the work of the servers. Those of different machines do not all arrive at once, because their clocks differ.
 """
@@ -15,8 +18,10 @@ import logging
 import math
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, Self, TypeVar
+from weakref import WeakKeyDictionary, WeakSet
 
 from paxos_rsm.errors import ClientError, LeaseLost
+from paxos_rsm.steady_clock import steady_s
 
 T = TypeVar("T")
 
@@ -26,6 +31,8 @@ STEP_SHARE = 0.1
 AGAIN_SHARE = 0.05
 """Share of the lease's time after which a failed keep-alive is repeated."""
 SOON_S = 0.02
+LOOK_S = 0.25
+"""Seconds between two looks whether the machine has slept."""
 
 log = logging.getLogger(__name__)
 
@@ -52,6 +59,8 @@ class KeptAlive(abc.ABC):
         self._alarm: asyncio.TimerHandle | None = None
         """Reports the loss at the deadline. Only set while a keep-alive is not acknowledged."""
         self._asked: asyncio.Future[Any] | None = None
+        self._kept_with: WeakSet[KeptAlive] | None = None
+        """The leases of its event loop, once it is granted."""
 
     async def __aenter__(self) -> Self:
         await self.grant()
@@ -91,10 +100,10 @@ class KeptAlive(abc.ABC):
 
     @property
     def alive(self) -> bool:
-        """Whether the lease still exists, according to the local monotonic clock."""
+        """Whether the lease still exists, according to the local clock. Time in which the machine slept counts."""
         if self._over or self._deadline == -math.inf or self.lost.is_set():
             return False
-        if asyncio.get_running_loop().time() < self._deadline:
+        if steady_s() < self._deadline:
             return True
         self._lose(self._silence())
         return False
@@ -149,10 +158,10 @@ class KeptAlive(abc.ABC):
     # ---- keep-alives -------------------------------------------------------------------------------------
 
     def _renewed(self, sent_at: float) -> None:
-        """The grant or a keep-alive that was sent at ``sent_at`` is acknowledged."""
+        """The grant or a keep-alive that was sent at ``sent_at``, a time of ``steady_s``, is acknowledged."""
         loop = asyncio.get_running_loop()
-        now = loop.time()
-        if now >= sent_at + self.ttl_s:
+        waited_s = steady_s() - sent_at
+        if waited_s >= self.ttl_s:
             self._lose(f"the answer took longer than its {self.ttl_s:.15g} s")
             return
         self._deadline = sent_at + self.ttl_s
@@ -160,16 +169,28 @@ class KeptAlive(abc.ABC):
             self._alarm.cancel()
             self._alarm = None
         step_s = self.ttl_s * STEP_SHARE
-        due = round((sent_at + self.ttl_s * KEEP_ALIVE_SHARE) / step_s) * step_s
-        self._timer = loop.call_at(min(max(due, now + SOON_S), self._deadline), self._keep_alive)
+        now = loop.time()
+        began = now - waited_s
+        due = round((began + self.ttl_s * KEEP_ALIVE_SHARE) / step_s) * step_s
+        self._timer = loop.call_at(min(max(due, now + SOON_S), began + self.ttl_s), self._keep_alive)
+        if loop not in _kept:
+            _kept[loop] = WeakSet()
+            loop.call_later(LOOK_S, _look_for_sleep, loop, _slept_s(loop))
+        self._kept_with = _kept[loop]
+        self._kept_with.add(self)
+
+    def _woke(self) -> None:
+        """The machine has slept, so the timers are late. Reports the loss, or sends a keep-alive at once."""
+        self._cancel()
+        self._keep_alive()
 
     def _keep_alive(self) -> None:
         if not self.alive:
             return
         loop = asyncio.get_running_loop()
+        sent_at = steady_s()
         if self._alarm is None:
-            self._alarm = loop.call_at(self._deadline, self._lose, self._silence())
-        sent_at = loop.time()
+            self._alarm = loop.call_later(self._deadline - sent_at, self._lose, self._silence())
         try:
             asked = self._ask(max(self._deadline - sent_at, SOON_S))
         except ClientError as error:
@@ -213,6 +234,12 @@ class KeptAlive(abc.ABC):
                 call()
 
     def _stop(self) -> None:
+        self._cancel()
+        if self._kept_with is not None:
+            self._kept_with.discard(self)
+
+    def _cancel(self) -> None:
+        """Cancels the timers, and the keep-alive that is on its way."""
         for timer in (self._timer, self._alarm):
             if timer is not None:
                 timer.cancel()
@@ -220,3 +247,23 @@ class KeptAlive(abc.ABC):
         asked, self._asked = self._asked, None
         if asked is not None and not asked.done():
             asked.cancel()
+
+
+_kept: WeakKeyDictionary[asyncio.AbstractEventLoop, WeakSet[KeptAlive]] = WeakKeyDictionary()
+"""The leases that each event loop keeps alive. One timer serves all of them."""
+
+
+def _slept_s(loop: asyncio.AbstractEventLoop) -> float:
+    """Returns a number that grows by the seconds for which the machine sleeps."""
+    return steady_s() - loop.time()
+
+
+def _look_for_sleep(loop: asyncio.AbstractEventLoop, slept_before_s: float) -> None:
+    if not _kept[loop]:
+        del _kept[loop]
+        return
+    slept_s = _slept_s(loop)
+    loop.call_later(LOOK_S, _look_for_sleep, loop, slept_s)
+    if slept_s - slept_before_s > SOON_S:
+        for lease in list(_kept[loop]):
+            lease._woke()

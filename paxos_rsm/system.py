@@ -1,4 +1,4 @@
-"""What differs between operating systems. No other module asks which system it runs on."""
+"""What differs between operating systems. Only ``steady_clock``, which clients need, also asks for the system."""
 
 import errno
 import os

@@ -19,6 +19,7 @@ from paxos_rsm.client.commands import (
 from paxos_rsm.client.core import Core
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.kept_alive import KeptAlive
+from paxos_rsm.steady_clock import steady_s
 
 TIME_TO_LIVE = "/paxos_rsm.v1.Lease/LeaseTimeToLive"
 LEASES = "/paxos_rsm.v1.Lease/LeaseLeases"
@@ -103,7 +104,7 @@ class AsyncLease(KeptAlive):
         if self._requested:
             raise InvalidArgument(f"lease {self.id:x} was granted before; create a new one")
         number = self.id or new_lease_id()
-        sent_at = asyncio.get_running_loop().time()
+        sent_at = steady_s()
         command = kv_command("lease_grant", ID=number, TTL=self.ttl_s)
         granting = self._core.session.submit(command, self._timeout_s if timeout_s is None else timeout_s)
         is_own, self.id, self._requested = not self.id, number, True

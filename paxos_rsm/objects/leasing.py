@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Generic, Protocol, Self
 from paxos_rsm.clean_up import CleanUp, result_of
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.kept_alive import KeptAlive
+from paxos_rsm.steady_clock import steady_s
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -75,7 +76,7 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         if self._requested:
             raise InvalidArgument(f"lease {self.id:x} was granted before; create a new one")
         self._requested = True
-        sent_at = asyncio.get_running_loop().time()
+        sent_at = steady_s()
         granted = self._clean_up.keep(self._call())
         try:
             leased = await result_of(granted)

@@ -7,10 +7,7 @@ from typing import Protocol
 
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Envelope
-
-HAS_STEADY_CLOCK = hasattr(time, "CLOCK_BOOTTIME")
-"""Whether this platform has a clock that continues while the machine sleeps. Read leases need it."""
-_STEADY_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+from paxos_rsm.steady_clock import steady_s
 
 
 class Peers(Protocol):
@@ -46,7 +43,7 @@ class Clock:
 
     def read_us(self) -> int:
         """Returns microseconds of a clock that never pauses, for read leases (paxos/read_leases.py)."""
-        return time.clock_gettime_ns(_STEADY_CLOCK) // 1_000
+        return int(steady_s() * 1_000_000)
 
     def day_ms(self) -> int:
         """Returns the milliseconds since 1970. This clock may be wrong, and set back."""

@@ -19,9 +19,9 @@ from paxos_rsm.replica.forming import InitialCluster
 from paxos_rsm.replica.founding import recovered_node
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.replica_settings import ReplicaSettings
-from paxos_rsm.replica.surroundings import HAS_STEADY_CLOCK
 from paxos_rsm.server.joining import check_founder, first_members
 from paxos_rsm.server.tls_setup import peer_tls
+from paxos_rsm.steady_clock import HAS_STEADY_CLOCK
 from paxos_rsm.storage.base import LogWriter
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.files import FileSystem, RealFiles

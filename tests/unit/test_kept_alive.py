@@ -4,8 +4,11 @@ import asyncio
 
 import pytest
 
+from paxos_rsm import kept_alive
 from paxos_rsm.errors import LeaseLost, Unavailable
 from paxos_rsm.kept_alive import KeptAlive
+from paxos_rsm.steady_clock import steady_s
+from tests.unit.server.fakes import until
 
 
 class Played(KeptAlive):
@@ -20,7 +23,7 @@ class Played(KeptAlive):
         self.answers = list(answers)
 
     async def grant(self):
-        self._renewed(asyncio.get_running_loop().time())
+        self._renewed(kept_alive.steady_s())
         return self
 
     async def revoke(self):
@@ -77,7 +80,7 @@ async def test_time_that_passes_without_a_timer():
         assert not lease.alive
         assert lease.lost.is_set()
     late = Played()
-    late._renewed(asyncio.get_running_loop().time() - 3)
+    late._renewed(steady_s() - 3)
     with pytest.raises(LeaseLost, match="the answer took longer than its 3 s"):
         late.check()
 
@@ -86,7 +89,40 @@ async def test_leases_that_were_granted_at_different_times_are_renewed_together(
     whole = asyncio.get_running_loop().time() // 0.3 * 0.3
     leases = [Played() for _ in range(2)]
     for lease, sent_at in zip(leases, (whole, whole + 0.04), strict=True):
-        lease._renewed(sent_at)
+        lease._renewed(sent_at + steady_s() - asyncio.get_running_loop().time())
     assert leases[0]._timer.when() == leases[1]._timer.when() == pytest.approx(whole + 0.9), "about a third"
     for lease in leases:
         await lease.revoke()
+
+
+@pytest.fixture
+def sleep(monkeypatch):
+    """Returns a function that lets the machine sleep: the clock of the event loop does not see that time."""
+    slept = []
+    monkeypatch.setattr(kept_alive, "steady_s", lambda: steady_s() + sum(slept))
+    monkeypatch.setattr(kept_alive, "LOOK_S", 0.001)
+    monkeypatch.setattr(Played, "ttl_s", 3_000)
+    return slept.append
+
+
+async def test_a_lease_is_not_alive_after_a_long_sleep(sleep):
+    async with Played() as lease:
+        sleep(3_000)
+        assert not lease.alive
+
+
+async def test_work_is_cancelled_after_a_long_sleep_although_no_timer_of_the_lease_is_due(sleep):
+    async with Played() as lease:
+        work = asyncio.Event().wait()
+        asyncio.get_running_loop().call_soon(sleep, 3_000)
+        with pytest.raises(LeaseLost, match="no keep-alive of it was acknowledged"):
+            await lease.guard(work)
+
+
+async def test_a_lease_is_renewed_at_once_after_a_short_sleep(sleep):
+    async with Played(3_000) as lease:
+        sleep(2_900)
+        await until(lambda: not lease.answers and not lease._asked)
+        sleep(2_900)
+        assert lease.alive
+    await until(lambda: asyncio.get_running_loop() not in kept_alive._kept)  # it stops looking

@@ -15,6 +15,7 @@ from paxos_rsm import (
     TimeToLive,
 )
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.steady_clock import steady_s
 
 
 def requests(cluster, kind):
@@ -98,13 +99,12 @@ async def test_it_keeps_itself_alive_until_the_servers_say_that_it_has_ended(kv,
 
 
 async def test_time_counts_from_the_sending(kv, cluster, server):
-    loop = asyncio.get_running_loop()
     await kv.put("k", "v")
     server.working.clear()
-    before = loop.time()
+    before = steady_s()
     granting = asyncio.create_task(kv.lease(60).grant())
     await server.until(lambda: len(server.frames) == 2)
-    sent_by = loop.time()
+    sent_by = steady_s()
     await asyncio.sleep(0.2)
     server.working.set()
     lease = await granting
