@@ -730,7 +730,9 @@ class Node:
 
     def _forward(self, sender: NodeId, message: m.Forward) -> None:
         if self.proposer.leading:
-            self.proposer.offer(message.frames)
+            taken = self.proposer.offer(message.frames)
+            if taken < len(message.frames):
+                self._core.out.ready.dropped_frames += tuple(message.frames[taken:])
             return
         next_hop = self.election.next_hop()
         if message.hops == 0 and next_hop is not None and next_hop != sender:

@@ -91,6 +91,8 @@ class Proposer:
         self._recovered: deque[Entry] = deque()
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
+        self.queued_count = 0
+        """Number of frames that the queue has ever taken."""
         self._announced: Slot = 0
         """The highest watermark that was sent to the other members."""
         self._proposed_at = 0
@@ -260,7 +262,13 @@ class Proposer:
                 taken += 1
         self._waiting.extend(frames[:taken])
         self._waiting_bytes += size
+        self.queued_count += taken
         return taken
+
+    @property
+    def dequeued_count(self) -> int:
+        """Number of frames that have left the queue, for a slot or with the end of a leadership."""
+        return self.queued_count - len(self._waiting)
 
     def may_change(self) -> bool:
         """Whether the members may be changed: an entry of this ballot is decided, and no change is in progress."""

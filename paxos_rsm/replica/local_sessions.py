@@ -5,7 +5,10 @@ Resending is safe, because commands are executed once. Frames are sent in order,
 
 **A time-out alone resends nothing**, because that would delay late frames even more. Instead, the session sends a
 *probe*: an empty frame that names the end of what was sent. Its outcome in the log says whether the frames before it
-have arrived. The time between probes doubles, but stays short enough to keep the session alive.
+have arrived. The time between probes doubles.
+
+**Signs of life.** The leader expires a session of which it gets no frame (``expiry.py``). So a session that has sent
+nothing for a quarter of its time-out sends an empty frame, whatever it waits for.
 
 **Large frames wait here** while frames of this server take up ``1 / LOG_SHARE`` of the limit on their way through the
 log. So small frames of other sessions are never behind more than that. Sessions with waiting frames take turns: one of
@@ -80,7 +83,8 @@ class LocalSession:
         """First command of the last gap. Frames were resent for it ``mended`` times, last at tick ``mended_at``."""
         self.mended = 0
         self.mended_at = 0
-        self.active_at = 0
+        self.sent_at: float = -math.inf
+        """Tick at which this server last sent a frame of the session."""
         self.timeout_ms = owner.settings.session_timeout_ms
         self.last_seq = 0
         """Last command that this server knows to be executed."""
@@ -119,10 +123,10 @@ class LocalSession:
             self.waits_since = owner.ticks.now
         self.pending.append(Pending(frame, first_seq, first_seq + count, owner.clock()))
         owner.pending_bytes += len(frame)
-        self.active_at = owner.ticks.now
         if self.postponed or (len(frame) > SMALL_FRAME_BYTES and not owner.has_room(frame)):
             owner.postpone(self)
         else:
+            self.sent_at = owner.ticks.now
             owner.send(frame)
 
     def close(self) -> None:
@@ -175,6 +179,9 @@ class LocalSessions:
     def __len__(self) -> int:  # not simulated: only services use it
         return len(self._by_number) + len(self._by_nonce)
 
+    def __contains__(self, number: object) -> bool:
+        return number in self._by_number
+
     def pending_frames(self) -> int:  # not simulated: only services use it
         """Returns the number of frames without a result."""
         return sum(len(session.pending) for session in self._by_number.values())
@@ -193,12 +200,16 @@ class LocalSessions:
         session = LocalSession(self, sink, 0, nonce)
         session.timeout_ms = timeout_ms or self.settings.session_timeout_ms
         session.caller = caller
+        session.sent_at = self.ticks.now
         self._by_nonce[nonce] = session
         self._send_registration(session)
         return session
 
     def resume(self, sink: SessionSink, number: int) -> LocalSession:
-        """Attaches an existing session. An older sink of the session on this server gets an error."""
+        """Attaches an existing session. An older sink of the session on this server gets an error.
+
+        The next tick sends a sign of life, because the session may have been silent for most of its time-out.
+        """
         older = self._by_number.get(number)
         if older is not None:
             self.detach(older)
@@ -206,7 +217,6 @@ class LocalSessions:
                 Unavailable(f"session {number:x} was opened again on another stream; this one ends")
             )
         session = LocalSession(self, sink, number, 0)
-        session.active_at = self.ticks.now
         self._by_number[number] = session
         return session
 
@@ -267,7 +277,7 @@ class LocalSessions:
             if not self.has_room(frame):
                 return
             session.postponed -= 1
-            session.waits_since = self.ticks.now
+            session.sent_at = session.waits_since = self.ticks.now
             del sessions[session]
             if session.postponed:
                 sessions[session] = None  # behind the others
@@ -311,24 +321,21 @@ class LocalSessions:
         for session in list(self._by_number.values()):
             if session.pending and is_queued:
                 session.waits_since = now
-            elif session.pending:
-                # At least four frames in each session time-out, as for an idle session.
-                quarter = max(1, session.timeout_ms // (4 * self.settings.tick_ms))
-                if now - session.waits_since >= min(patience_ticks << session.asked, quarter):
-                    session.asked = min(session.asked + 1, DOUBLINGS_MAX)
-                    session.waits_since = now
-                    sent = len(session.pending) - session.postponed
-                    self._say(session, session.pending[sent - 1].end_seq if sent else 0)
-            elif (now - session.active_at) * self.settings.tick_ms * 4 >= session.timeout_ms:
-                session.active_at = now
-                self._say(session, 0)
+            elif session.pending and now - session.waits_since >= patience_ticks << session.asked:
+                session.asked = min(session.asked + 1, DOUBLINGS_MAX)
+                self._say(session)
+            elif (now - session.sent_at) * self.settings.tick_ms * 4 >= session.timeout_ms:
+                self._say(session)
         for session in self._by_nonce.values() if not is_queued else ():
             if now - session.waits_since >= patience_ticks << session.asked:
                 session.asked = min(session.asked + 1, DOUBLINGS_MAX)
                 self._send_registration(session)
 
-    def _say(self, session: LocalSession, end_seq: int) -> None:
-        """Sends an empty frame, which keeps the session alive. With ``end_seq`` it probes for all commands below."""
+    def _say(self, session: LocalSession) -> None:
+        """Sends an empty frame, which keeps the session alive and probes for all commands that were sent."""
+        session.sent_at = session.waits_since = self.ticks.now
+        sent = len(session.pending) - session.postponed
+        end_seq = session.pending[sent - 1].end_seq if sent else 0
         self.outgoing.append(encode_frame(Frame(session=session.session, first_seq=end_seq)))
 
     # ---- results ---------------------------------------------------------------------------------------------
@@ -370,7 +377,6 @@ class LocalSessions:
         if session is not None:
             session.session = outcome.session
             session.asked = 0
-            session.active_at = self.ticks.now
             self._by_number[outcome.session] = session
             session.sink.opened(outcome.session, 1)
 
@@ -421,6 +427,7 @@ class LocalSessions:
 
     def _mend(self, session: LocalSession, next_seq: int) -> None:
         """Resends all frames, unless that was done recently for the same reason."""
+        session.sent_at = self.ticks.now  # the resends are its signs of life
         if session.mended_seq != next_seq:
             session.mended_seq, session.mended = next_seq, 0
         elif self.ticks.now - session.mended_at < MEND_PATIENCE_TICKS << session.mended:

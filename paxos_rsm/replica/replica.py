@@ -39,7 +39,7 @@ from paxos_rsm.paxos.ready import ReadGranted, Write, WriteCompacted, WriteDecid
 from paxos_rsm.paxos.types import Ballot, Batch, Entry, NodeId, Route, Slot, split_frames
 from paxos_rsm.replica.api import SessionSink
 from paxos_rsm.replica.comparison import Comparison, Difference, Verdict
-from paxos_rsm.replica.expiry import Expiry
+from paxos_rsm.replica.expiry import Backlog, Expiry
 from paxos_rsm.replica.local_sessions import LocalSession, LocalSessions, expired_sentence
 from paxos_rsm.replica.member_requests import MemberRequests
 from paxos_rsm.replica.notices import Notices
@@ -109,6 +109,7 @@ class Replica:
         self.ticks = node.ticks
         self.local = LocalSessions(settings, node.ticks, now, ask_turn)
         self._expiry = Expiry(node.ticks, settings.tick_ms)
+        self._backlog = Backlog(node.ticks, node.proposer)
         self.timers = Timers(node.ticks, settings.tick_ms, None if notices is None else notices.time_ms)
         self.timer_requests = TimerRequests(self, peers)
         self.member_requests = MemberRequests(node, settings.resend_ticks)
@@ -243,7 +244,8 @@ class Replica:
         leading, route = self.node.proposer.leading, self.node.route
         mine = leading and route == self._frames_sent_by
         self.local.tick(self.settings.resend_ticks, mine)
-        expired = self._expiry.tick(leading, self.machine)
+        lag_ticks = self._backlog.lag_ticks(self.machine.applied_slot)
+        expired = self._expiry.tick(leading, self.machine, lag_ticks, self.local)
         run_out: list[bytes] = []
         if not self.node.log.waits_for_state:
             # While the state is being replaced, the machine must not be used. Timers only run longer.
@@ -335,6 +337,8 @@ class Replica:
             self._new_reads = []
             node.read(self._next_read)
         ready = node.ready(clock_us)
+        if ready.dropped_frames:
+            self._expiry.dropped(ready.dropped_frames)
         if ready.change_replies:
             self.member_requests.answered(ready.change_replies)
         self.member_requests.decided()

@@ -152,4 +152,35 @@ SESSIONS = (
         why="a unary call counts as not executed if the server's session ends before its result arrives",
         tests=LEARNED_LATE,
     ),
+    Mutant(
+        name="backlog-counts-as-silence",
+        at="replica.expiry:Expiry.tick",
+        old="now - lag_ticks - since",
+        new="now - since",
+        rule="a connected client keeps its session",
+        why="a session expires while its signs of life wait in the leader's queue",
+        tests=("tests/unit/replica/test_expiry.py::test_an_idle_session_outlasts_disks_that_stand_still",),
+    ),
+    Mutant(
+        name="dropped-frames-show-no-life",
+        at="replica.expiry:Expiry.dropped",
+        old="self._seen.pop(frame.session, None)",
+        new="pass",
+        rule="a connected client keeps its session",
+        why="a session expires because the leader's full queue has dropped its signs of life",
+        tests=(
+            "tests/unit/replica/test_expiry.py::test_under_overload_only_the_session_of_a_client_that_is_gone_expires",
+        ),
+    ),
+    Mutant(
+        name="leader-expires-attached-sessions",
+        at="replica.expiry:Expiry.tick",
+        old="or info.session in attached",
+        new="",
+        rule="a connected client keeps its session",
+        why="a session expires while its large frames wait for room at the leader",
+        tests=(
+            "tests/unit/replica/test_expiry.py::test_sessions_stay_while_their_large_frames_wait_for_room",
+        ),
+    ),
 )

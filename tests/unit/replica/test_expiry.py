@@ -1,9 +1,14 @@
+from dataclasses import replace
+
+import pytest
+
 from paxos_rsm.codec.frames import decode_frame
 from paxos_rsm.machines.frames import Expire
 from paxos_rsm.machines.sessions import SessionInfo
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.replica.expiry import Expiry
-from tests.unit.replica.harness import pass_ticks
+from tests.unit.paxos.harness import SETTINGS
+from tests.unit.replica.harness import Servers, pass_ticks
 
 TICK_MS = 250
 TIMEOUT_MS = 3_000
@@ -45,3 +50,91 @@ def test_only_a_leader_watches_and_a_new_one_starts_afresh():
     assert ticks_until_expiry(expiry, sessions, 1, leading=False) is None
     again = ticks_until_expiry(expiry, sessions, 100)
     assert again * TICK_MS >= TIMEOUT_MS
+
+
+# ---- whole replicas, with ticks of 25 ms ---------------------------------------------------------------------
+
+SESSION_TICKS = 200
+
+
+def elected(protocol=SETTINGS, **settings):
+    servers = Servers(3, protocol, session_timeout_ms=SESSION_TICKS * 25, **settings)
+    servers.elect()
+    return servers
+
+
+def exists(servers, client):
+    return servers[servers.leader].machine.session(client.sink.session) is not None
+
+
+def run_with_slow_disks(servers, syncs, ticks_each=20, before_each=lambda: None):
+    servers.slow_disks = set(servers.servers)
+    for _ in range(syncs):
+        before_each()
+        servers.run(ticks_each)
+        for number in servers.servers:
+            servers.sync(number)
+            servers.turn(number)
+        servers.deliver_all()
+
+
+@pytest.mark.parametrize("is_at_leader", [True, False])
+def test_sessions_stay_while_their_large_frames_wait_for_room(is_at_leader):
+    servers = elected(pending_bytes_max=1 << 20)
+    clients = [servers.open(servers.leader if is_at_leader else servers.others[0]) for _ in range(14)]
+    servers.slow_disks = set(servers.servers)
+    for client in clients:
+        client.submit(1, bytes(70_000))
+    run_with_slow_disks(servers, 20)
+    assert [(len(each.sink.answers), each.sink.errors) for each in clients] == [(1, [])] * 14
+
+
+def test_an_idle_session_outlasts_disks_that_stand_still():
+    servers = elected()
+    idle, busy = servers.open(servers.others[0]), servers.open(servers.leader)
+    servers.slow_disks = set(servers.servers)
+    busy.submit(1, b"waits for the disks")
+    run_with_slow_disks(servers, 1, SESSION_TICKS + 60)
+    servers.slow_disks = set()
+    servers.run(20)
+    assert exists(servers, idle)
+
+
+@pytest.mark.parametrize("queue_frames", [1_000, 4], ids=["a long queue", "a full queue"])
+def test_under_overload_only_the_session_of_a_client_that_is_gone_expires(queue_frames):
+    """The log takes one frame for each sync, and gets two."""
+    frame_bytes = 1_000
+    protocol = replace(
+        SETTINGS, window_slots=1, entry_bytes_max=1_500, waiting_bytes_max=queue_frames * frame_bytes
+    )
+    servers = elected(protocol)
+    follower = servers.others[0]
+    idle, gone, busy = servers.open(follower), servers.open(follower), servers.open(servers.leader)
+    gone.handle.close()
+    numbers = iter(range(1, 1_000))
+
+    def submit_two():
+        for _ in range(2):
+            busy.submit(next(numbers), bytes(frame_bytes - 18))
+
+    run_with_slow_disks(servers, 60, before_each=submit_two)
+    servers.slow_disks = set()
+    assert exists(servers, idle)
+    servers.run(20)
+    assert (exists(servers, idle), exists(servers, busy)) == (True, True)
+    servers.run(SESSION_TICKS + 50 if queue_frames == 4 else 0)  # its Expire has found no room either
+    assert not exists(servers, gone)
+
+
+def test_a_session_stays_that_is_opened_again_shortly_before_its_time_is_over():
+    servers = elected()
+    first, second = servers.others
+    client = servers.open(first)
+    client.handle.close()
+    leader = servers[servers.leader]
+    while client.sink.session not in leader._expiry._seen:
+        servers.run()
+    servers.run(SESSION_TICKS - 10)
+    again = servers.open(second, client.sink.session)
+    servers.run(SESSION_TICKS)
+    assert (exists(servers, again), again.sink.errors) == (True, [])

@@ -227,6 +227,18 @@ def test_an_idle_session_shows_that_it_lives(sessions):
     assert (word.session, list(word.commands)) == (NUMBER, [])
 
 
+def test_a_session_shows_life_while_its_server_applies_old_frames_of_it(sessions):
+    """The leader has applied them long ago, and has heard nothing since."""
+    session, _ = opened(sessions)
+    for seq in range(1, 21):
+        session.submit(b"frame", seq, 1)
+    take(sessions)
+    for seq in range(1, 11):
+        sessions.applied(Executed(NUMBER, seq, [b"result"], seq + 1))
+        harness.pass_ticks(sessions, 1, 1000)
+    assert [decode_frame(frame).first_seq for frame in take(sessions)] == [21]
+
+
 def test_a_session_with_a_time_out_of_its_own_shows_life_by_it(sessions):
     sessions.register(Sink(), 78, timeout_ms=1_200)
     (frame,) = take(sessions)
