@@ -194,6 +194,13 @@ CLOCK, VERSION = -1, -2
 """Timers that no machine can set; see :class:`VersionedStateMachine`."""
 
 
+TWIN = 1 << 64
+"""Clients choose the numbers of leases, so a lease may have the negative number of an object's timer. Servers know such
+a lease as a *twin*, by its number plus TWIN. The log has only the number."""
+FOR_TWIN, NOT_FOR_TWIN = 1 << 63, 1 << 62
+"""Bits in the arming of a time-out that say which of the two it ends. Without them, it is for both."""
+
+
 @runtime_checkable
 class VersionedStateMachine(TimedStateMachine, Protocol):
     """A state machine whose code changes between releases, or that needs the time of day.

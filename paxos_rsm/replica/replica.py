@@ -46,7 +46,7 @@ from paxos_rsm.replica.notices import Notices
 from paxos_rsm.replica.replica_settings import ReplicaSettings
 from paxos_rsm.replica.surroundings import Peers
 from paxos_rsm.replica.timer_requests import TimerRequests
-from paxos_rsm.replica.timers import Timers
+from paxos_rsm.replica.timers import TWINS_LEVEL, Timers
 from paxos_rsm.replica.transfer import SnapshotTask, Transfer
 from paxos_rsm.structs import mutable
 
@@ -110,7 +110,12 @@ class Replica:
         self.local = LocalSessions(settings, node.ticks, now, ask_turn)
         self._expiry = Expiry(node.ticks, settings.tick_ms)
         self._backlog = Backlog(node.ticks, node.proposer)
-        self.timers = Timers(node.ticks, settings.tick_ms, None if notices is None else notices.time_ms)
+        self.timers = Timers(
+            node.ticks,
+            settings.tick_ms,
+            None if notices is None else notices.time_ms,
+            lambda: peers.least_level() >= TWINS_LEVEL,
+        )
         self.timer_requests = TimerRequests(self, peers)
         self.member_requests = MemberRequests(node, settings.resend_ticks)
         self.transfer = Transfer(

@@ -25,6 +25,9 @@ class Peers(Protocol):
     def all_know(self, message: type) -> bool:
         """Whether every connected server knows this message."""
 
+    def least_level(self) -> int:
+        """Returns the lowest protocol level of the members; 0 while one of them is not up."""
+
     def least_versions(self) -> Mapping[int, int]:
         """Returns the lowest versions of the members' state machines, by timer; 0 while one member is not up."""
 

@@ -19,7 +19,7 @@ from dataclasses import field
 from heapq import heappop, heappush
 
 from paxos_rsm.codec.frames import timeouts_frame
-from paxos_rsm.machines.base import CLOCK, OneShot, Timeout, Timer
+from paxos_rsm.machines.base import CLOCK, FOR_TWIN, NOT_FOR_TWIN, TWIN, OneShot, Timeout, Timer
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.paxos.types import Ballot
@@ -34,6 +34,8 @@ REPEAT_MS = 1_000
 """Milliseconds after which a time-out that has not been applied is proposed again."""
 CLOCKS_MS = 5_000
 """Maximum difference between the servers' clocks for which a time-out makes up. Commands see the time of any server."""
+TWINS_LEVEL = 5
+"""The protocol level from which members know the marks of twins in time-outs."""
 NOT_RESTARTED = -1
 """In place of the remaining time of a timer that must be armed again in the log."""
 
@@ -65,8 +67,18 @@ class _Watched:
 class Timers:
     """All timers of the state machine, as measured by one server."""
 
-    def __init__(self, ticks: Ticks, tick_ms: int, read_day_ms: Callable[[], int] | None = None) -> None:
-        """``read_day_ms`` returns the milliseconds since 1970, for a VersionedStateMachine."""
+    def __init__(
+        self,
+        ticks: Ticks,
+        tick_ms: int,
+        read_day_ms: Callable[[], int] | None = None,
+        all_know_twins: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """``read_day_ms`` returns the milliseconds since 1970, for a VersionedStateMachine.
+
+        ``all_know_twins`` returns whether all members have TWINS_LEVEL.
+        """
+        self._all_know_twins = all_know_twins
         self.ticks = ticks
         self._tick_ms = tick_ms
         self._watched: dict[int, _Watched] = {}
@@ -119,7 +131,7 @@ class Timers:
                     next_queue, ticks_now = self._by_ticks, self.ticks.now
                     due = ticks_now + self._repeat_ticks
                     if leading:
-                        run_out.append(Timeout(number, watched.armed))
+                        run_out += self._timeouts(number, watched.armed, machine)
                         watched.restartable_in = None
                         if watched.once is not None:  # not simulated: the store sets only leases
                             day_ms = max(day_ms, min(watched.once.due_ms, self._by_day.now + CLOCKS_MS))
@@ -136,9 +148,22 @@ class Timers:
         time = [] if self._read_day_ms is None else [timeouts_frame([Timeout(CLOCK, day_ms)])]
         return [*time, timeouts_frame(run_out)]
 
+    def _timeouts(self, number: int, armed: int, machine: SessionMachine) -> list[Timeout]:
+        """Returns the time-out of a timer, or none while an older member would also apply it to another timer."""
+        is_twin = number >= TWIN // 2
+        if is_twin or number + TWIN in self._watched:  # not simulated: the store has no objects
+            number, other = (number - TWIN, number - TWIN) if is_twin else (number, number + TWIN)
+            rival = self._watched.get(other)
+            if self._all_know_twins():
+                armed += FOR_TWIN if is_twin else NOT_FOR_TWIN
+            elif machine.is_armed(other) and (rival is None or rival.armed == armed):
+                return []
+        return [Timeout(number, armed)]
+
     def restart(self, timer: int, ballot: Ballot) -> int:
         """Restarts a timer in the memory of the leader of ``ballot``. Returns its time, or NOT_RESTARTED."""
-        watched = self._watched.get(timer)
+        # Clients name the timer, and a negative number may be that of an object's.
+        watched = self._watched.get(timer) if timer >= 0 else None
         if watched is None or watched.restartable_in != ballot:
             return NOT_RESTARTED
         watched.since = self.ticks.now
@@ -148,7 +173,7 @@ class Timers:
     def remaining_ms(self, timer: int, machine: SessionMachine) -> int:
         """Returns the milliseconds left on a timer, as measured here; 0 if there is none that can be renewed."""
         self._take_armed(machine)
-        watched = self._watched.get(timer)
+        watched = self._watched.get(timer + TWIN) or self._watched.get(timer)
         if watched is None:
             return 0
         return 0 if watched.once else max(0, self._due(watched) - self.ticks.now) * self._tick_ms

@@ -736,6 +736,9 @@ class SimServer:
     def all_know(self, message: type) -> bool:
         return self._network.all_know(self.number, message)
 
+    def least_level(self) -> int:
+        return LEVEL if self._all_are_new else 0
+
     def least_versions(self) -> Mapping[int, int]:
         return {
             timer: version if self._all_are_new else 1 for timer, version in self._watched.versions.items()

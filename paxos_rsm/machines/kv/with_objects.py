@@ -23,7 +23,19 @@ from zlib import crc32
 import msgspec
 
 from paxos_rsm.errors import ConfigError, MachineFailed
-from paxos_rsm.machines.base import CLOCK, VERSION, Caller, NewForm, OneShot, Position, Timeout, Timer
+from paxos_rsm.machines.base import (
+    CLOCK,
+    FOR_TWIN,
+    NOT_FOR_TWIN,
+    TWIN,
+    VERSION,
+    Caller,
+    NewForm,
+    OneShot,
+    Position,
+    Timeout,
+    Timer,
+)
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.machines.kv.machine import CommandCodec, KeyValueMachine
 from paxos_rsm.machines.kv.store_snapshot import MAGIC_OBJECTS
@@ -204,16 +216,23 @@ class StoreWithObjects(KeyValueMachine):
         return True in [machine.has_read_time() for machine in self._existing().values()]  # asks each of them
 
     def take_timers(self) -> Sequence[Timer | OneShot]:
-        """See TimedStateMachine. The timers of objects have negative numbers."""
-        armed: list[Timer | OneShot] = list(super().take_timers())
+        """See TimedStateMachine. The timers of objects have negative numbers, and leases with those are twins."""
+        armed = [
+            each._replace(timer=each.timer + TWIN) if self._is_reserved(each.timer) else each
+            for each in super().take_timers()
+        ]
         for timers, machine in self._by_timer.items():
             if machine.exists:  # before that, not all servers would execute the time-out
                 armed += [each._replace(timer=timers - each.timer) for each in machine.take_timers()]
         return armed
 
     def is_armed(self, timer: int) -> bool:
+        if self._is_reserved(timer - TWIN):
+            return super().is_armed(timer - TWIN)
+        if not self._is_reserved(timer) and super().is_armed(timer):
+            return True
         machine, number = self._timer(timer)
-        return super().is_armed(timer) if machine is None else machine.is_armed(number)
+        return machine is not None and (not number or machine.is_armed(number))  # 0 reports the version
 
     def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
         """See TimedStateMachine and VersionedStateMachine."""
@@ -225,9 +244,9 @@ class StoreWithObjects(KeyValueMachine):
             if timeout.timer == CLOCK:
                 for each in self._existing().values():
                     each.time_out([timeout], at)
-            elif machine is not None and (number or timeout.armed):  # 0: not all members have the class
-                is_form = isinstance(timeout, NewForm)
-                machine.time_out([timeout if is_form else Timeout(number or VERSION, timeout.armed)], at)
+            elif machine is not None and (number or 0 < timeout.armed < FOR_TWIN):  # 0: not all have it
+                is_form, armed = isinstance(timeout, NewForm), timeout.armed & ~NOT_FOR_TWIN
+                machine.time_out([timeout if is_form else Timeout(number or VERSION, armed)], at)
 
     def announcements(
         self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
@@ -237,6 +256,10 @@ class StoreWithObjects(KeyValueMachine):
             machine.announcement(timers, versions[timers], others, is_alone=False)
             for timers, machine in self._by_timer.items()
         ]
+
+    def _is_reserved(self, timer: int) -> bool:
+        """Whether an object may give this number to a timer."""
+        return -(-timer >> TIMER_BITS << TIMER_BITS) in self._by_timer
 
     def _timer(self, timer: int) -> tuple[ObjectMachine | None, int]:
         """Returns the object that has a timer, and the number that the object has given it."""

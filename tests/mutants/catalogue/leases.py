@@ -170,4 +170,24 @@ LEASES = (
         rule="a lease takes its keys with it",
         why="a lease that ends deletes only the first of its keys",
     ),
+    Mutant(
+        name="time-out-for-both-twins",
+        at="replica.timers:Timers._timeouts",
+        old="armed += FOR_TWIN if is_twin else NOT_FOR_TWIN",
+        new="pass",
+        rule="a time-out is never early",
+        why="the timer of an object ends a lease with the same number, and the other way round",
+        tests=(
+            "tests/unit/machines/kv/test_with_objects.py::test_a_lease_with_any_id_and_a_timer_end_each_at_its_own_time",
+        ),
+    ),
+    Mutant(
+        name="sleep-does-not-count",
+        at="kept_alive:KeptAlive.alive",
+        old="steady_s() < self._deadline",
+        new="asyncio.get_running_loop().time() < self._deadline",
+        rule="a holder believes in a lease no longer than the cluster",
+        why="a machine that has slept believes that it still holds its locks",
+        tests=("tests/unit/test_kept_alive.py::test_a_lease_is_not_alive_after_a_long_sleep",),
+    ),
 )

@@ -9,21 +9,26 @@ from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.session import NOT_EXECUTED
 from paxos_rsm.client.txn import txn_command
 from paxos_rsm.codec.etcd_database import read_objects, read_store
+from paxos_rsm.codec.frames import decode_frame
 from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.errors import InvalidArgument, MachineFailed
-from paxos_rsm.machines.base import CLOCK, Caller, Position, Timeout
+from paxos_rsm.machines.base import CLOCK, FOR_TWIN, Caller, Position, Timeout
 from paxos_rsm.machines.kv.access_commands import AddRole, GrantPermission, GrantRole, Permission
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.store_snapshot import slices_of
-from paxos_rsm.machines.kv.types import Put, Range
-from paxos_rsm.machines.kv.with_objects import StoreWithObjects
+from paxos_rsm.machines.kv.types import LeaseGrant, Put, Range
+from paxos_rsm.machines.kv.with_objects import StoreWithObjects, _timers_of
 from paxos_rsm.machines.object_folder import ObjectFolder
 from paxos_rsm.machines.object_machine import ObjectMachine
+from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.objects import Replicated, command, shapes
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.remote import AsyncObject
 from paxos_rsm.objects.shapes import PIECE_ITEMS, pieces
+from paxos_rsm.paxos.core import Ticks
+from paxos_rsm.paxos.types import Ballot
+from paxos_rsm.replica.timers import NOT_RESTARTED, TWINS_LEVEL, Timers
 from paxos_rsm.server.identity import SERVER
 from paxos_rsm.testing import InProcessCluster
 from tests.databases import database_of, opened
@@ -129,6 +134,94 @@ def test_the_first_timers_of_an_object_begin_when_all_servers_have_it():
     [timer] = known_to_all(machine).take_timers()
     machine.time_out([Timeout(timer.timer, timer.armed)], AT)
     assert machine.objects["bell"].object.rings == 1
+
+
+BELL = _timers_of("bell")
+"""The number that reports the version of the bell. Its first timer has the one below."""
+
+
+class Leader:
+    """Measures the timers of a machine in ticks of a second, and applies their time-outs."""
+
+    BALLOT = Ballot(1, 1)
+
+    def __init__(self, machine, level=5):
+        self.level = level
+        self.timers = Timers(Ticks(), 1_000, all_know_twins=lambda: self.level >= TWINS_LEVEL)
+        self.sessions = SessionMachine(machine, decode_frame)
+        self.armings = []
+
+    def wait(self, seconds):
+        for _ in range(seconds):
+            self.timers.ticks.now += 1
+            frames = self.timers.tick(self.BALLOT, True, self.sessions)
+            self.armings += [each.armed for frame in frames for each in decode_frame(frame).timeouts]
+            self.sessions.apply_slot(self.sessions.applied_slot + 1, frames)
+
+
+def with_lease_and_timer(lease, lease_s, timer_s):
+    """Both have the arming 1."""
+    machine = known_to_all(store())
+    machine.execute(LeaseGrant(lease_s, lease))
+    call(machine, "bell", "later", timer_s)
+    return machine
+
+
+def have_ended(machine):
+    return not machine.lease_count, machine.objects["bell"].object.rings == 1
+
+
+@pytest.mark.parametrize(
+    "lease", [2**63 - 1, -1, -2, BELL + 1, BELL, BELL - 1, BELL - 2, BELL - 2**31, -(2**62) - 7, -(2**63)]
+)
+@pytest.mark.parametrize(("lease_s", "timer_s"), [(5, 20), (20, 5)])
+def test_a_lease_with_any_id_and_a_timer_end_each_at_its_own_time(lease, lease_s, timer_s):
+    machine = store()
+    machine.restore(with_lease_and_timer(lease, lease_s, timer_s).snapshot())
+    leader = Leader(machine)
+    leader.wait(1)
+    assert leader.timers.remaining_ms(lease, leader.sessions) // 1_000 in range(lease_s, lease_s + 3)
+    leader.wait(10)
+    assert have_ended(machine) == (lease_s == 5, timer_s == 5)
+    leader.wait(15)
+    assert have_ended(machine) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("lease", "ended"),
+    [(-(2**63), (True, True)), (BELL - 2, (True, True)), (BELL, (False, True)), (BELL - 1, (False, False))],
+)
+def test_older_members_get_only_time_outs_that_they_understand(lease, ended):
+    machine = with_lease_and_timer(lease, 5, 5)
+    leader = Leader(machine, level=4)
+    leader.wait(10)
+    assert have_ended(machine) == ended
+    assert set(leader.armings) <= {1}
+    leader.level = 5
+    leader.wait(2)
+    assert have_ended(machine) == (True, True)
+
+
+def test_a_member_that_lacks_the_object_ends_a_twin_too():
+    machine = KeyValueMachine(KvCodec())
+    machine.execute(LeaseGrant(5, BELL))
+    machine.time_out([Timeout(BELL, 1 + FOR_TWIN)], AT)
+    assert not machine.lease_count
+
+
+def test_a_time_out_in_an_old_log_still_ends_both_twins():
+    machine = with_lease_and_timer(BELL - 1, 5, 5)
+    machine.time_out([Timeout(BELL - 1, 1)], AT)
+    assert have_ended(machine) == (True, True)
+
+
+def test_a_keep_alive_does_not_restart_the_timer_of_an_object():
+    machine = known_to_all(store())
+    leader = Leader(machine)
+    leader.wait(1)
+    call(machine, "bell", "later", 5)
+    leader.wait(1)
+    assert leader.timers.restart(BELL - 1, Leader.BALLOT) == NOT_RESTARTED
 
 
 def test_a_snapshot_has_keys_and_objects():
