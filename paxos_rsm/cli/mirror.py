@@ -9,6 +9,11 @@ so the command stops if they differ.
 Several transactions are in flight, and the destination may receive them in any order. So each has two conditions: the
 previous transaction was executed, and this one was not. A call whose answer was lost may have executed it.
 
+A revision with more changes than a transaction may have becomes nested transactions, and its deletions become ranges.
+One that is refused for its size is sent alone, in its smallest form. If that fails, too, the command stops.
+
+All keys of both clusters are compared before the first change is copied, and again before success is reported.
+
 Clients renew their leases at the source only. The command renews those of the destination, so that none expires there.
 A lease that ends at the source is revoked at the destination after its keys were deleted.
 """
@@ -17,9 +22,10 @@ import asyncio
 import contextlib
 import signal
 import time
+from bisect import bisect
 from collections import deque
 from collections.abc import Sequence
-from itertools import groupby, islice
+from itertools import count, groupby, islice, zip_longest
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -34,7 +40,12 @@ if TYPE_CHECKING:
     from paxos_rsm.wire.channel import Call
 
 OPERATIONS_MAX = 128
-"""Maximum number of operations in a transaction, by default."""
+"""Maximum number of operations in a transaction, by default. A nested one may have what its parent leaves."""
+OVER_A_LIMIT = ("request is too large", "message larger than max", "too many operations")
+"""Words with which etcd and our servers refuse a request for its size."""
+PAGE_BYTES = 4 << 20
+PAGE_KEYS_MAX = 10_000
+"""Size that pages of the comparison aim at, and their maximum number of keys."""
 IN_FLIGHT_MAX = 256
 """Maximum number of transactions in flight."""
 PAUSE_S = 0.5
@@ -42,6 +53,7 @@ PAUSE_S = 0.5
 COMPARE_LEASES_S = 5.0
 LEASE_S = 60
 """Time to live of a lease that has ended at the source before it could be copied."""
+START_AGAIN = "It must start from a backup of the source and get no other writes"
 
 
 @subcommand("mirror")
@@ -70,7 +82,8 @@ def mirror(
     It gets the same keys, revisions and leases. Start this command before DESTINATION, because it keeps leases from
     expiring there. Changes of users and roles are not copied.
 
-    Ctrl-C ends the command when DESTINATION has all changes that were made until then.
+    Ctrl-C ends the command when DESTINATION has all changes that were made until then. The exit status is 0 only if
+    all keys of both clusters were compared and are equal.
 
     Examples:
       paxos-rsm mirror --endpoints 10.0.0.9:2379 10.0.0.1:2379,10.0.0.2:2379 --refuse-writes
@@ -111,11 +124,12 @@ async def copy_changes(
 
     source, destination = _Cluster(settings), _Cluster(target)
     unreachable: _Cluster | None = None
+    has_begun = False
     try:
         while True:
             attempt = _Mirror(source, destination, stopping, refuse_writes)
             try:
-                await attempt.run()
+                await attempt.run(is_continued=has_begun)
                 return
             except RpcError as error:
                 failed = destination if destination.has_failed else source
@@ -125,7 +139,7 @@ async def copy_changes(
                     ) from None
                 if attempt.has_begun or failed is not unreachable:
                     click.echo(f"waiting for {failed}: {error.details}", err=True)
-                unreachable = failed
+                unreachable, has_begun = failed, has_begun or attempt.has_begun
                 failed.use_next()
             await asyncio.sleep(PAUSE_S)
     finally:
@@ -216,14 +230,17 @@ class _Mirror:
         self.has_begun = False
         """Whether both clusters were reached."""
 
-    async def run(self) -> None:
-        """Returns when both clusters have the same revision after ``stopping`` was set."""
+    async def run(self, *, is_continued: bool) -> None:
+        """Returns when both clusters have the same keys after ``stopping`` was set. Raises Failure if they differ.
+
+        ``is_continued``: an earlier attempt has compared the keys that the destination started with.
+        """
         from paxos_rsm._proto import watch_pb2
 
         leases = await self._destination.call("Lease/LeaseLeases")
         self._renew_at = {lease.ID: 0.0 for lease in leases.leases}
         await self._keep_leases()
-        await self._check_start()
+        await self._check_start(is_continued)
         watch = await self._source.watch(self._revision + 1)
         reading = asyncio.ensure_future(watch.read())
         events: list[watch_pb2.Event] = []
@@ -240,6 +257,11 @@ class _Mirror:
                 if not reading.done():
                     continue
                 response = watch_pb2.WatchResponse.FromString(reading.result() or b"")
+                if response.compact_revision:
+                    raise Failure(
+                        f"the source has compacted revision {self._revision + 1} before it was copied. Start the "
+                        "destination again from a new backup"
+                    )
                 if response.canceled or not response.header.cluster_id:
                     raise Failure(
                         f"the source has ended the watch: {response.cancel_reason or 'without a reason'}"
@@ -254,12 +276,9 @@ class _Mirror:
         finally:
             reading.cancel()
             watch.cancel()
-        self._compare_leases_at = 0.0
-        self._renew_at = dict.fromkeys(self._renew_at, 0.0)
-        await self._keep_leases()
-        click.echo(f"both clusters are at revision {self._revision}")
+        await self._check_end()
 
-    async def _check_start(self) -> None:
+    async def _check_start(self, is_continued: bool) -> None:
         """Finds the revision to continue from. Raises Failure if the clusters have different keys there."""
         self._revision = await self._revision_of(self._destination)
         newest = await self._revision_of(self._source)
@@ -275,10 +294,57 @@ class _Mirror:
         if len(set(counts)) != 1:
             raise Failure(
                 f"the destination is at revision {self._revision} with other keys than the source, which is at "
-                f"{newest}. It must start from a backup of the source and get no other writes"
+                f"{newest}. {START_AGAIN}"
             )
+        if not is_continued:
+            await self._compare_keys()
         self.has_begun = True
         click.echo(f"copying changes from revision {self._revision + 1} on; the source is at {newest}")
+
+    async def _check_end(self) -> None:
+        """Reports success. Raises Failure if the clusters differ."""
+        await self._compare_keys()
+        self._compare_leases_at = 0.0
+        self._renew_at = dict.fromkeys(self._renew_at, 0.0)
+        await self._keep_leases()
+        self._require_revision(await self._revision_of(self._destination))
+        newest = await self._revision_of(self._source)
+        click.echo(f"both clusters are at revision {self._revision}")
+        if newest > self._revision:
+            click.echo(
+                f"Warning: the source has gone on to revision {newest}, which is not copied. Stop its clients or use "
+                "--refuse-writes, and run this command again",
+                err=True,
+            )
+
+    async def _compare_keys(self) -> None:
+        """Raises Failure unless all keys are equal at the last copied revision, with their versions and leases."""
+        page = {"key": b"\0", "range_end": ALL_FROM, "revision": self._revision}
+        limit = 16
+        while True:
+            await self._keep_leases()
+            original = await self._source.call("KV/Range", **page, limit=limit)
+            copy = await self._destination.call("KV/Range", **page, limit=limit)
+            for theirs, ours in zip_longest(original.kvs, copy.kvs):
+                if theirs != ours and theirs and ours and theirs.lease not in self._renew_at:
+                    theirs.lease = 0  # etcd shows a lease that does not exist, and a restore has removed it
+                if theirs != ours:
+                    key = min(each.key for each in (theirs, ours) if each)
+                    raise Failure(
+                        f"the destination differs from the source at revision {self._revision}, first in the key "
+                        f"{key[:200]!r}. {START_AGAIN}"
+                    )
+            if not (original.more or copy.more):
+                return
+            page["key"] = original.kvs[-1].key + b"\0"
+            limit = max(1, min(4 * limit, PAGE_KEYS_MAX, limit * PAGE_BYTES // original.ByteSize()))
+
+    def _require_revision(self, found: int) -> None:
+        if found != self._revision:
+            raise Failure(
+                f"revision {self._revision} of the source became {found} at the destination, "
+                "which has got other writes. Start it again from a new backup"
+            )
 
     async def _revision_of(self, cluster: _Cluster) -> int:
         answer = await cluster.call("KV/Range", key=b"\0", count_only=True)
@@ -293,17 +359,23 @@ class _Mirror:
                 *(self._destination.call("KV/Txn", **each) for each in transactions), return_exceptions=True
             )
             for number, answer in enumerate(answers):
-                if isinstance(answer, BaseException):
+                revision = revisions[0][0].kv.mod_revision
+                if _is_over_a_limit(answer):
+                    found = await self._copy_alone(revisions[0], transactions[number]["success"])
+                elif isinstance(answer, BaseException):
                     self._destination.has_failed = True  # others may have succeeded since
                     raise answer
-                if number and not answer.succeeded:
+                elif answer.succeeded:
+                    found = answer.header.revision
+                elif number:
                     break  # it arrived before the previous transaction
-                self._revision = revisions.popleft()[0].kv.mod_revision
-                if answer.succeeded and answer.header.revision != self._revision:
-                    raise Failure(
-                        f"revision {self._revision} of the source became {answer.header.revision} at the destination, "
-                        "which has got other writes. Start it again from a new backup"
-                    )
+                else:
+                    found = min(
+                        answer.header.revision, revision
+                    )  # a call whose answer was lost has executed it
+                revisions.popleft()
+                self._revision = revision
+                self._require_revision(found)
 
     async def _next_transactions(self, revisions: "deque[list[watch_pb2.Event]]") -> list[dict[str, Any]]:
         """Returns transactions that can be in flight together."""
@@ -311,15 +383,15 @@ class _Mirror:
         follows: list[dict[str, Any]] = []
         keys: set[bytes] = set()
         for events in islice(revisions, IN_FLIGHT_MAX):
-            operations = [_operation(event) for event in events]
-            if len(operations) > OPERATIONS_MAX:
-                if transactions:
-                    break  # the ranges to delete depend on the keys at the destination
-                operations = await self._large_deletion(
-                    events[0].kv.mod_revision, {event.kv.key for event in events}
-                )
+            changed = {event.kv.key for event in events}
+            is_large, repeats_keys = len(events) > OPERATIONS_MAX, len(changed) < len(events)
+            if transactions and (is_large or repeats_keys):
+                break  # it needs all earlier revisions at the destination
             for lease in {event.kv.lease for event in events} - self._renew_at.keys() - {0}:
                 await self._grant(lease)
+            if repeats_keys:
+                return [{"success": _nested(_repeating(events), OPERATIONS_MAX - 1)}]
+            operations = _nested(await self._in_ranges(events)) if is_large else list(map(_operation, events))
             change = min(events, key=lambda event: event.type)  # a put, if there is one
             is_new = [_compare(change, "LESS", change.kv.mod_revision)]
             if change.type:
@@ -328,26 +400,65 @@ class _Mirror:
             follows = [_compare(change, "EQUAL", 0 if change.type else change.kv.mod_revision)]
             if change.type and change.kv.key in keys:
                 break  # the next transaction could not tell a deleted key from one that is not written yet
-            keys.update(event.kv.key for event in events)
+            keys |= changed
         return transactions
 
-    async def _large_deletion(self, revision: int, keys: set[bytes]) -> list[dict[str, Any]]:
-        """Returns operations that delete keys in ranges. Only a deletion can have more changes than a transaction."""
-        found = await self._destination.call(
-            "KV/Range", key=min(keys), range_end=max(keys) + b"\0", keys_only=True
-        )
-        operations = []
-        for is_deleted, kvs in groupby(found.kvs, key=lambda kv: kv.key in keys):
-            if is_deleted:
-                first, *others = [kv.key for kv in kvs]
-                last = others[-1] if others else first
-                operations.append({"request_delete_range": {"key": first, "range_end": last + b"\0"}})
-        if len(operations) > OPERATIONS_MAX:
-            raise Failure(
-                f"revision {revision} of the source deletes {len(keys)} keys in {len(operations)} places, which is too "
-                "much for one transaction. Start the destination again from a new backup"
+    async def _in_ranges(self, events: "list[watch_pb2.Event]") -> list[dict[str, Any]]:
+        """Returns the operations of a revision. One of them deletes all keys that have no other key between them."""
+        deleted = {event.kv.key for event in events if event.type}
+        kept = {event.kv.key for event in events} - deleted
+        if deleted:
+            found = await self._destination.call(
+                "KV/Range", key=min(deleted), range_end=max(deleted) + b"\0", keys_only=True
             )
-        return operations
+            kept |= {kv.key for kv in found.kvs} - deleted
+        between = sorted(kept)
+        ends = {}
+        for _, neighbours in groupby(sorted(deleted), key=lambda key: bisect(between, key)):
+            first, *others = neighbours
+            ends[first] = others[-1] + b"\0" if others else b""
+        return [
+            _operation(event, ends.get(event.kv.key, b""))
+            for event in events
+            if not event.type or event.kv.key in ends
+        ]
+
+    async def _copy_alone(self, events: "list[watch_pb2.Event]", operations: list[dict[str, Any]]) -> int:
+        """Makes the changes of a revision with the smallest request. Returns the revision of the destination.
+
+        The request has no conditions. If it is ever executed twice, the revisions differ and the command stops.
+        """
+        from paxos_rsm.wire.codes import RpcError
+
+        call = self._destination.call
+        try:
+            if lease := await self._lease_ended_by(events):
+                answer = await call("Lease/LeaseRevoke", ID=lease)
+                self._renew_at.pop(lease, None)
+            elif len(events) == 1 and not events[0].type:
+                answer = await call("KV/Put", **_operation(events[0])["request_put"])
+            else:
+                answer = await call("KV/Txn", success=operations)
+        except RpcError as error:
+            if not _is_over_a_limit(error):
+                raise
+            size = sum(len(event.kv.key) + len(event.kv.value) for event in events)
+            raise Failure(
+                f"the destination refuses revision {events[0].kv.mod_revision} of the source, which changes "
+                f"{len(events)} keys with {size} bytes: {error.details}. It has all earlier revisions. Restart its "
+                "servers with a higher limit (--max-request-bytes; for etcd also --max-txn-ops) and run this command "
+                "again, or start them from a new backup"
+            ) from None
+        return int(answer.header.revision)
+
+    async def _lease_ended_by(self, events: "list[watch_pb2.Event]") -> int:
+        """Returns the lease of the destination whose revocation makes exactly these changes, or 0."""
+        if not all(event.type for event in events):
+            return 0
+        found = await self._destination.call("KV/Range", key=events[0].kv.key, keys_only=True)
+        lease = int(found.kvs[0].lease) if found.kvs else 0
+        held = await self._destination.call("Lease/LeaseTimeToLive", ID=lease, keys=True)
+        return lease if set(held.keys) == {event.kv.key for event in events} else 0
 
     async def _keep_leases(self) -> None:
         """Renews the leases that need it. Copies new ones from time to time, and revokes those that have ended.
@@ -381,11 +492,44 @@ class _Mirror:
         self._renew_at[lease] = time.monotonic() + ttl_s / 3
 
 
-def _operation(event: "watch_pb2.Event") -> dict[str, Any]:
+def _is_over_a_limit(answer: object) -> bool:
+    from paxos_rsm.wire.codes import RpcError
+
+    return isinstance(answer, RpcError) and any(words in answer.details for words in OVER_A_LIMIT)
+
+
+def _operation(event: "watch_pb2.Event", range_end: bytes = b"") -> dict[str, Any]:
     kv = event.kv
     if event.type:
-        return {"request_delete_range": {"key": kv.key}}
+        return {"request_delete_range": {"key": kv.key, "range_end": range_end}}
     return {"request_put": {"key": kv.key, "value": kv.value, "lease": kv.lease}}
+
+
+def _nested(operations: list[dict[str, Any]], operations_max: int = OPERATIONS_MAX) -> list[dict[str, Any]]:
+    """Returns operations in as few levels of transactions as possible. The levels share ``operations_max``."""
+    levels = next(each for each in count(1) if (operations_max // each) ** each >= len(operations))
+    width = operations_max // levels
+    for _ in range(levels - 1):
+        starts = range(0, len(operations), width)
+        operations = [{"request_txn": {"success": operations[at : at + width]}} for at in starts]
+    return operations
+
+
+def _repeating(events: "list[watch_pb2.Event]") -> list[dict[str, Any]]:
+    """Returns the operations of a revision that changes a key twice, each in its own transaction.
+
+    etcd allows two such cases: a nested transaction deletes what an earlier one has put, and a put follows a deletion
+    without an end.
+    """
+    put_at = {event.kv.key: at for at, event in enumerate(events) if not event.type}
+    return [
+        {
+            "request_txn": {
+                "success": [_operation(event, ALL_FROM if put_at.get(event.kv.key, 0) > at else b"")]
+            }
+        }
+        for at, event in enumerate(events)
+    ]
 
 
 def _compare(event: "watch_pb2.Event", result: str, revision: int) -> dict[str, Any]:

@@ -1,9 +1,12 @@
 """A cluster moves while its clients write: from a real etcd to our servers, and from ours to a real etcd."""
 
+import asyncio
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
+from paxos_rsm.cli import mirror as mirror_module
+from paxos_rsm.cli.options import Settings
 from paxos_rsm.local.cluster import LocalCluster
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd
@@ -53,6 +56,7 @@ def move(source: Etcdctl, from_backup: Callable[[Path], LocalCluster | RealEtcd]
                     assert "copying changes from revision" in mirror.lines(1)
                     source("del", "many/1", "--prefix", PATIENT)  # a hundred keys
                     source("del", "many/", "--prefix", PATIENT)  # more than a transaction can have
+                    change_many(source.endpoints)
                     for name, ends in (("b", True), ("c", False)):
                         other = source("lease", "grant", "600")[0].split()[1]
                         source("put", f"service/{name}", "there", f"--lease={other}")
@@ -69,6 +73,22 @@ def move(source: Etcdctl, from_backup: Callable[[Path], LocalCluster | RealEtcd]
             finally:
                 is_over.set()
                 writer.join()
+
+
+def change_many(endpoints: Sequence[str]) -> None:
+    """Makes revisions that no plain transaction can copy. One of them has 5,000 puts."""
+    puts = [{"request_put": {"key": b"large/%04d" % number}} for number in range(5_000)]
+    twice = [{"request_delete_range": {"key": b"z", "range_end": b"\0"}}, {"request_put": {"key": b"z"}}]
+    deletions = [{"request_delete_range": {"key": b"large/%04d" % number}} for number in range(0, 400, 2)]
+    rest = [{"request_delete_range": {"key": b"large/", "range_end": b"large0"}}]
+
+    async def change() -> None:
+        cluster = mirror_module._Cluster(Settings(endpoints=tuple(endpoints), command_timeout_s=60))
+        for operations in (puts, twice, twice, deletions, rest):
+            await cluster.call("KV/Txn", success=mirror_module._nested(operations))
+        await cluster.close()
+
+    asyncio.run(change())
 
 
 def test_both_may_have_access_control(tmp_path: Path) -> None:

@@ -41,4 +41,13 @@ PROGRAMS = (
         why="a watcher of an object that has fallen behind goes on after a gap without noticing it",
         tests=("tests/unit/objects/test_watching.py::test_a_watcher_that_fell_behind_learns_where_to_go_on",),
     ),
+    Mutant(
+        name="mirror-reports-without-comparing",
+        at="cli.mirror:_Mirror._check_end",
+        old="await self._compare_keys()",
+        new="",
+        rule="what is reported as copied was compared",
+        why="`mirror` reports success because both clusters have the same revision, although their keys differ",
+        tests=("tests/unit/cli/test_mirror.py::test_success_is_only_reported_after_a_comparison",),
+    ),
 )
