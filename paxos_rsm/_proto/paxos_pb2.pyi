@@ -7,7 +7,7 @@ Every server opens a stream to every other server, and only sends on it. It rece
 stream begins with a handshake:
 
   A                                   B
-  |-- PeerFrame{hello of A} --------->|   cluster, member, incarnation, boot count, promise
+  |-- PeerFrame{hello of A} --------->|   cluster, member, incarnation, boot count, lives, promise
   |<------------ PeerReply{hello of B}|   or PeerReply{refusal}: wrong cluster, wiped, rolled back, removed
   |-- PeerFrame{messages} ----------->|
   |-- PeerFrame{messages} ----------->|   one frame has all messages that were waiting
@@ -258,6 +258,26 @@ class Hello(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class HeardRecordsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     MEMBER_FIELD_NUMBER: _builtins.int
     BOOT_COUNT_FIELD_NUMBER: _builtins.int
@@ -270,6 +290,9 @@ class Hello(_message.Message):
     LEVEL_FIELD_NUMBER: _builtins.int
     MACHINE_VERSIONS_FIELD_NUMBER: _builtins.int
     MACHINE_FORMS_FIELD_NUMBER: _builtins.int
+    LIVES_FIELD_NUMBER: _builtins.int
+    DURABLE_RECORD_FIELD_NUMBER: _builtins.int
+    HEARD_RECORDS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     boot_count: _builtins.int
     formed: _builtins.bool
@@ -282,6 +305,8 @@ class Hello(_message.Message):
     """SHA-256, in hexadecimal, of the backup from which it was restored, or empty"""
     level: _builtins.int
     """the features that the sender knows (LEVEL in transport/handshake.py)"""
+    durable_record: _builtins.int
+    """number of the last durable record of its log"""
     @_builtins.property
     def member(self) -> Global___Member: ...
     @_builtins.property
@@ -298,6 +323,14 @@ class Hello(_message.Message):
     def machine_forms(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
         """hashes of that code, by the same timers"""
 
+    @_builtins.property
+    def lives(self) -> _containers.RepeatedCompositeFieldContainer[Global___Life]:
+        """the latest starts on its data directory, this one last. Older versions have none"""
+
+    @_builtins.property
+    def heard_records(self) -> _containers.ScalarMap[_builtins.int, _builtins.int]:
+        """the highest such number that each peer has told it, by incarnation"""
+
     def __init__(
         self,
         *,
@@ -313,14 +346,40 @@ class Hello(_message.Message):
         level: _builtins.int = ...,
         machine_versions: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
         machine_forms: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
+        lives: _abc.Iterable[Global___Life] | None = ...,
+        durable_record: _builtins.int = ...,
+        heard_records: _abc.Mapping[_builtins.int, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["member", b"member", "promised", b"promised"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_count", b"boot_count", "cluster_id", b"cluster_id", "formed", b"formed", "joining", b"joining", "level", b"level", "machine_forms", b"machine_forms", "machine_versions", b"machine_versions", "member", b"member", "process", b"process", "promised", b"promised", "restored_from", b"restored_from", "versions", b"versions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_count", b"boot_count", "cluster_id", b"cluster_id", "durable_record", b"durable_record", "formed", b"formed", "heard_records", b"heard_records", "joining", b"joining", "level", b"level", "lives", b"lives", "machine_forms", b"machine_forms", "machine_versions", b"machine_versions", "member", b"member", "process", b"process", "promised", b"promised", "restored_from", b"restored_from", "versions", b"versions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Hello: _TypeAlias = Hello  # noqa: Y015
+
+@_typing.final
+class Life(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PROCESS_FIELD_NUMBER: _builtins.int
+    BEGAN_AT_FIELD_NUMBER: _builtins.int
+    process: _builtins.int
+    began_at: _builtins.int
+    """number of the last record that the log had at this start"""
+    def __init__(
+        self,
+        *,
+        process: _builtins.int = ...,
+        began_at: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["began_at", b"began_at", "process", b"process"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Life: _TypeAlias = Life  # noqa: Y015
 
 @_typing.final
 class PeerFrame(_message.Message):
@@ -329,6 +388,9 @@ class PeerFrame(_message.Message):
     HELLO_FIELD_NUMBER: _builtins.int
     MESSAGES_FIELD_NUMBER: _builtins.int
     PIECE_FIELD_NUMBER: _builtins.int
+    DURABLE_RECORD_FIELD_NUMBER: _builtins.int
+    durable_record: _builtins.int
+    """as in Hello, so it includes all votes of the messages. Older versions send 0"""
     @_builtins.property
     def hello(self) -> Global___Hello:
         """only in the first frame"""
@@ -345,10 +407,11 @@ class PeerFrame(_message.Message):
         hello: Global___Hello | None = ...,
         messages: _abc.Iterable[Global___PeerMessage] | None = ...,
         piece: Global___Piece | None = ...,
+        durable_record: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["hello", b"hello", "piece", b"piece"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["hello", b"hello", "messages", b"messages", "piece", b"piece"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["durable_record", b"durable_record", "hello", b"hello", "messages", b"messages", "piece", b"piece"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -423,10 +486,12 @@ class Refusal(_message.Message):
         REASON_UNKNOWN_INCARNATION: Refusal._Reason.ValueType  # 2
         """a known name with another incarnation: the data directory was wiped or replaced"""
         REASON_ROLLED_BACK: Refusal._Reason.ValueType  # 3
-        """a lower boot count or promise than before: an old copy of the data directory"""
+        """the data directory is an old copy, or another copy of it has been used"""
         REASON_NOT_A_MEMBER: Refusal._Reason.ValueType  # 4
         REASON_VERSION: Refusal._Reason.ValueType  # 5
         REASON_REMOVED: Refusal._Reason.ValueType  # 6
+        REASON_IN_USE: Refusal._Reason.ValueType  # 7
+        """another process of this incarnation is connected"""
 
     class Reason(_Reason, metaclass=_ReasonEnumTypeWrapper): ...
     REASON_UNSPECIFIED: Refusal.Reason.ValueType  # 0
@@ -434,10 +499,12 @@ class Refusal(_message.Message):
     REASON_UNKNOWN_INCARNATION: Refusal.Reason.ValueType  # 2
     """a known name with another incarnation: the data directory was wiped or replaced"""
     REASON_ROLLED_BACK: Refusal.Reason.ValueType  # 3
-    """a lower boot count or promise than before: an old copy of the data directory"""
+    """the data directory is an old copy, or another copy of it has been used"""
     REASON_NOT_A_MEMBER: Refusal.Reason.ValueType  # 4
     REASON_VERSION: Refusal.Reason.ValueType  # 5
     REASON_REMOVED: Refusal.Reason.ValueType  # 6
+    REASON_IN_USE: Refusal.Reason.ValueType  # 7
+    """another process of this incarnation is connected"""
 
     REASON_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int

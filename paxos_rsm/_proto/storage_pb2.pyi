@@ -6,8 +6,10 @@ The files of a data directory: the content of log records, and the identity of t
 paxos_rsm/storage/segments.py describes how records are stored and checked.
 """
 
+from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf.internal import containers as _containers
 from paxos_rsm._proto import paxos_pb2 as _paxos_pb2
 import builtins as _builtins
 import sys
@@ -73,6 +75,8 @@ class Identity(_message.Message):
     JOINED_FIELD_NUMBER: _builtins.int
     RESTORED_FROM_FIELD_NUMBER: _builtins.int
     HOLD_US_FIELD_NUMBER: _builtins.int
+    LIVES_FIELD_NUMBER: _builtins.int
+    REFUSAL_FIELD_NUMBER: _builtins.int
     format_version: _builtins.int
     cluster_id: _builtins.int
     member_id: _builtins.int
@@ -85,6 +89,12 @@ class Identity(_message.Message):
     """SHA-256, in hexadecimal, of the backup that is the state before slot 1, or empty"""
     hold_us: _builtins.int
     """the longest time for which this member has ever promised no other ballot"""
+    refusal: _builtins.str
+    """why a peer has refused this directory as a copy, or empty"""
+    @_builtins.property
+    def lives(self) -> _containers.RepeatedCompositeFieldContainer[_paxos_pb2.Life]:
+        """the latest starts, the newest last"""
+
     def __init__(
         self,
         *,
@@ -97,10 +107,12 @@ class Identity(_message.Message):
         joined: _builtins.bool = ...,
         restored_from: _builtins.str = ...,
         hold_us: _builtins.int = ...,
+        lives: _abc.Iterable[_paxos_pb2.Life] | None = ...,
+        refusal: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_count", b"boot_count", "cluster_id", b"cluster_id", "format_version", b"format_version", "hold_us", b"hold_us", "incarnation", b"incarnation", "joined", b"joined", "member_id", b"member_id", "name", b"name", "restored_from", b"restored_from"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_count", b"boot_count", "cluster_id", b"cluster_id", "format_version", b"format_version", "hold_us", b"hold_us", "incarnation", b"incarnation", "joined", b"joined", "lives", b"lives", "member_id", b"member_id", "name", b"name", "refusal", b"refusal", "restored_from", b"restored_from"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -203,7 +203,7 @@ class Reconfiguration:
             following = changed(configuration, asked.change, asked.request_id)
             if type(asked.change) is RemoveMember:
                 check_reach(configuration, following, self._election.reach())
-            if type(asked.change) is ReplaceMember:  # not simulated: only services use it
+            if type(asked.change) is ReplaceMember:
                 check_silent(configuration, asked.change.member_id, self._election.reach())
             if type(asked.change) is PromoteMember and following is not configuration:
                 self._check_close(configuration, asked.change.member_id)

@@ -49,7 +49,7 @@ class Blueprint:
             clock,
             host,
             self.initial,
-            self.directory.identity,
+            self.directory,
             notices,
             self.confirm_delay,
             ticked_at=clock.now(),

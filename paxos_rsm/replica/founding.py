@@ -8,7 +8,7 @@ state, so it stops with an error.
 import logging
 from random import Random
 
-from paxos_rsm.errors import ConfigError, MachineFailed, SnapshotDamaged
+from paxos_rsm.errors import ConfigError, MachineFailed, RefusedByCluster, SnapshotDamaged
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.paxos.membership import Base
 from paxos_rsm.paxos.node import Node
@@ -22,8 +22,13 @@ log = logging.getLogger(__name__)
 def recovered_node(
     directory: DataDirectory, machine: StateMachine, settings: Settings, random: Random
 ) -> Node:
-    """Returns a node with the state of the log and the newest valid snapshot. Raises like :func:`restore_initial`."""
+    """Returns a node with the state of the log and the newest valid snapshot.
+
+    Raises like :func:`restore_initial`, and RefusedByCluster if a peer has refused the directory as a copy.
+    """
     recovered, identity = directory.recovered, directory.identity
+    if identity.refusal:
+        raise RefusedByCluster(f"the cluster has refused {directory.path} before: {identity.refusal}")
     base = sound_snapshot(directory.snapshots, recovered.compacted_through)
     if base is None and recovered.compacted_through:
         log.error(

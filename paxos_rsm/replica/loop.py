@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from paxos_rsm.errors import DiskFull, MembershipRefused, Unavailable
+from paxos_rsm.errors import DiskFull, MembershipRefused, RefusedByCluster, StorageError, Unavailable
 from paxos_rsm.histogram import WAIT_SECONDS, Histogram
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.paxos.configuration_changes import Change
@@ -33,6 +33,7 @@ from paxos_rsm.replica.surroundings import Clock
 from paxos_rsm.replica.timer_requests import Told
 from paxos_rsm.storage.base import LogWriter
 from paxos_rsm.storage.snapshot_files import SnapshotInfo
+from paxos_rsm.transport.handshake import Reason, Refusal
 
 if TYPE_CHECKING:
     from paxos_rsm.transport.transport import Transport
@@ -94,6 +95,8 @@ class ReplicaLoop:
         self._files = SnapshotThread(self.ask_turn, self.on_failed)
         self.work_on_files, self.cut = self._files.work_on_files, self._files.cut
         self._log = blueprint.directory.log
+        self._marking: asyncio.Task[None] | None = None
+        """Records in the data directory that it was refused as a copy."""
         self.network = connect(self)
         self.writer = open_log(self)
         self.turns = blueprint.build(self.network, Clock(blueprint.settings.tick_ms), self)
@@ -138,6 +141,8 @@ class ReplicaLoop:
         await self._files.close()
         self.snapshots.close()
         await self.network.close()
+        if self._marking is not None:
+            await self._marking
         await asyncio.to_thread(self.writer.close)
         if not self.failed.done():
             self.failed.cancel()
@@ -149,7 +154,7 @@ class ReplicaLoop:
             self._timer = None
 
     def on_failed(self, error: BaseException) -> None:
-        """Stops this server. The network calls it, too, for example if a peer refuses this server permanently."""
+        """Stops this server."""
         self._halt()
         if not self.failed.done():
             self.failed.set_exception(error)
@@ -314,6 +319,19 @@ class ReplicaLoop:
     def on_messages(self, sender: NodeId, messages: Sequence[Message]) -> None:
         """Called by the network, on the event loop, with the messages of a peer."""
         self._feed(self.turns.receive, sender, messages)
+
+    def on_refused(self, refusal: Refusal) -> None:
+        """Called by the network when a peer has refused this server."""
+        if refusal.fatal:
+            self.on_failed(RefusedByCluster(refusal.message))
+        if refusal.reason is Reason.ROLLED_BACK and self._marking is None:
+            self._marking = self._loop.create_task(self._mark_refused(refusal.message))
+
+    async def _mark_refused(self, why: str) -> None:
+        try:
+            await asyncio.to_thread(self.turns.directory.mark_refused, why)
+        except StorageError as error:
+            log.error("%s. Do not start a server on this directory again", error)
 
     def on_peer_up(self, member: Member) -> None:
         """Called by the network when a peer is connected and both sides have identified themselves."""

@@ -16,9 +16,9 @@ from paxos_rsm.replica.notices import Notices
 from paxos_rsm.replica.replica import TICKS_AT_ONCE_MAX, Effects, Replica
 from paxos_rsm.replica.snapshot_keeper import SnapshotHost, SnapshotKeeper
 from paxos_rsm.replica.surroundings import Clock, Peers
-from paxos_rsm.storage.identity import Identity
+from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.structs import mutable
-from paxos_rsm.transport.handshake import Hello
+from paxos_rsm.transport.handshake import Hello, how_to_replace
 
 log = logging.getLogger(__name__)
 
@@ -60,7 +60,7 @@ class Turns:
     clock: Clock
     host: MemberHost
     initial: InitialCluster
-    identity: Identity
+    directory: DataDirectory
     notices: Notices
     confirm_delay: float
     """Time after which the leader asks all members to confirm a read, if those that were asked have not answered.
@@ -101,16 +101,20 @@ class Turns:
     def hello(self) -> Hello:
         """Returns what this server says about itself to a peer."""
         formed = self.replica.node.configuration is not None
+        identity = self.directory.identity
         return Hello(
             self.initial.cluster_id,
             self.initial.me,
-            self.identity.boot_count,
+            identity.boot_count,
             self.replica.durable_promise,
             formed,
-            joining=self.identity.joined and not formed,
-            restored_from=self.identity.restored_from,
+            process=identity.lives[-1].process,
+            joining=identity.joined and not formed,
+            restored_from=identity.restored_from,
             machine_versions=self.notices.versions,
             machine_forms=self.notices.forms,
+            lives=identity.lives,
+            durable_record=self.directory.log.durable_record,
         )
 
     def catch_up(self) -> bool:
@@ -245,8 +249,8 @@ class Turns:
             and node.me not in configuration.everybody | {*configuration.removed}
         ):
             raise RefusedByCluster(
-                "the cluster was formed with another incarnation of this member, from another data directory. Remove "
-                "the old member from the cluster and add this server as a new one"
+                "the cluster was formed with another incarnation of this member, from another data directory. "
+                f"{how_to_replace(self.initial.me)}"
             )
 
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from paxos_rsm.config import ServerConfig, Tuning
-from paxos_rsm.errors import ConfigError, LogDamaged, RefusedByCluster
+from paxos_rsm.errors import ConfigError, LogDamaged
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.paxos.membership import Member
 from paxos_rsm.paxos.node import Node
@@ -28,7 +28,6 @@ from paxos_rsm.storage.files import FileSystem, RealFiles
 from paxos_rsm.storage.segments import SegmentLog
 from paxos_rsm.storage.writer import StorageThread
 from paxos_rsm.structs import frozen
-from paxos_rsm.transport.handshake import Refusal
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.transport import Transport
 
@@ -82,13 +81,10 @@ async def make_replica(
     )
 
     def connect(loop: ReplicaLoop) -> Transport:
-        def refused(refusal: Refusal) -> None:
-            if refusal.fatal:
-                loop.on_failed(RefusedByCluster(refusal.message))
-
         return Transport(
             me=me,
             hello=lambda: loop.turns.hello(),
+            durable_record=lambda: directory.log.durable_record,
             peers=first,
             listen_urls=config.listen_peer_urls,
             on_messages=loop.on_messages,
@@ -96,7 +92,7 @@ async def make_replica(
             on_peer_alive=loop.on_peer_alive,
             on_peer_down=loop.on_peer_down,
             late_s=loop.late_s if host.has_threads else None,
-            on_refused=refused,
+            on_refused=loop.on_refused,
             on_failed=loop.on_failed,
             dial=lambda member: config.dial_url(member.name, member.peer_url),
             tls=peer_tls(config),

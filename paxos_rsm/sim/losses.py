@@ -9,14 +9,13 @@ Only one state at a time *goes wrong* (marks.py), and only if there are at least
 the servers could not find out which state is right.
 """
 
-from paxos_rsm.paxos.configuration_changes import AddMember, Change, RemoveMember, resized
+from paxos_rsm.paxos.configuration_changes import AddMember, Change, RemoveMember, ReplaceMember, resized
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.network import Network
 from paxos_rsm.sim.oracle import Oracle
-from paxos_rsm.sim.server import DIRECTORY, SNAPSHOTS, Copy, SimServer, number_of
-from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS
+from paxos_rsm.sim.server import DIRECTORY, SNAPSHOTS, SimServer, number_of
+from paxos_rsm.sim.world import TICK_UNITS
 from paxos_rsm.storage.memory import MemoryFiles, PowerLost
 
 
@@ -105,7 +104,7 @@ class Losses(Trouble):
         ):
             return True
         nodes = configuration.nodes
-        if isinstance(change, RemoveMember):
+        if isinstance(change, RemoveMember | ReplaceMember):
             gone = configuration.by_member_id(change.member_id)
             server = self._servers[number_of(change.member_id)]
             if gone is None or (not server.spoilt and not self._state_lives_without(server)):
@@ -188,43 +187,6 @@ class Losses(Trouble):
             return False  # a power failure was armed before the server died
         server.rotten = True
         return True
-
-    def _old_copy(self, server: SimServer) -> bool:
-        if not server.formed or not self._may_lose(server):
-            return False
-        copy = server.copy()
-        server.kill()
-        delay = self._ticks(4 * ELECTION_TICKS)
-        self._stage.schedule(delay, self._put_back, server, copy)
-        return True
-
-    def _put_back(self, server: SimServer, copy: Copy) -> None:
-        """Restores the backup, which peers must refuse. Done only if all of them know newer data of the server."""
-        named = self._oracle.configuration
-        everybody = named.everybody if named is not None else frozenset()
-        others = [
-            other
-            for other in self._servers.values()
-            if other is not server and not other.lost and (not self._world.changes or other.node in everybody)
-        ]
-        standing = self._network.connected()
-        if (
-            self.over
-            or not server.up
-            or server.node != copy.model.host
-            or server.node not in everybody
-            or server.boot_count <= copy.boot_count
-            or not self._may_lose(server)
-            or any(tuple(sorted((server.number, other.number))) not in standing for other in others)
-        ):
-            return
-        self._stage.fire("old copy put back")
-        server.put_back(copy)
-        for other in others:
-            if server.up:
-                self._network.introduce(server, other)
-        if server.up:
-            raise Broken("9", f"n{server.number} runs on an old copy of its disk, and no peer refuses it")
 
     # ---- memory ----------------------------------------------------------------------------------------------
 

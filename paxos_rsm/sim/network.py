@@ -8,19 +8,13 @@ from collections.abc import Iterable, Mapping
 
 from paxos_rsm.codec.messages import decode_message, encode_message
 from paxos_rsm.paxos.membership import Configuration, Member
-from paxos_rsm.paxos.messages import (
-    Accepted,
-    Envelope,
-    Forward,
-    Message,
-    Promise,
-)
+from paxos_rsm.paxos.messages import Accepted, Envelope, Forward, Message
 from paxos_rsm.paxos.types import Batch, Entry, NodeId
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.server import SimServer, entries_of
+from paxos_rsm.sim.server import SimServer, entries_of, number_of
 from paxos_rsm.sim.stage import Stage
 from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS, World
-from paxos_rsm.transport.handshake import LEVEL_OF, check_hello
+from paxos_rsm.transport.handshake import LEVEL_OF, Hello, Reason, Refusal, check_hello, check_own_log
 
 RETRY_TICKS = 2
 GRACE_TICKS = 20
@@ -29,8 +23,9 @@ LATE_TICKS_MAX = 50 * ELECTION_TICKS
 LATE_TICKS = (2 * ELECTION_TICKS, 8 * ELECTION_TICKS, LATE_TICKS_MAX)
 """Maximum delays in ticks. For each late message, one of them is drawn."""
 
-Letter = tuple[NodeId, NodeId, int, int, int, Message]
-"""A message on its way: nodes and numbers of its sender and receiver, the stream, and the message."""
+Letter = tuple[NodeId, NodeId, int, int, int, int, Message]
+"""A message on its way: nodes and numbers of its sender and receiver, the stream, the sender's last durable
+record, and the message."""
 
 
 class Network:
@@ -113,18 +108,25 @@ class Network:
             self._connect_later(a, b, RETRY_TICKS * TICK_UNITS)
             return
         hello_a, hello_b = a.hello(), b.hello()
-        for one, mine, other, theirs in ((a, hello_a, b, hello_b), (b, hello_b, a, hello_a)):
-            refusal = check_hello(mine, theirs, one.book)
-            if refusal is not None:
-                self.stage.fire("refused")
-                self.stage.tell(f"n{one.number} refuses n{other.number}: {refusal.message}")
-                if refusal.fatal:
-                    other.refused(refusal)
-                else:
-                    self._connect_later(a, b, ELECTION_TICKS * TICK_UNITS)
-                return
-        a.book.hear(hello_b)
-        b.book.hear(hello_a)
+        for one, other, theirs in ((a, b, hello_b), (b, a, hello_a)):
+            refusal = self.check(one, theirs)
+            if refusal is None and not other.is_old:
+                refusal = check_own_log(theirs, one.hello())
+            if refusal is None:
+                continue
+            self.stage.fire("refused")
+            self.stage.tell(f"n{one.number} refuses n{other.number}: {refusal.message}")
+            if refusal.fatal:
+                other.refused(refusal)
+            elif refusal.reason is Reason.IN_USE:
+                self._lose(one, one.life, other.number, other.node)  # the old stream times out
+                self._connect_later(a, b, self._random.randint(1, TICK_UNITS))
+            else:
+                self._connect_later(a, b, ELECTION_TICKS * TICK_UNITS)
+            return
+        for one, theirs in ((a, hello_b), (b, hello_a)):
+            one.book.hear(theirs)
+            one.seen[theirs.member.incarnation].boot_count = theirs.boot_count
         self._opened += 1
         self._streams[pair] = self._opened
         for link in links:
@@ -137,6 +139,12 @@ class Network:
         for one, theirs in ((a, hello_b), (b, hello_a)):
             if one.up:
                 one.peer_up(theirs.member)
+
+    def check(self, peer: SimServer, theirs: Hello) -> Refusal | None:
+        """Returns why a server refuses a Hello, or None."""
+        link = peer.number, number_of(theirs.member.member_id)
+        is_connected = link in self._told or _pair(*link) in self._streams
+        return check_hello(peer.hello(), theirs, peer.book, is_connected=is_connected)
 
     def introduce(self, a: SimServer, b: SimServer) -> None:
         """Connects two servers at once, and restores the links between them."""
@@ -202,7 +210,7 @@ class Network:
                 )
             if world.encoded:
                 message = self._through_the_wire(message)
-            letter = sender.node, to.node, number, other, stream, message
+            letter = sender.node, to.node, number, other, stream, sender.durable_record, message
             if world.late and rnd.random() < world.late:
                 # A late copy arrives even if the message itself is lost below.
                 stage.fired["late"] += 1
@@ -234,7 +242,7 @@ class Network:
         stage.schedule(arrival - stage.now, self._arrive, letter)
 
     def _arrive(self, letter: Letter) -> None:
-        sender, to, sender_number, number, stream, message = letter
+        sender, to, sender_number, number, stream, durable_record, message = letter
         peer = self._by_node.get(to)
         if peer is None or not peer.up:
             return
@@ -249,8 +257,9 @@ class Network:
         if not peer.understands(message):
             return
         kind = type(message)
-        if kind is Promise or kind is Accepted:
-            peer.book.hear_promise(sender, message.ballot)  # type: ignore[union-attr]
+        peer.book.hear_frame(sender, durable_record, (message,))
+        if isinstance(message, Accepted):
+            peer.seen[sender].votes = message
         if stage.trace is not None:
             stage.tell(f"n{number} hears n{sender_number}: {message}")
         stage.event(_KINDS[kind], number, sender_number)

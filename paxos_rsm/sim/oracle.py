@@ -458,6 +458,18 @@ class Oracle:
         votes = self._votes[slot].get(ballot)
         return votes is not None and host in votes.voters
 
+    def is_missing(self, disk: DiskModel, votes: Accepted) -> bool:
+        """Whether one of these votes was written to its server's disk after ``disk`` was copied from that."""
+        later = disk.clone()
+        for write in disk.unsynced:
+            later.write(write)
+        for slot in votes.slots:
+            ballot = later.votes.get(slot, (NO_BALLOT, None))[0]
+            is_open = slot > later.decided_through and ballot is not None and ballot < votes.ballot
+            if is_open and self._has_voted(disk.host, slot, votes.ballot):
+                return True
+        return False
+
     def _promises(self, host: NodeId, boot: int, disk: DiskModel, message: Promise) -> None:
         if disk.promised < message.ballot:
             raise Broken(

@@ -5,7 +5,7 @@ effects or disk operations, for example between a write and the message that dep
 """
 
 import logging
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -16,7 +16,7 @@ from paxos_rsm.codec.entries import CHANGED_CONFIG, entry_to_kind
 from paxos_rsm.errors import DiskFull, LogIOError, MachineFailed, RefusedByCluster, StorageError
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.paxos.membership import Configuration, Member
-from paxos_rsm.paxos.messages import Accept, CatchUpReply, Envelope, Message, Promise
+from paxos_rsm.paxos.messages import Accept, Accepted, CatchUpReply, Envelope, Message, Promise
 from paxos_rsm.paxos.ready import Write, WriteCompacted
 from paxos_rsm.paxos.types import ConfigChange, Entry, NodeId, Slot
 from paxos_rsm.replica.api import SessionSink
@@ -46,7 +46,8 @@ from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.memory import CrashMode, MemoryFiles, PowerLost
 from paxos_rsm.storage.restore import restore_directory
 from paxos_rsm.storage.snapshot_files import SnapshotInfo, SnapshotStore, snapshot_slot
-from paxos_rsm.transport.handshake import LEVEL, LEVEL_OF, Hello, PeerBook, Reason, Refusal
+from paxos_rsm.structs import mutable
+from paxos_rsm.transport.handshake import LEVEL_OF, Hello, PeerBook, Reason, Refusal
 
 DIRECTORY = "/data"
 SNAPSHOTS = f"{DIRECTORY}/snapshots"
@@ -88,6 +89,15 @@ class Copy(NamedTuple):
     files: MemoryFiles
     model: DiskModel
     boot_count: int
+
+
+@mutable
+class Seen:
+    """What a process has seen of a peer. The simulator notes it, independently of the PeerBook."""
+
+    boot_count: int = 0
+    votes: Accepted | None = None
+    """The votes that arrived last."""
 
 
 class Connections(Protocol):
@@ -159,6 +169,7 @@ class SimServer:
         self.lazy = world.lazy
         self.armed: int | None = None
         self.book = PeerBook(set())
+        self.seen: defaultdict[NodeId, Seen] = defaultdict(Seen)
         self.node: NodeId = 0
         self.boot_count = 0
         self._models = {0: DiskModel(0)}
@@ -183,18 +194,7 @@ class SimServer:
         self.life += 1
         settings = world.settings_at_start(self._options_random)
         try:
-            directory = DataDirectory.open(
-                DIRECTORY,
-                self.files,
-                cluster_id=CLUSTER_ID,
-                member_id=self.member_id,
-                name=f"n{self.number}",
-                draw_bits=self._random.getrandbits,
-                segment_bytes=world.segment_bytes,
-                joined=self.joins,
-                repair=True,
-                hold_us=settings.read_hold_us,
-            )
+            directory = self.open_directory(self.files, settings.read_hold_us)
             self.node, self.boot_count = directory.identity.incarnation, directory.identity.boot_count
             self._watched = self._machine(self.node)
             self._look_at_log(directory.recovered)
@@ -202,14 +202,14 @@ class SimServer:
         except PowerLost:
             self._lose_power()
             return
-        except StorageError as error:
+        except (StorageError, RefusedByCluster) as error:
             self._cannot_start(error)
             return
         self._look_at_snapshots(directory.recovered.compacted_through if node.log.waits_for_state else 0)
         me = replace(self.introduction, incarnation=self.node, learner=False)
         self.book = PeerBook(self._told_ids)
         founders = () if self.joins else sorted(self._told_ids)
-        self._process = self._random.getrandbits(63) | 1
+        self.seen.clear()
         self._disk = SimDisk(directory.log, self._model, self._oracle, self._written)
         self.file_work: deque[tuple[Work, Done]] = deque()
         self.clock.restart()
@@ -223,6 +223,20 @@ class SimServer:
         ).build(self, self.clock, self)
         self.replica, self.snapshots = self.turns.replica, self.turns.snapshots
         self._start()
+
+    def open_directory(self, files: MemoryFiles, hold_us: int = 0) -> DataDirectory:
+        return DataDirectory.open(
+            DIRECTORY,
+            files,
+            cluster_id=CLUSTER_ID,
+            member_id=self.member_id,
+            name=f"n{self.number}",
+            draw_bits=self._random.getrandbits,
+            segment_bytes=self._world.segment_bytes,
+            joined=self.joins,
+            repair=True,
+            hold_us=hold_us,
+        )
 
     def _found(self) -> None:
         self.stage.fire("founded on a backup")
@@ -301,7 +315,7 @@ class SimServer:
         if self._world.unary_clients:
             self.own_sessions = OwnSessions(self, TUNING, session_count=OWN_SESSIONS)
 
-    def _cannot_start(self, error: StorageError) -> None:
+    def _cannot_start(self, error: StorageError | RefusedByCluster) -> None:
         if isinstance(error, DiskFull | LogIOError):
             self.stage.fire("cannot start now")
         elif self.spoilt:
@@ -348,6 +362,7 @@ class SimServer:
         self.kill()
         self.stage.tell(f"n{self.number} gets an old copy of its disk")
         self.spoilt = True
+        self.lost = ""
         self.files = copy.files
         self._models[self.node] = copy.model
         self.boot()
@@ -360,6 +375,8 @@ class SimServer:
                 "9", f"n{self.number} is refused although it has its own directory: {refusal.message}"
             )
         self.lost = refusal.message
+        if refusal.reason is Reason.ROLLED_BACK:
+            self.turns.directory.mark_refused(refusal.message)
         self.kill()
 
     def start_anew(self, member_id: int) -> None:
@@ -412,7 +429,15 @@ class SimServer:
         self.feed(self.replica.peer_down, node)
 
     def hello(self) -> Hello:
-        return replace(self.turns.hello(), process=self._process, level=0 if self.is_old else LEVEL)
+        hello = self.turns.hello()
+        if self.is_old:
+            return replace(hello, level=0, lives=(), durable_record=0)
+        return replace(hello, heard_records=self.book.heard_records())
+
+    @property
+    def durable_record(self) -> int:
+        """The number that its frames report."""
+        return 0 if self.is_old else self.turns.directory.log.durable_record
 
     def glance(self) -> None:
         """Reads from the server. The result must include everything that any server had applied by now (rule 8)."""

@@ -8,9 +8,16 @@ from itertools import pairwise
 
 from paxos_rsm.codec.frames import expire_frame, register_frame
 from paxos_rsm.errors import MembershipRefused
-from paxos_rsm.paxos.configuration_changes import AddMember, Change, PromoteMember, RemoveMember, UpdateMember
+from paxos_rsm.paxos.configuration_changes import (
+    AddMember,
+    Change,
+    PromoteMember,
+    RemoveMember,
+    ReplaceMember,
+    UpdateMember,
+)
 from paxos_rsm.paxos.membership import Configuration
-from paxos_rsm.sim.losses import Losses
+from paxos_rsm.sim.copies import Copies
 from paxos_rsm.sim.network import Network
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.server import SimServer, number_of
@@ -25,8 +32,8 @@ SPELL = 0.04
 """Probability per tick that a calm period may start or end."""
 
 
-class Weather(Losses):
-    """Injects the faults of a run. Permanent losses are in losses.py."""
+class Weather(Copies):
+    """Injects the faults of a run. Permanent losses are in losses.py and copies.py."""
 
     def __init__(self, network: Network, oracle: Oracle) -> None:
         super().__init__(network, oracle, "weather")
@@ -67,6 +74,7 @@ class Weather(Losses):
             "snapshot": self._snapshot,
             "absence": self._absence,
             "old-copy": self._old_copy,
+            "clone": self._clone,
             "change": self._change,
             "diverge": self._diverge,
             "expire": self._expire,
@@ -311,7 +319,7 @@ class Weather(Losses):
                 self._stage.fire("change refused")
                 return
             self._stage.fire(f"changed: {type(change).__name__}")
-            if isinstance(change, AddMember) and not self.over:
+            if isinstance(change, AddMember | ReplaceMember) and not self.over:
                 self._stage.schedule(TICK_UNITS, self.start_added, outcome)
 
         if isinstance(change, AddMember) and self._random.random() < 0.3:
@@ -332,17 +340,21 @@ class Weather(Losses):
         draw = rnd.random()
         if unborn and (few or draw < 0.4):
             server = rnd.choice(unborn)
-            self._added += 1
-            member_id = 100 * (1 + self._added) + server.number
+            member_id = self._new_id(server.number)
             promote = rnd.random() < 0.8
             return AddMember(replace(server.introduction, member_id=member_id, promote=promote))
         gone = [m for m in members if self._servers[number_of(m.member_id)].lost]
         if gone and rnd.random() < 0.5:
-            return RemoveMember(rnd.choice(gone).member_id)
+            member_id = rnd.choice(gone).member_id
+            if rnd.random() < 0.5:
+                return RemoveMember(member_id)
+            return ReplaceMember(member_id, self._new_id(number_of(member_id)))
         member = rnd.choice(members)
         leaders = [m for m in members if any(s.leads and s.node == m.incarnation for s in self._up())]
         if leaders and rnd.random() < 0.4:
             member = leaders[0]
+        if draw < 0.55:
+            return ReplaceMember(member.member_id, self._new_id(number_of(member.member_id)))
         if draw < 0.8 and not few:
             return RemoveMember(member.member_id)
         learners = [m for m in members if m.learner]
@@ -351,6 +363,10 @@ class Weather(Losses):
         return UpdateMember(
             member.member_id, f"http://n{number_of(member.member_id)}:{rnd.randint(2380, 2399)}"
         )
+
+    def _new_id(self, number: int) -> int:
+        self._added += 1
+        return 100 * (1 + self._added) + number
 
     def _hand_over(self) -> bool:
         leaders = [server for server in self._up() if server.leads]

@@ -59,7 +59,8 @@ FAULTS: Mapping[str, tuple[float, ...]] = MappingProxyType(
         "absence": (0.0, 0.01, 0.03),
         "interrupt": (0.0, 0.02, 0.1),
         "rot": (0.0, 0.0, 0.05, 0.2),
-        "old-copy": (0.0, 0.0, 0.01),
+        "old-copy": (0.0, 0.0, 0.01, 0.04),
+        "clone": (0.0, 0.0, 0.02),
         # Operators.
         "change": (0.0, 0.0, 0.0, 0.04),
         "hand-over": (0.0, 0.0, 0.02),
@@ -176,7 +177,9 @@ class World:
         def draw_rates(names: Iterable[str]) -> dict[str, float]:
             return {name: min(0.3, rnd.choice(FAULTS[name]) * storm) for name in names}
 
-        rates = draw_rates(name for name in FAULTS if name not in _DRAWN_LAST | {"diverge", "expire"})
+        rates = draw_rates(
+            name for name in FAULTS if name not in _DRAWN_LAST | {"diverge", "expire", "clone"}
+        )
         phase2 = rnd.choice((0, 0, 0, rnd.randint(1, servers)))
         settings = Settings(
             heartbeat_ticks=rnd.choice((1, 2)),
@@ -243,7 +246,7 @@ class World:
             rates["diverge"] = 0.0  # without a majority, no server could tell which state is right
         if rates["diverge"]:
             replica = replace(replica, compare_ticks=rnd.choice((3, 8, 20)))
-        rates |= draw_rates(["expire"])
+        rates |= draw_rates(["expire", "clone"])
         return cls(servers=servers, phase2=phase2, settings=settings, replica=replica, rates=rates, **drawn)
 
     @property

@@ -20,6 +20,7 @@ import contextlib
 import dataclasses
 import os
 
+from paxos_rsm.codec.lives import Life
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, DiskFull, IdentityMismatch, LogDamaged
 from paxos_rsm.paxos.ready import WriteCompacted
 from paxos_rsm.paxos.types import NO_BALLOT
@@ -101,7 +102,7 @@ class DataDirectory:
                     )
                 _reconcile(snapshots, log, recovered, identity)
                 hold_owed_us = identity.hold_us
-                identity = identity.started(hold_us)
+                identity = identity.started(Life(draw_bits(63) | 1, log.durable_record), hold_us)
                 write_identity(files, directory, identity)
                 if recovered.compacted_through or not identity.restored_from:
                     with contextlib.suppress(FileNotFoundError):
@@ -121,6 +122,17 @@ class DataDirectory:
         if not self.identity.restored_from or self.recovered.compacted_through:
             return None
         return read_initial(self._files, self.path, self.identity.restored_from)
+
+    def mark_refused(self, why: str) -> None:
+        """Records durably that a peer has refused this directory as a copy. Raises LogIOError and DiskFull.
+
+        That peer may be the only one that can tell, and may be down at the next start.
+        """
+        self.identity = dataclasses.replace(self.identity, refusal=why)
+        try:
+            write_identity(self._files, self.path, self.identity)
+        except OSError as error:
+            raise storage_error(error, f"recording the refusal in {self.path}") from error
 
     def close(self) -> None:
         """Closes the log and releases the lock, even if it raises LogIOError or DiskFull."""

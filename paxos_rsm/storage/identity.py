@@ -1,8 +1,11 @@
 """The identity of a data directory: a small file that a server reads before all others.
 
 The *incarnation* is a random number that never changes. The member promises and votes under it, so a new directory is
-another voter (rule 9). The *boot count* is increased durably before a server contacts others, so that they recognise an
-old copy of the directory. While it is zero, no server has started, and the log may be missing.
+another voter (rule 9). Each start increases the *boot count* and adds a *life*, durably, before the server contacts
+others. They recognise a copy of the directory by these (transport/handshake.py). While the boot count is zero, no
+server has started, and the log may be missing.
+
+Versions without lives read this file, and drop the list when they start. So the list never has a gap.
 """
 
 from dataclasses import fields, replace
@@ -10,6 +13,7 @@ from dataclasses import fields, replace
 from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import storage_pb2
+from paxos_rsm.codec.lives import LIVES_MAX, Life, lives_from_pb, lives_to_pb
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
 from paxos_rsm.storage.base import REPLACE_MEMBER, DrawBits
 from paxos_rsm.storage.files import FileSystem
@@ -48,12 +52,17 @@ class Identity:
     """SHA-256 of the backup that it was restored from, in hexadecimal; empty if there is none."""
     hold_us: int = 0
     """Maximum microseconds for which a process of this member may follow only one leader (paxos/read_leases.py)."""
+    lives: tuple[Life, ...] = ()
+    """The latest starts. The last one is start number ``boot_count``."""
+    refusal: str = ""
+    """Why a peer has refused this directory as a copy. If that is set, the directory never votes again."""
 
-    def started(self, hold_us: int) -> "Identity":
+    def started(self, life: Life, hold_us: int) -> "Identity":
         """Returns the identity of the next start. ``hold_us`` never decreases: an earlier hold may still last."""
         return replace(
             self,
             boot_count=self.boot_count + 1,
+            lives=(*self.lives, life)[-LIVES_MAX:],
             format_version=FORMAT_VERSION,
             hold_us=max(hold_us, self.hold_us),
         )
@@ -106,7 +115,8 @@ def read_identity(files: FileSystem, directory: str, name: str = IDENTITY_NAME) 
             f"{path} has incarnation {message.incarnation} of member {message.member_id} in cluster "
             f"{message.cluster_id}, started {message.boot_count} times, which cannot be. {_ADD_ANEW}"
         )
-    return Identity(**{each.name: getattr(message, each.name) for each in fields(Identity)})
+    values = {each.name: getattr(message, each.name) for each in fields(Identity)}
+    return Identity(**values | {"lives": lives_from_pb(message.lives)})
 
 
 def draw_incarnation(draw_bits: DrawBits) -> int:
@@ -119,7 +129,8 @@ def draw_incarnation(draw_bits: DrawBits) -> int:
 
 def write_identity(files: FileSystem, directory: str, identity: Identity, name: str = IDENTITY_NAME) -> None:
     """Replaces the identity, atomically and durably. Raises OSError."""
-    message = storage_pb2.Identity(**{each.name: getattr(identity, each.name) for each in fields(identity)})
+    values = {each.name: getattr(identity, each.name) for each in fields(identity)}
+    message = storage_pb2.Identity(**values | {"lives": lives_to_pb(identity.lives)})
     payload = message.SerializeToString(deterministic=True)
     replace_file(files, directory, name, (_MAGIC, payload), temporary="identity.new")
 

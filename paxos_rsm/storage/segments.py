@@ -69,6 +69,8 @@ class SegmentLog:
         self._next_number = tail.next_number
         self._previous_crc = tail.previous_crc
         self._durable_through = tail.next_number - 1
+        self.durable_record = self._durable_through - tail.ends_in_mark
+        """Number of the last durable record, not counting a final mark. Never decreases. Any thread may read it."""
         self._end = tail.end
         self._zeros_end = tail.end
         self._ends_in_mark = tail.ends_in_mark
@@ -227,6 +229,7 @@ class SegmentLog:
         if self._durable_through < last:
             self._open_file().fdatasync()
             self._durable_through = last
+            self.durable_record = last - self._ends_in_mark
 
     def _leave_mark(self) -> None:
         """Appends a mark that proves the last sync. Not if the segment is full: the next group proves it then."""

@@ -5,28 +5,38 @@ compare the other's Hello with what they remember (:class:`PeerBook`):
 
 - Another incarnation under a known member id means that the data directory was wiped or replaced, and that its votes
   are lost (rule 9). Only a *pending* member, which was added and has not joined yet, may have any incarnation.
-- A lower boot count or promise than that of an earlier process means an old copy of the directory. The same boot count
-  from two processes means that two copies are or were in use. An old copy is not recognised if no running peer
-  remembers a newer one. Hellos of the same process are not compared, because one may be read late.
+- A new process must continue the one that was heard last. Its *lives* (storage/identity.py) must include that one, and
+  the next life must have begun with every record of the log that the peer had reported as durable. Each frame reports
+  that number, so it covers every vote that was counted. Otherwise the directory is an old copy, or one of two copies.
+  Versions without lives are judged by their boot count and promise alone.
+- A new process waits while the earlier one is connected. It may be a copy of a server that still runs.
+- A virtual machine that is set back with its memory is the same process as before. Hellos of one process cannot be
+  compared, because one may be read late. So each Hello also says what its sender has heard, and the receiver compares
+  that with its own log (:func:`check_own_log`).
 - A *stranger* knows a configuration but is not in ours. It may be in a later one, and may be the only one to tell us
   about it, so its stream is accepted. Its votes do not count (``paxos``).
+
+Only a running peer that has heard the later process or record can recognise a copy. So a server that was refused as
+one records that in its identity.
 
 After a *fatal* refusal the refused server should stop: its directory must never vote again, or it has no data yet and
 the cluster does not want it. Other refusals are repeated at each attempt until an operator fixes the cause, so that a
 stranger at a peer's address cannot stop a working server.
 """
 
-from collections.abc import Mapping
+import shlex
+from collections.abc import Iterable, Mapping, Sized
 from dataclasses import field
 from enum import IntEnum
 from types import MappingProxyType
 
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.entries import ballot_to_pb, member_from_pb, member_to_pb
+from paxos_rsm.codec.lives import Life, lives_from_pb, lives_to_pb
 from paxos_rsm.codec.messages import NUMBER_MAX, MalformedMessage, read_ballot
 from paxos_rsm.paxos.configuration_changes import ReplaceMember
 from paxos_rsm.paxos.membership import Configuration, Member
-from paxos_rsm.paxos.messages import StateDigest, TimerReply, TimerRequest
+from paxos_rsm.paxos.messages import Accepted, Message, Promise, StateDigest, TimerReply, TimerRequest
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId
 from paxos_rsm.structs import frozen, mutable
 
@@ -59,7 +69,7 @@ class Hello:
     """What a server says about itself at the start of a stream.
 
     ``promised`` must be *durable*: otherwise a crash could lose it and make the server look like an old copy.
-    ``process`` is a random number of this process, not 0; the transport sets it.
+    ``process`` is a random number of this process, not 0.
     """
 
     cluster_id: int
@@ -79,6 +89,12 @@ class Hello:
     """Versions of the state machine's code (VersionedStateMachine)."""
     machine_forms: Mapping[int, int] = field(default_factory=dict)
     """Hashes of that code (FormedStateMachine)."""
+    lives: tuple[Life, ...] = ()
+    """The latest starts on its directory, this one last. Empty for a version without them."""
+    durable_record: int = 0
+    """Number of the last durable record of its log."""
+    heard_records: Mapping[NodeId, int] = field(default_factory=dict)
+    """The highest such number that each peer has reported to it; the transport sets it."""
 
 
 class Reason(IntEnum):
@@ -91,6 +107,7 @@ class Reason(IntEnum):
     NOT_A_MEMBER = 4
     VERSION = 5
     REMOVED = 6
+    IN_USE = 7
 
 
 @frozen
@@ -107,7 +124,7 @@ class _Heard:
     boot_count: int
     process: int
     promised: Ballot
-    name: str
+    durable_record: int
 
 
 class PeerBook:
@@ -183,22 +200,36 @@ class PeerBook:
             # A pending member may still be wiped and start again. Keeps only its latest Hello.
             self._heard.pop(self._last_of.get(member_id, 0), None)
             self._last_of[member_id] = node
-            known = self._heard[node] = _Heard(0, 0, NO_BALLOT, "")
+            known = self._heard[node] = _Heard(0, 0, NO_BALLOT, 0)
         known.boot_count, known.process = hello.boot_count, hello.process
         known.promised = max(known.promised, hello.promised)
-        known.name = hello.member.name
+        known.durable_record = max(known.durable_record, hello.durable_record)
 
-    def hear_promise(self, node: NodeId, ballot: Ballot) -> None:
-        """Remembers that a peer has promised ``ballot`` or voted in it."""
+    def hear_frame(self, node: NodeId, durable_record: int, messages: Iterable[Message]) -> None:
+        """Remembers what a frame proves about the log of a peer. Call it before the votes in it are counted."""
         known = self._heard.get(node)
-        if known is not None and known.promised < ballot:
-            known.promised = ballot
+        if known is None:
+            return
+        if known.durable_record < durable_record:
+            known.durable_record = durable_record
+        for message in messages:
+            if (type(message) is Promise or type(message) is Accepted) and known.promised < message.ballot:
+                known.promised = message.ballot
+
+    def heard_records(self) -> dict[NodeId, int]:
+        """Returns the last durable record that each peer has reported."""
+        return {node: known.durable_record for node, known in self._heard.items()}
+
+    def is_new_process(self, hello: Hello) -> bool:
+        """Whether another process of this incarnation was heard last."""
+        known = self._heard.get(hello.member.incarnation)
+        return known is not None and known.process != hello.process
 
     def rolled_back(self, hello: Hello) -> str | None:
-        """Returns how this Hello is older than that of an earlier process, as half a sentence; None if it is not."""
-        known = self._heard.get(hello.member.incarnation)
-        if known is None or known.process == hello.process:
+        """Returns why this Hello does not continue the process that was heard last, as half a sentence, or None."""
+        if not self.is_new_process(hello):
             return None
+        known = self._heard[hello.member.incarnation]
         if hello.boot_count < known.boot_count:
             return f"its boot count is {hello.boot_count}, and was {known.boot_count} before"
         if hello.boot_count == known.boot_count:
@@ -207,13 +238,23 @@ class PeerBook:
             return (
                 f"it has lost a promise: it has promised {hello.promised}, and {known.promised} before that"
             )
+        # After many starts, or one by an older version, the list does not reach back to the known life.
+        starts_since = hello.boot_count - known.boot_count
+        earlier, later = hello.lives[:-starts_since], hello.lives[-starts_since:]
+        if earlier and earlier[-1].process != known.process:
+            return f"start number {known.boot_count} of this member was on another copy"
+        if later and later[0].began_at < known.durable_record:
+            return _lacks_records(later[0].began_at, known.durable_record)
         return None
 
 
-def check_hello(mine: Hello, theirs: Hello, known: PeerBook) -> Refusal | None:
-    """Returns why the server ``mine`` refuses ``theirs``, or None if it accepts."""
+def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bool = False) -> Refusal | None:
+    """Returns why the server ``mine`` refuses ``theirs``, or None if it accepts.
+
+    ``is_connected``: a stream with their incarnation is open.
+    """
     member = theirs.member
-    who = f"member {shown(member.name)!r} (id {member.member_id:x}, incarnation {member.incarnation:x})"
+    who = _who(member)
     outsider = known.formed and not theirs.formed
     if theirs.cluster_id != mine.cluster_id:
         if theirs.restored_from != mine.restored_from:
@@ -270,22 +311,55 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook) -> Refusal | None:
             Reason.UNKNOWN_INCARNATION,
             f"{who} has a data directory that this cluster does not know; it knows this member by incarnation "
             f"{named:x}. The directory was wiped or replaced, and the votes that were in it are gone, so it cannot "
-            "come back under the old identity. Start it with its own old directory. If that is lost, remove the "
-            f"old member with `paxos-rsm member remove {member.member_id:x}` and add this server as a new "
-            f"one: {how_to_add(member)}",
+            "come back under the old identity. Start it with its own old directory if that still exists. "
+            f"{how_to_replace(member)}",
             outsider,
         )
     how = known.rolled_back(theirs)
     if how is not None:
+        return _refuse_copy(member, how)
+    if is_connected and known.is_new_process(theirs):
         return Refusal(
-            Reason.ROLLED_BACK,
-            f"{who} runs on an old copy of its data directory, or a second server runs on a copy of it: {how}. "
-            "It must not vote: stop it, and start the server that has the latest directory. If that is lost, "
-            f"remove the member with `paxos-rsm member remove {member.member_id:x}` and add it as a new one: "
-            f"{how_to_add(member)}",
-            True,
+            Reason.IN_USE,
+            f"{who} is still connected from another process. If that has just ended, this one is accepted within "
+            "seconds. Otherwise two servers run on copies of one data directory: stop the one on the copy",
+            False,
         )
     return None
+
+
+def check_own_log(mine: Hello, theirs: Hello) -> Refusal | None:
+    """Returns why the server ``mine`` must stop, if an accepted peer has heard of records that its log lacks."""
+    heard = theirs.heard_records.get(mine.member.incarnation, 0)
+    if heard > mine.durable_record:
+        return _refuse_copy(mine.member, _lacks_records(mine.durable_record, heard))
+    return None
+
+
+def _lacks_records(last: int, reported: int) -> str:
+    return f"its log ended with record {last}, but the member had reported record {reported} as durable"
+
+
+def _refuse_copy(member: Member, how: str) -> Refusal:
+    return Refusal(
+        Reason.ROLLED_BACK,
+        f"{_who(member)} runs on an old copy of its data directory, or a second server runs on a copy of it: {how}. "
+        "This copy may lack acknowledged writes, so it never votes again. If the latest directory still exists, run "
+        f"the member on that. {how_to_replace(member)}",
+        True,
+    )
+
+
+def _who(member: Member) -> str:
+    return f"member {shown(member.name)!r} (id {member.member_id:x}, incarnation {member.incarnation:x})"
+
+
+def how_to_replace(member: Member) -> str:
+    """Returns how to replace a member whose directory is refused, as sentences for its operator."""
+    return (
+        f"To replace the member, run `paxos-rsm member replace {shlex.quote(shown(member.name))}` and start this "
+        "server again. If the cluster has no leader, start the old leader first"
+    )
 
 
 def how_to_add(member: Member) -> str:
@@ -315,7 +389,16 @@ def _listed(versions: tuple[int, ...]) -> str:
 # ---- protobuf --------------------------------------------------------------------------------------------
 
 
-_SAME = ("cluster_id", "boot_count", "formed", "process", "joining", "restored_from", "level")
+_SAME = (
+    "cluster_id",
+    "boot_count",
+    "formed",
+    "process",
+    "joining",
+    "restored_from",
+    "level",
+    "durable_record",
+)
 """Fields of a Hello that are the same in protobuf."""
 
 
@@ -327,6 +410,8 @@ def hello_to_pb(hello: Hello) -> pb.Hello:
         versions=hello.versions,
         machine_versions=hello.machine_versions,
         machine_forms=hello.machine_forms,
+        lives=lives_to_pb(hello.lives),
+        heard_records=hello.heard_records,
         **{name: getattr(hello, name) for name in _SAME},
     )
 
@@ -344,8 +429,8 @@ def hello_from_pb(message: pb.Hello) -> Hello:
             raise MalformedMessage(f"a Hello has the {what} {number}; it is from 1 to {NUMBER_MAX}")
     if not message.process:
         raise MalformedMessage("a Hello does not say which process it is from")
-    machine = max(len(message.machine_versions), len(message.machine_forms))
-    if max(len(member.client_urls), len(message.versions), machine) > LIST_ITEMS_MAX:
+    lists: list[Sized] = [member.client_urls, message.versions, message.lives, message.heard_records]
+    if max(map(len, [*lists, message.machine_versions, message.machine_forms])) > LIST_ITEMS_MAX:
         raise MalformedMessage(f"a Hello has a list of more than {LIST_ITEMS_MAX} items")
     texts = (member.name, member.peer_url, *member.client_urls, message.restored_from)
     if any(len(text) > TEXT_CHARS_MAX for text in texts):
@@ -356,6 +441,8 @@ def hello_from_pb(message: pb.Hello) -> Hello:
         versions=tuple(message.versions),
         machine_versions=dict(message.machine_versions),
         machine_forms=dict(message.machine_forms),
+        lives=lives_from_pb(message.lives),
+        heard_records=dict(message.heard_records),
         **{name: getattr(message, name) for name in _SAME},
     )
 

@@ -4,7 +4,9 @@ A frame is a serialized ``PeerFrame``. Its messages are a repeated field, so con
 frame. :func:`pack` therefore encodes a message once, for any number of peers and frames.
 """
 
+import struct
 from enum import IntEnum
+from functools import partial
 from typing import NamedTuple
 
 from paxos_rsm._proto import paxos_pb2 as pb
@@ -125,8 +127,15 @@ class Assembler:
         return whole
 
 
-def decode_frame(data: bytes, assembler: Assembler) -> list[Message]:
-    """Returns the messages that a frame completes, in order. Raises MalformedMessage, and UnknownEntry."""
+encode_durable_record = partial(struct.Struct("<BQ").pack, pb.PeerFrame.DURABLE_RECORD_FIELD_NUMBER << 3 | 1)
+"""Encodes the number of the sender's last durable record, to be appended to a frame: the tag, and a fixed64."""
+
+
+def decode_frame(data: bytes, assembler: Assembler) -> tuple[int, list[Message]]:
+    """Returns the sender's last durable record, and the messages that the frame completes, in order.
+
+    Raises MalformedMessage, and UnknownEntry.
+    """
     frame = parse(pb.PeerFrame, data)
     messages = [message_from_pb(message) for message in frame.messages]
     if frame.HasField("piece"):
@@ -135,7 +144,7 @@ def decode_frame(data: bytes, assembler: Assembler) -> list[Message]:
             messages.append(decode_message(whole))
     if frame.HasField("hello"):
         raise MalformedMessage("a second Hello came in a stream")
-    return messages
+    return frame.durable_record, messages
 
 
 def encode_hello(hello: Hello) -> bytes:

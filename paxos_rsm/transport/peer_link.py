@@ -23,7 +23,7 @@ from paxos_rsm.transport.handshake import Hello, Reason, Refusal
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.outbox import Outbox
-from paxos_rsm.transport.peer_frames import Packed, decode_reply, encode_hello
+from paxos_rsm.transport.peer_frames import Packed, decode_reply, encode_durable_record, encode_hello
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.wire.channel import Call, Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
@@ -66,6 +66,7 @@ class PeerLink:
     options: TransportOptions
     tls: PeerTls
     own_hello: Callable[[], Hello]
+    durable_record: Callable[[], int]
     check: Callable[[Hello], Refusal | None]
     """Judges the peer's Hello."""
     is_later: Callable[[Hello], bool]
@@ -113,7 +114,7 @@ class PeerLink:
         outbox = self.outbox
         self._is_writing = True
         while outbox.waiting_bytes and not (call.has_unsent or call.is_over):
-            frame = outbox.next_frame()
+            frame = outbox.next_frame() + encode_durable_record(self.durable_record())
             self.traffic.sent_bytes += len(frame)
             call.write_nowait(frame)
         self._is_writing = False
@@ -226,7 +227,7 @@ class PeerLink:
         reply = decode_reply(data)
         if isinstance(reply, Refusal):
             self._trouble = f"it refuses this server: {reply.message}"
-            self._say(logging.ERROR, f"refused by the peer at {self.url}: {reply.message}")
+            self._say(_level_of(reply), f"refused by the peer at {self.url}: {reply.message}")
             if reply != self.refusal:
                 self.refusal = reply
                 self.on_refused(reply)
@@ -238,7 +239,7 @@ class PeerLink:
                 name = reply.member.name
                 self._say(logging.INFO, f"member {name!r} has replaced the one that was at {self.url}")
             else:
-                self._say(logging.ERROR, f"not talking to the server at {self.url}: {refusal.message}")
+                self._say(_level_of(refusal), f"not talking to the server at {self.url}: {refusal.message}")
             return None
         self.refusal = None
         return reply
@@ -281,6 +282,11 @@ class PeerLink:
 
     def _say(self, level: int, text: str) -> None:
         self.log.say(level, f"link {self.url}", text)
+
+
+def _level_of(refusal: Refusal) -> int:
+    """Returns the log level of a refusal. IN_USE also follows a restart, until the old streams have timed out."""
+    return logging.WARNING if refusal.reason is Reason.IN_USE else logging.ERROR
 
 
 def _set(ended: "asyncio.Future[str]", error: RpcError | None) -> None:

@@ -1,7 +1,7 @@
 """The server of the peer port: incoming streams, and the calls ``Describe``, ``Alive`` and ``Report``.
 
 The messages of a frame are handed over while the bytes are being read from the socket, without a task or a queue. A
-malformed frame ends its stream. A new stream of an incarnation replaces the old one, whose connection or process is
+malformed frame ends its stream. A new stream of an incarnation replaces the old one, whose connection is
 gone: a living peer reconnects only after its old stream has ended.
 """
 
@@ -44,7 +44,8 @@ class PeerService:
     """Judges a peer's Hello and its certificate."""
     refusal: Callable[[Mapping[str, Any] | None, NodeId], str]
     """Returns why the owner of a certificate may not speak for an incarnation, or for any member if that is 0."""
-    on_messages: Callable[[NodeId, list[Message]], None]
+    on_frame: Callable[[NodeId, int, list[Message]], None]
+    """Gets the sender, its last durable record, and the messages."""
     on_alive: Callable[[NodeId], None]
     """Gets the signs of life of peers that are busy."""
     on_up: Callable[[Hello], None]
@@ -151,9 +152,9 @@ class _Incoming:
     def take_frame(self, data: bytes) -> None:
         self.service.received_bytes[self.member_id] += len(data)
         try:
-            messages = decode_frame(data, self.assembler)
+            durable_record, messages = decode_frame(data, self.assembler)
             if messages:
-                self.service.on_messages(self.node, messages)
+                self.service.on_frame(self.node, durable_record, messages)
         except MalformedMessage as error:
             self.reject(str(error))
         except Exception as error:

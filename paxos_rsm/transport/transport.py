@@ -22,7 +22,6 @@ knows a configuration but is not in ours, is connected to as well, so that we ca
 import asyncio
 import logging
 import math
-import secrets
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field, replace
 from typing import Any
@@ -31,7 +30,7 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.messages import MalformedMessage, parse
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.membership import Configuration, Member
-from paxos_rsm.paxos.messages import Accepted, Envelope, Message, Promise
+from paxos_rsm.paxos.messages import Envelope, Message
 from paxos_rsm.paxos.types import NodeId
 from paxos_rsm.structs import mutable
 from paxos_rsm.transport.describe import Description, encode_description
@@ -43,6 +42,7 @@ from paxos_rsm.transport.handshake import (
     Reason,
     Refusal,
     check_hello,
+    check_own_log,
     shown,
 )
 from paxos_rsm.transport.log import RepeatLog
@@ -87,7 +87,9 @@ class Transport:
     me: Member
     """This server."""
     hello: Callable[[], Hello]
-    """Returns this server's Hello. Its ``promised`` must be durable; ``process`` is filled in here."""
+    """Returns this server's Hello. Its ``promised`` must be durable; ``heard_records`` is filled in here."""
+    durable_record: Callable[[], int]
+    """Returns the ``durable_record`` of that Hello, for each frame."""
     peers: Iterable[Member]
     """The first members, of which only ids, names and peer URLs count. This server may be among them."""
     listen_urls: Sequence[str]
@@ -105,7 +107,6 @@ class Transport:
     """Returns the URL at which to connect to a member."""
     tls: PeerTls = field(default_factory=PeerTls)
     options: TransportOptions = field(default_factory=TransportOptions)
-    _process: int = field(default_factory=lambda: secrets.randbits(63) | 1)
     _configuration: Configuration | None = None
     _members: dict[int, Member] = field(init=False)
     """Those of the configuration or, before there is one, the first ones."""
@@ -137,7 +138,7 @@ class Transport:
             report=lambda request: pb.ReportResponse(server=self._report(request)).SerializeToString(),
             check=self._check_caller,
             refusal=self._why_not_proved,
-            on_messages=self._received,
+            on_frame=self._received,
             on_alive=self.on_peer_alive,
             on_up=self._stream_up,
             on_down=self._stream_down,
@@ -165,6 +166,7 @@ class Transport:
             self.options,
             self.tls,
             own_hello=self._own_hello,
+            durable_record=self.durable_record,
             check=self._check,
             is_later=self._is_later,
             on_up=self._link_up,
@@ -429,13 +431,19 @@ class Transport:
     # ---- callbacks of links and service ----------------------------------------------------------------------
 
     def _own_hello(self) -> Hello:
-        return replace(self.hello(), process=self._process)
+        return replace(self.hello(), heard_records=self._book.heard_records())
 
     def _check(self, theirs: Hello) -> Refusal | None:
-        refusal = check_hello(self._own_hello(), theirs, self._book)
-        if refusal is None:
-            self._book.hear(theirs)
-        return refusal
+        mine = self.hello()
+        refusal = check_hello(mine, theirs, self._book, is_connected=theirs.member.incarnation in self._met)
+        if refusal is not None:
+            return refusal
+        own = check_own_log(mine, theirs)
+        if own is not None:
+            self._refused(own)
+            return Refusal(Reason.UNSPECIFIED, own.message, False)  # the peer itself may go on
+        self._book.hear(theirs)
+        return None
 
     def _check_caller(self, theirs: Hello, certificate: Mapping[str, Any] | None) -> Refusal | None:
         why = self.tls.refusal(certificate, [self._host_of(theirs.member)])
@@ -471,12 +479,10 @@ class Transport:
         )
         return None
 
-    def _received(self, node: NodeId, messages: list[Message]) -> None:
+    def _received(self, node: NodeId, durable_record: int, messages: list[Message]) -> None:
         if self._closed:
             return
-        for message in messages:
-            if type(message) is Promise or type(message) is Accepted:
-                self._book.hear_promise(node, message.ballot)
+        self._book.hear_frame(node, durable_record, messages)
         self.on_messages(node, messages)
 
     def _link_up(self, link: PeerLink, theirs: Hello) -> None:
@@ -490,12 +496,8 @@ class Transport:
 
     def _stream_up(self, theirs: Hello) -> None:
         member = theirs.member
-        met = self._met.get(member.incarnation)
-        # A peer may restart with other addresses before we notice that it was gone.
-        is_news = met is None or met.hello.member != member
-        if met is None:
-            met = self._met[member.incarnation] = _Met(theirs)
-        met.hello = theirs
+        is_news = member.incarnation not in self._met
+        self._met.setdefault(member.incarnation, _Met(theirs)).hello = theirs
         if self._book.is_stranger(member.member_id) and member.member_id not in self._links:
             self._look_for(member)
             self._end_links(even_open=False)

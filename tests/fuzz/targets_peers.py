@@ -84,7 +84,7 @@ def _decode_pieces(data):
     assembler = Assembler(ASSEMBLED_BYTES_MAX)
     messages = []
     for frame in split_frames(data):
-        messages += decode_frame(frame, assembler)
+        messages += decode_frame(frame, assembler)[1]
         kept = sum(map(len, assembler._parts))
         require(kept <= ASSEMBLED_BYTES_MAX, f"{kept} bytes are kept of a message of {ASSEMBLED_BYTES_MAX}")
     return messages
@@ -162,7 +162,7 @@ TARGETS = (
         ("transport.peer_frames:decode_frame",),
         lambda rng: list(values.several(rng, values.message)),
         lambda messages: b"".join([pack(message).data for message in messages]),
-        lambda data: decode_frame(data, Assembler(ASSEMBLED_BYTES_MAX)),
+        lambda data: decode_frame(data, Assembler(ASSEMBLED_BYTES_MAX))[1],
         (MalformedMessage, UnknownEntry),
         check=lambda messages: [_check_message(message) for message in messages],
     ),
@@ -180,6 +180,7 @@ TARGETS = (
         (
             "transport.peer_frames:decode_hello",
             "transport.handshake:hello_from_pb",
+            "codec.lives:lives_from_pb",
             "codec.entries:member_from_pb",
         ),
         values.hello,

@@ -8,6 +8,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm.codec.kv import decode_command
+from paxos_rsm.codec.lives import Life
 from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.frames import Expire, Frame, Register
 from paxos_rsm.machines.kv import types as kv
@@ -273,6 +274,9 @@ def hello(rng):
         rng.random() < 0.5,
         rng.choice(("", "5e" * 32)),
         number(rng, 0, 2**32 - 1),
+        lives=several(rng, lambda r: Life(number(r), number(r, 0)), 3),
+        durable_record=number(rng, 0),
+        heard_records={number(rng): number(rng, 0)},
     )
 
 

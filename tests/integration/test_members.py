@@ -108,8 +108,8 @@ def test_removed_and_wiped_servers_stop_and_say_what_to_do(new_cluster):
         wiped.start()
         told = check_one_sentence(ended_server(wiped, before))
         assert "the directory was wiped or replaced" in told.casefold()
-        assert f"paxos-rsm member add {wiped.name}" in told
-        # The server can join again if the user follows the message.
+        assert f"paxos-rsm member replace {wiped.name}" in told
+        # The two steps that etcd's users know work, too.
         kv.member_remove(wiped.name)
         kv.member_add(wiped.peer_url)
         wiped.wipe()

@@ -56,7 +56,7 @@ async def test_a_refused_server_returns_with_the_settings_that_it_has(cluster, t
 
     await n3.stop()
     shutil.rmtree(directory)
-    assert "wiped" in await refusal(n3.config)
+    assert "`paxos-rsm member replace n3`" in await refusal(n3.config)
     said = await replaced(cluster, "n3")
     assert "replaces n3 in cluster" in said
     for which in ("n3", f"{n3.config.member_id:x}"):
@@ -78,6 +78,31 @@ async def test_a_refused_server_returns_with_the_settings_that_it_has(cluster, t
     async with cluster.client() as client:
         await cluster["n2"].stop()
         assert (await client.get("greeting")).value == b"hello"
+
+
+async def test_a_machine_that_was_set_back_never_forms_a_quorum_without_the_writes(cluster, tmp_path):
+    n1, n2, n3 = cluster["n1"], cluster["n2"], cluster["n3"]
+    await n2.stop()
+    async with cluster.client() as client:
+        await client.put("greeting", "before the snapshot")
+        shutil.copytree(tmp_path / "n3", tmp_path / "snapshot")
+        await client.put("greeting", "only at n1 and n3")
+    await n3.stop()
+    shutil.rmtree(tmp_path / "n3")
+    (tmp_path / "snapshot").rename(tmp_path / "n3")
+    said = await refusal(n3.config)
+    assert "old copy" in said
+    assert "`paxos-rsm member replace n3`" in said
+
+    await n1.stop()
+    await n2.start()  # it cannot tell that n3 lacks a vote
+    assert "start the old leader first" in await refusal(n3.config)
+
+    await n1.start()
+    await replaced(cluster, "n3")
+    await start_until_it_votes(cluster, "n3")
+    async with cluster.client() as client:
+        assert (await client.get("greeting")).value == b"only at n1 and n3"
 
 
 async def test_a_clone_and_a_removed_member_stay_out(cluster, tmp_path, monkeypatch):

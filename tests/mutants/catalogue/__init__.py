@@ -27,6 +27,7 @@ Bugs of the storage thread are missing, too: the simulator has no threads. `make
 """
 
 from tests.mutants.catalogue.access import ACCESS
+from tests.mutants.catalogue.copies import COPIES
 from tests.mutants.catalogue.disk import DISK
 from tests.mutants.catalogue.forms import FORMS
 from tests.mutants.catalogue.learning import LEARNING
@@ -52,6 +53,7 @@ MUTANTS = (
     *STORE,
     *LEASES,
     *DISK,
+    *COPIES,
     *SNAPSHOTS,
     *STATES,
     *MEMBERS,

@@ -131,13 +131,4 @@ SNAPSHOTS = (
         rule="rule 7",
         why="a server starts from a damaged snapshot, because it does not read it to the end",
     ),
-    Mutant(
-        name="old-copy-not-noticed",
-        at="transport.handshake:PeerBook.rolled_back",
-        old="known.process == hello.process",
-        new="known.boot_count > 0",
-        rule="rule 9",
-        why="peers accept a server that runs on an old copy of its directory and has forgotten later votes",
-        world=(("old-copy", 0.1),),
-    ),
 )

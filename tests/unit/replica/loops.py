@@ -5,6 +5,7 @@ import random
 from types import SimpleNamespace
 
 from paxos_rsm.codec.frames import commands_frame
+from paxos_rsm.codec.lives import Life
 from paxos_rsm.paxos.membership import Base, Member
 from paxos_rsm.paxos.node import Node
 from paxos_rsm.paxos.settings import Settings
@@ -111,8 +112,8 @@ def build(hub, number, count=3, machine=Journal, files=None, **options):
     found = sound_snapshot(store, 0)
     blueprint = Blueprint(
         SimpleNamespace(
-            identity=Identity(CLUSTER_ID, me.member_id, me.name, number),
-            log=SimpleNamespace(bytes_on_disk=0),
+            identity=Identity(CLUSTER_ID, me.member_id, me.name, number).started(Life(number, 0), 0),
+            log=SimpleNamespace(bytes_on_disk=0, durable_record=0),
             snapshots=store,
         ),
         Node(

@@ -209,7 +209,7 @@ async def test_a_wiped_server_that_learns_of_a_cluster_formed_without_it_stops(h
     people = tuple(Member(node, 101 + i, f"n{i + 1}", f"http://n{i + 1}") for i, node in enumerate(wiped))
     genesis = ConfigChange(Configuration(7, people, QuorumSizes.majority(3)))
     loop.on_messages(1, [CatchUpReply(Ballot(1, 1), ((1, genesis),), 1)])
-    with pytest.raises(RefusedByCluster, match="add this server as a new one"):
+    with pytest.raises(RefusedByCluster, match="member replace n3"):
         await asyncio.wait_for(asyncio.shield(loop.failed), WAIT_S)
     said = len(loop.network.sent)
     loop.on_messages(1, [Prepare(Ballot(2, 1), 1)])

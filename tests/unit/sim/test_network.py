@@ -1,5 +1,6 @@
 """Streams and messages between servers that only receive."""
 
+from collections import defaultdict
 from dataclasses import replace
 
 import pytest
@@ -12,6 +13,7 @@ from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch, ConfigChange
 from paxos_rsm.sim import network as network_module
 from paxos_rsm.sim.network import GRACE_TICKS, LATE_TICKS_MAX, RETRY_TICKS, Network
+from paxos_rsm.sim.server import Seen
 from paxos_rsm.sim.stage import Stage
 from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.transport.handshake import Hello, PeerBook, Reason
@@ -34,6 +36,9 @@ class Listener:
         self.up = False
         self.paused_until = 0
         self.book = PeerBook({101, 102, 103})
+        self.seen = defaultdict(Seen)
+        self.is_old = False
+        self.durable_record = 0
         self.known = None
         self.heard = []
         self.streams = []

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 from paxos_rsm.paxos.types import Noop
 from paxos_rsm.replica.replica import Effects
+from paxos_rsm.sim import network
 from paxos_rsm.sim.server import SNAPSHOTS
 from paxos_rsm.storage.snapshot_files import SnapshotStore
 from paxos_rsm.transport.handshake import PeerBook
@@ -194,6 +195,7 @@ class TestOldCopies:
     def test_one_that_is_let_in_is_seen(self, monkeypatch):
         simulation, server, copy = self.prepared()
         monkeypatch.setattr(PeerBook, "rolled_back", lambda book, hello: None)
+        monkeypatch.setattr(network, "check_own_log", lambda mine, theirs: None)
         server.spoilt = False
         simulation.weather._may_lose = lambda server: True
         with broken("9", "runs on an old copy of its disk, and no peer refuses it"):

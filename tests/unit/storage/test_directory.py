@@ -49,7 +49,7 @@ def test_a_first_start_makes_everything():
     identity = directory.identity
     assert (identity.cluster_id, identity.member_id, identity.name, identity.boot_count) == (1, 11, "n1", 1)
     assert 0 < identity.incarnation < 2**63
-    drawn = iter([0, 0, 5, 6])
+    drawn = iter([0, 0, 5, 6, 7])
     assert opened(MemoryFiles(), draw_bits=lambda bits: next(drawn)).identity.incarnation == 5, "never 0"
 
 

@@ -94,6 +94,7 @@ def make_peer(hello, members, options=None, listens=True, **more):
     peer.transport = Transport(
         me=hello.member,
         hello=lambda: peer.hello,
+        durable_record=lambda: peer.hello.durable_record,
         peers=[each.member for each in members],
         listen_urls=[hello.member.peer_url] if listens else [],
         on_messages=peer.on_messages,

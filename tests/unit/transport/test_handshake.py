@@ -5,8 +5,10 @@ from itertools import product
 import pytest
 
 from paxos_rsm._proto import paxos_pb2 as pb
+from paxos_rsm.codec.lives import LIVES_MAX, Life
 from paxos_rsm.codec.messages import MalformedMessage
 from paxos_rsm.paxos.membership import Member
+from paxos_rsm.paxos.messages import Accepted
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot
 from paxos_rsm.transport.handshake import (
     STRANGERS_MAX,
@@ -83,7 +85,7 @@ REFUSED = {
     ),
     "wiped": (
         *(wiped(N2), book(True), Reason.UNKNOWN_INCARNATION, True),
-        f"wiped .* `paxos-rsm member remove 2` and add this server as a new one: {ADD.format('n2')}",
+        "wiped .* `paxos-rsm member replace n2`",
     ),
     "it may know a later configuration": (
         *(replace(wiped(N2), formed=True), book(True), Reason.UNKNOWN_INCARNATION, False),
@@ -171,7 +173,7 @@ def test_a_hello_that_younger_messages_have_overtaken_is_no_roll_back():
     """There are two streams, so messages may arrive in another order than they were written."""
     known = book()
     known.hear(N2)
-    known.hear_promise(N2.member.incarnation, Ballot(5, 1001))
+    known.hear_frame(N2.member.incarnation, 0, [Accepted(Ballot(5, 1001), (1,))])
     assert check_hello(ME, N2, known) is None
     known.hear(N2)
     assert check_hello(ME, restarted(N2), known) is not None  # the higher promise is still known
@@ -179,7 +181,7 @@ def test_a_hello_that_younger_messages_have_overtaken_is_no_roll_back():
 
 def test_the_promise_of_a_stranger_is_not_kept():
     known = book()
-    known.hear_promise(12345, Ballot(5, 1001))
+    known.hear_frame(12345, 9, [Accepted(Ballot(5, 1001), (1,))])
     assert known.rolled_back(restarted(N2)) is None
 
 
@@ -242,7 +244,7 @@ def test_a_member_that_has_joined_is_the_one_that_was_named():
     refusal = refusal_of(wiped(joiner), known)
     assert refusal.reason is Reason.UNKNOWN_INCARNATION
     assert refusal.fatal
-    assert "`paxos-rsm member remove 4`" in refusal.message
+    assert "`paxos-rsm member replace n4`" in refusal.message
 
 
 def test_another_one_than_came_first_may_be_named_or_none():
@@ -309,6 +311,7 @@ def test_which_streams_may_live_on():
 def test_round_trips():
     promised = Ballot(3, 2**63 - 1)
     hello = replace(N2, promised=promised, versions=(1, 2), joining=True, restored_from="ab" * 32, level=7)
+    hello = replace(hello, lives=(Life(2**63 - 1, 5),) * LIVES_MAX, durable_record=9, heard_records={1001: 4})
     assert hello_from_pb(hello_to_pb(hello)) == hello
     for reason in Reason:
         refusal = Refusal(reason, "go away", True)
@@ -334,6 +337,7 @@ def test_a_hello_that_makes_no_sense_is_malformed():
         {"member": Member(2, 2, "n2", "", ("x",) * 300)},
         {"member": Member(2, 2, "n2", "", ("x" * 5_000,))},
         {"versions": (1,) * 300},
+        {"lives": (Life(1, 1),) * 300},
         {"promised": Ballot(2**64 - 1, 1)},
         {"promised": Ballot(0, 3)},
     ):

@@ -44,7 +44,7 @@ def drain(outbox, assembler=None):
     while outbox.waiting_bytes:
         frame = outbox.next_frame()
         assert len(frame) <= 3 * OPTIONS.frame_bytes_max + 100
-        frames.append(decode_frame(frame, assembler))
+        frames.append(decode_frame(frame, assembler)[1])
     return frames
 
 
@@ -71,7 +71,7 @@ def test_urgent_messages_go_between_the_pieces_of_a_large_one():
     for number in range(6):
         outbox.put(pack(beat(number)))
         frame = outbox.next_frame()
-        got.append(decode_frame(frame, assembler))
+        got.append(decode_frame(frame, assembler)[1])
     assert got == [[beat(0)], [beat(1)], [beat(2)], [beat(3)], [beat(4)], [beat(5), accept(1, 2_000)]]
     assert drain(outbox) == [[accept(2)]]  # bulk messages stay in order
 
@@ -81,7 +81,7 @@ def test_urgent_messages_cannot_shut_out_the_others():
     for number in range(110, 200):
         outbox.put(pack(beat(number)))
     frame = outbox.next_frame()
-    assert decode_frame(frame, Assembler(1_000))[-2:] == [accept(1), chunk(1, 100)]
+    assert decode_frame(frame, Assembler(1_000))[1][-2:] == [accept(1), chunk(1, 100)]
 
 
 def test_a_large_urgent_message_is_bulk():
@@ -125,14 +125,14 @@ def test_a_snapshot_on_its_way_delays_what_is_smaller_by_one_piece():
         outbox.put(pack(beat(number)))
         outbox.put(pack(accept(number)))
         frame = outbox.next_frame()
-        assert decode_frame(frame, assembler)[:2] == [beat(number), accept(number)]
+        assert decode_frame(frame, assembler)[1][:2] == [beat(number), accept(number)]
     assert drain(outbox, assembler) == [[], [chunk(2)]]
 
 
 def test_a_large_message_waits_for_the_chunk_that_is_being_sent_and_not_for_the_next():
     outbox, assembler = filled(chunk(1), chunk(2)), Assembler(20_000)
     frame = outbox.next_frame()
-    assert decode_frame(frame, assembler) == []
+    assert decode_frame(frame, assembler)[1] == []
     outbox.put(pack(accept(1, 1_000)))
     got = [message for each in drain(outbox, assembler) for message in each]
     assert got == [chunk(1), accept(1, 1_000), chunk(2)]

@@ -36,7 +36,7 @@ def test_packed_messages_side_by_side_are_a_frame():
     for _ in range(100):
         sent = list(values.several(rng, values.message, 6))
         frame = b"".join(pack(message).data for message in sent)
-        assert decode_frame(frame, Assembler(BYTES_MAX)) == sent
+        assert decode_frame(frame, Assembler(BYTES_MAX))[1] == sent
         parsed = pb.PeerFrame.FromString(frame)
         assert [message_from_pb(message) for message in parsed.messages] == sent
         parsed.DiscardUnknownFields()
@@ -89,7 +89,7 @@ def test_a_frame_of_anything_else_is_malformed():
         encode_hello(hello_of(1)),
     ):
         with pytest.raises(MalformedMessage):
-            decode_frame(frame, Assembler(BYTES_MAX))
+            decode_frame(frame, Assembler(BYTES_MAX))[1]
 
 
 # ---- the handshake ---------------------------------------------------------------------------------------

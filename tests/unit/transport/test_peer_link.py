@@ -63,7 +63,7 @@ class Member2:
             data = await call.read()
             if not isinstance(data, bytes):
                 return
-            self.frames.append(decode_frame(data, assembler))
+            self.frames.append(decode_frame(data, assembler)[1])
 
     @property
     def messages(self):
@@ -92,7 +92,7 @@ async def test_nothing_is_said_before_both_hellos():
         said.append(decode_hello(await call.read()))
         await answer.wait()
         await call.write(encode_reply(N2))
-        said.append(decode_frame(await call.read(), Assembler(1_000)))
+        said.append(decode_frame(await call.read(), Assembler(1_000))[1])
 
     async with serving(port, slow):
         await until(lambda: said)
@@ -296,6 +296,7 @@ async def test_a_hello_that_cannot_be_made_is_told():
         TransportOptions(),
         PeerTls(),
         own_hello=no_hello,
+        durable_record=lambda: 0,
         check=lambda _: None,
         is_later=lambda _: False,
         on_up=lambda *_: None,

@@ -41,8 +41,7 @@ async def test_a_hello_is_answered_and_messages_are_handed_over_by_the_frame():
     peer, port = await listener()
     async with calling(port) as call:
         reply = await greet(call)
-        assert replace(reply, process=0) == replace(peer.hello, process=0)
-        assert reply.process != 0
+        assert reply == replace(peer.hello, heard_records={N2.member.incarnation: 0})
         await call.write(pack(READ).data + pack(ReadRequest(8)).data)
         await until(lambda: peer.received)
         assert peer.up == [N2.member]
@@ -68,7 +67,7 @@ async def test_a_newer_stream_takes_the_place_of_the_old_one():
     peer, port = await listener()
     async with calling(port) as old, calling(port) as new:
         await greet(old)
-        await greet(new, replace(N2, boot_count=2, process=77))
+        await greet(new)
         assert (await end_of(old)).code is StatusCode.ABORTED
         await new.write(pack(READ).data)
         await until(lambda: peer.received)

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from paxos_rsm.codec.lives import Life
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.messages import Accept, Accepted, Envelope, Heartbeat, Promise, ReadRequest, StateDigest
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch
@@ -283,16 +284,6 @@ async def test_a_peer_is_down_when_both_streams_are_gone():
     assert a.down == [c.node]
 
 
-async def test_a_restart_that_was_not_noticed_is_told_where_the_addresses_changed():
-    a, b = make_peers(2)
-    await start(a, b)
-    moved = replace(b.hello.member, client_urls=("http://127.0.0.1:1",))
-    a.transport._stream_up(replace(b.hello, member=moved))
-    assert a.up == [b.hello.member, moved]
-    a.transport._stream_up(replace(b.hello, member=moved))
-    assert len(a.up) == 2
-
-
 # ---- refusals, end to end --------------------------------------------------------------------------------
 
 
@@ -325,6 +316,50 @@ async def test_an_old_copy_of_a_directory_is_told_to_stop(by):
     good = rebooted(b, [a, b], promised=BALLOT)
     await good.transport.start()
     await until(lambda: a.transport.connected() and good.transport.connected())
+
+
+async def after_a_vote_in_record(record):
+    """Returns two servers. The second one has sent a vote, and has stopped."""
+    a, b = make_peers(2)
+    await start(a, b)
+    started = b.hello
+    b.hello = replace(started, promised=BALLOT, durable_record=record)
+    b.transport.send([Envelope(a.node, Accepted(BALLOT, (1,)))])
+    await until(lambda: a.received)
+    await close(b)
+    await until(lambda: a.down)
+    return a, b
+
+
+async def test_a_copy_that_lacks_a_counted_vote_is_told_to_stop():
+    a, b = await after_a_vote_in_record(8)
+    old = rebooted(b, [a, b], lives=(Life(b.hello.process, 0), Life(77, 7)), process=77, durable_record=7)
+    await old.transport.start()
+    await until(lambda: old.refused)
+    assert (old.refused[0].reason, old.refused[0].fatal) == (Reason.ROLLED_BACK, True)
+    assert not old.up
+
+
+async def test_a_process_that_was_set_back_with_its_memory_stops_before_it_hears_a_message():
+    a, b = await after_a_vote_in_record(8)
+    old = make_peer(replace(b.hello, durable_record=7), [a.hello, b.hello])
+    await old.transport.start()
+    await until(lambda: old.refused and a.refused)
+    assert (old.refused[0].reason, old.refused[0].fatal) == (Reason.ROLLED_BACK, True)
+    assert not old.up
+    assert not any(refusal.fatal for refusal in a.refused)
+
+
+async def test_a_second_process_waits_until_the_first_has_gone():
+    a, b = make_peers(2)
+    await start(a, b)
+    second = make_peer(restarted(b.hello), [a.hello, b.hello], listens=False)
+    await second.transport.start()
+    await until(lambda: second.refused)
+    assert [(refusal.reason, refusal.fatal) for refusal in second.refused] == [(Reason.IN_USE, False)]
+    assert a.down == b.refused == []
+    await close(b)
+    await until(lambda: second.transport.connected() == {a.node})
 
 
 @pytest.mark.usefixtures("soon_parted")
