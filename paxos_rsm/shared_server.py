@@ -157,12 +157,12 @@ class SharedServer:
             return []
 
     def _cluster_id(self) -> int:
-        """Returns the cluster of the data directory, or 0 if the server has never run."""
+        """Returns the cluster of the data directory, or 0 if the server has never run or may found another one."""
         try:
             identity = coming_identity(RealFiles(), self.config.data_dir)
         except (OSError, StorageError):  # the server says why it cannot start
             return 0
-        return 0 if identity is None else identity.cluster_id
+        return 0 if identity is None or identity.may_give_way(self.config) else identity.cluster_id
 
     def _supervisor(self) -> "_Supervisor":
         supervisor = _supervisors.get(self)

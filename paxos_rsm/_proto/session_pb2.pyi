@@ -121,6 +121,7 @@ class Open(_message.Message):
     incarnation: _builtins.int
     """Opened.incarnation of the server that had the session last. A cluster that was founded anew with the same settings
     has the same cluster_id and repeats the numbers of sessions, but its servers have never had this incarnation.
+    Send it with each session that is continued: without it, the server may continue the session of another client.
     """
     def __init__(
         self,

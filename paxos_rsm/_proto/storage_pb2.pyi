@@ -72,6 +72,7 @@ class Identity(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     INCARNATION_FIELD_NUMBER: _builtins.int
     BOOT_COUNT_FIELD_NUMBER: _builtins.int
+    FOUNDED_ALONE_FIELD_NUMBER: _builtins.int
     JOINED_FIELD_NUMBER: _builtins.int
     RESTORED_FROM_FIELD_NUMBER: _builtins.int
     HOLD_US_FIELD_NUMBER: _builtins.int
@@ -83,6 +84,8 @@ class Identity(_message.Message):
     name: _builtins.str
     incarnation: _builtins.int
     boot_count: _builtins.int
+    founded_alone: _builtins.bool
+    """its first start had no --initial-cluster"""
     joined: _builtins.bool
     """it joined a running cluster, so its ids do not come from --initial-cluster"""
     restored_from: _builtins.str
@@ -104,6 +107,7 @@ class Identity(_message.Message):
         name: _builtins.str = ...,
         incarnation: _builtins.int = ...,
         boot_count: _builtins.int = ...,
+        founded_alone: _builtins.bool = ...,
         joined: _builtins.bool = ...,
         restored_from: _builtins.str = ...,
         hold_us: _builtins.int = ...,
@@ -112,7 +116,7 @@ class Identity(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_count", b"boot_count", "cluster_id", b"cluster_id", "format_version", b"format_version", "hold_us", b"hold_us", "incarnation", b"incarnation", "joined", b"joined", "lives", b"lives", "member_id", b"member_id", "name", b"name", "refusal", b"refusal", "restored_from", b"restored_from"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_count", b"boot_count", "cluster_id", b"cluster_id", "format_version", b"format_version", "founded_alone", b"founded_alone", "hold_us", b"hold_us", "incarnation", b"incarnation", "joined", b"joined", "lives", b"lives", "member_id", b"member_id", "name", b"name", "refusal", b"refusal", "restored_from", b"restored_from"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

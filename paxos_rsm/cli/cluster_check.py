@@ -1,7 +1,7 @@
 """Asks the servers of a cluster what is wrong, for ``paxos-rsm doctor``.
 
 The servers find most problems themselves (``server/problems.py``). This module adds the given endpoints that this
-machine cannot reach, and its own clock.
+machine cannot reach or that are of different clusters, and its own clock.
 """
 
 import time
@@ -12,9 +12,11 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
+from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import describe
 from paxos_rsm.client.endpoints import Endpoint
+from paxos_rsm.client.members import status_of
 from paxos_rsm.errors import ClientError, Unavailable
 from paxos_rsm.server.problems import CLOCKS_S, REMEDIES, differences, problems_of
 
@@ -31,9 +33,8 @@ async def ask_cluster(endpoints: Sequence[str], timeout_s: float) -> ClusterRepo
     asked_ms = _now_ms()
     answers = await ask_each(endpoints, "Admin/Overview", timeout_s)
     errors = _errors(answers)
-    overviews: list[pb.OverviewResponse] = [
-        answer for endpoint, answer in answers.items() if endpoint not in errors
-    ]
+    answered = [endpoint for endpoint in answers if endpoint not in errors]
+    overviews: list[pb.OverviewResponse] = [answers[endpoint] for endpoint in answered]
     if not overviews:
         return await _ask_without_user(endpoints, errors, timeout_s)
     # A server that is cut off from others knows less than they do.
@@ -41,6 +42,12 @@ async def ask_cluster(endpoints: Sequence[str], timeout_s: float) -> ClusterRepo
     return ClusterReport(
         overview,
         [
+            *_different_clusters(
+                (endpoint, server.status)
+                for endpoint, each in zip(answered, overviews, strict=True)
+                for server in _answering(each.servers)
+                if server.status.name == each.asked
+            ),
             *overview.problems,
             # Servers of older versions do not compare the members.
             *(each for each in differences(overview.servers) if each not in overview.problems),
@@ -62,6 +69,11 @@ def other_version(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
 
 def _answering(servers: Iterable[pb.ServerOverview]) -> list[pb.ServerOverview]:
     return [server for server in servers if not server.error]
+
+
+def _different_clusters(statuses: Iterable[tuple[str, pb.StatusResponse]]) -> Iterator[pb.Problem]:
+    if text := different_clusters(status_of(endpoint, status) for endpoint, status in statuses):
+        yield pb.Problem(critical=True, text=text, remedy=DIFFERENT_CLUSTERS_REMEDY)
 
 
 def _own_clock(overview: pb.OverviewResponse, asked_ms: int) -> Iterator[pb.Problem]:
@@ -129,7 +141,8 @@ async def _ask_without_user(
         )
         for endpoint, answer in answers.items()
     ]
-    problems = problems_of(servers, now_ms)
+    statuses = (each for each in answers.items() if each[0] not in errors)
+    problems = [*_different_clusters(statuses), *problems_of(servers, now_ms)]
     refused = [error for error in refusals.values() if not isinstance(error, Unavailable)]
     if refused:
         problems.append(

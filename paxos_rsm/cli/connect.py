@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import logging
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
@@ -85,6 +85,39 @@ def run(settings: Settings, work: "Callable[[AsyncClient], Awaitable[T]]") -> T:
             return await work(client)
 
     return asyncio.run(whole())
+
+
+# ---- different clusters ----------------------------------------------------------------------------------
+
+DIFFERENT_CLUSTERS_REMEDY = (
+    "Correct --endpoints. If these servers are meant to be one cluster, back up the one whose data you need, and "
+    "restore that file on all of them with the same --initial-cluster (`paxos-rsm snapshot save`, `snapshot restore`)"
+)
+
+
+def different_clusters(rows: "Iterable[MemberStatus]") -> str:
+    """Returns a sentence with the endpoints of each cluster, or "" if all servers that answer are of one.
+
+    Clusters that were founded with the same settings have the same ids. Their members differ in their incarnations.
+    """
+
+    def fits(one: "MemberStatus", other: "MemberStatus") -> bool:
+        is_double = one.member_id == other.member_id and one.incarnation != other.incarnation
+        return one.cluster_id == other.cluster_id and not is_double
+
+    clusters: list[list[MemberStatus]] = []
+    for row in (each for each in rows if not each.error):
+        own = next((cluster for cluster in clusters if all(fits(row, each) for each in cluster)), None)
+        if own is None:
+            clusters.append([row])
+        else:
+            own.append(row)
+    if len(clusters) < 2:
+        return ""
+    told = (f"{', '.join(row.endpoint for row in each)} (id {each[0].cluster_id:x})" for each in clusters)
+    return (
+        f"the endpoints belong to {len(clusters)} different clusters, which share no data: {'; '.join(told)}"
+    )
 
 
 # ---- a missing quorum ------------------------------------------------------------------------------------

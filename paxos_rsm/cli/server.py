@@ -16,6 +16,7 @@ import click
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import SectionOption, UserPath, option, subcommand
 from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
+from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings import IDENTITY
 
 TUNING_SECTION = "Tuning (the same on every member)"
@@ -98,9 +99,19 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
     allow_from_autoenv=False,
 )
 @option("--yes", "Confirm --force-new-cluster.", allow_from_autoenv=False)
+@option(
+    "--require-initial-cluster",
+    "Refuse the first start without --initial-cluster, instead of founding a cluster of one.",
+    allow_from_autoenv=False,
+)
 @option("--until-stdin-closes", "Stop as soon as that happens.", hidden=True, allow_from_autoenv=False)
 def server(
-    config_file: Path | None, until_stdin_closes: bool, force_new_cluster: bool, yes: bool, **flags: Any
+    config_file: Path | None,
+    require_initial_cluster: bool,
+    until_stdin_closes: bool,
+    force_new_cluster: bool,
+    yes: bool,
+    **flags: Any,
 ) -> None:
     """Run one server in the foreground. Without options, it is a cluster of one.
 
@@ -132,6 +143,12 @@ def server(
     if inside:
         raise Failure(
             f"{directory} has no data of a server, and {inside[0].parent} has: use that --data-dir, or a new one"
+        )
+    if require_initial_cluster and not config.initial_cluster and not (directory / IDENTITY).exists():
+        raise ConfigError(
+            "this server has no data and no --initial-cluster, so it does not start. Name all members in "
+            "PAXOS_RSM_INITIAL_CLUSTER (under systemd in /etc/default/paxos-rsm). For a cluster of one, name only this "
+            f"server: {config.name}={config.peer_url}"
         )
     # Imported here because help and usage errors do not need the server.
     from paxos_rsm.server.app import run_server

@@ -14,7 +14,7 @@ import click
 from rich.text import Text
 
 from paxos_rsm.cli.answers import print_fields
-from paxos_rsm.cli.connect import missing_quorum
+from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters, missing_quorum
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
 from paxos_rsm.cli.options import Settings, option, subcommand
@@ -132,7 +132,7 @@ def status(settings: Settings, digest: bool, watch: bool) -> None:
       paxos-rsm status --watch                        `paxos-rsm top` shows more
 
     A narrow terminal shows fewer columns; -w json and -w fields show all.
-    Exits with 2 if no member answers, and with 1 if there is no quorum.
+    Exits with 2 if no member answers, and with 1 if there is no quorum or the endpoints are of different clusters.
     """
     if not watch:
         _show(settings, digest)
@@ -164,5 +164,7 @@ def _show(settings: Settings, digest: bool, clear: Callable[[], None] = lambda: 
     if all(row.error for row in rows):
         reasons = "; ".join(f"{row.endpoint}: {plain_reason(row.error)}" for row in rows)
         raise BadConnection(f"no server answers ({reasons}). Start a server there, or set --endpoints")
+    if different := different_clusters(rows):
+        raise Failure(f"{different}. {DIFFERENT_CLUSTERS_REMEDY}")
     if missing := missing_quorum(rows):
         raise Failure(missing)

@@ -101,6 +101,8 @@ class MemberStatus:
     """Whether it receives the log without a vote."""
     error: str = ""
     """Why it did not answer; empty if it did."""
+    incarnation: int = 0
+    """Random number of its data directory."""
 
 
 class Moved(NamedTuple):
@@ -237,7 +239,9 @@ def _by_member(
         if row.error and row.endpoint in owners:
             member_id = owners[row.endpoint]
             row = replace(row, name=unseen[member_id][0], member_id=member_id)
-        found.setdefault(row.member_id or row.endpoint, row)
+        first = found.setdefault(row.member_id or row.endpoint, row)
+        if not row.error and row.incarnation != first.incarnation:
+            found[row.incarnation] = row  # a member of another cluster, with the same id
     for member_id, (name, _) in unseen.items():
         error = "it advertises no client URL that this client can use"
         found.setdefault(member_id, MemberStatus(name, member_id, "", error=error))

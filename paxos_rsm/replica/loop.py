@@ -116,6 +116,9 @@ class ReplicaLoop:
     async def take_last_snapshot(self) -> bool:
         """Stops executing commands. Returns whether a snapshot then contains everything that was executed."""
         self.replica.local.stop()
+        # If the snapshot were ahead of the log's watermark, the next start would drop the whole log.
+        self.replica.node.decisions.mark()
+        self._turn()
         self._halt()
         if self.failed.done() or self.replica.node.log.waits_for_state:
             return False

@@ -44,6 +44,7 @@ from paxos_rsm.server.http_server import HttpServer
 from paxos_rsm.server.joining import publish_addresses
 from paxos_rsm.server.listening import client_server, require_free, watch_descriptors
 from paxos_rsm.server.logging import configure_logging
+from paxos_rsm.server.lone_founder import give_way, must_give_way
 from paxos_rsm.server.machine_code import MachineCode, users_machines
 from paxos_rsm.server.machine_loading import check_machine, check_source, load_machine, load_store
 from paxos_rsm.server.monitoring import Monitoring
@@ -154,18 +155,17 @@ class Server:
         require_free(config.listen_peer_urls, "--listen-peer-urls", "peers")
         require_free(config.listen_http_urls, "--listen-http-urls", "HTTP")
         require_free(config.listen_metrics_urls, "--listen-metrics-urls", "HTTP")
-        config = self.config = await prepared(config, self._host.files)
         machine = self._machine = self._choose_machine()
         machines = users_machines(machine)
         classes = [type(getattr(each, "object", each)) for each in machines]
         check_source(classes, is_alone="," not in config.initial_cluster)
-        opening = asyncio.ensure_future(asyncio.to_thread(self._open_directory))
-        try:
-            directory = self._directory = await asyncio.shield(opening)
-        except asyncio.CancelledError:
-            # The thread cannot be stopped, and the directory that it opens must be closed.
-            self._directory = await opening
-            raise
+        directory = await self._take_directory(config)
+        if await asyncio.to_thread(must_give_way, self.config, directory, machine):
+            self._directory = None
+            await asyncio.to_thread(give_way, directory, self._host.files)
+            config.validate()
+            directory = await self._take_directory(config)
+        config = self.config
         is_same_code = True
         if machines:
             self._code = MachineCode(directory, self._host.files, machines)
@@ -206,6 +206,18 @@ class Server:
         )
         log_security(config)
 
+    async def _take_directory(self, config: ServerConfig) -> DataDirectory:
+        """Finds out which member this server is, and opens its directory."""
+        self.config = await prepared(config, self._host.files)
+        opening = asyncio.ensure_future(asyncio.to_thread(self._open_directory))
+        try:
+            self._directory = await asyncio.shield(opening)
+        except asyncio.CancelledError:
+            # The thread cannot be stopped, and the directory that it opens must be closed.
+            self._directory = await opening
+            raise
+        return self._directory
+
     def _choose_machine(self) -> StateMachine:
         if self._machine is not None:
             if self.config.machine is not None:
@@ -227,6 +239,7 @@ class Server:
             draw_bits=secrets.randbits,
             segment_bytes=config.tuning.log_segment_bytes,
             joined=config.joins,
+            alone=not config.initial_cluster,
             repair=True,
             hold_us=config.tuning.read_hold_us,
         )

@@ -28,6 +28,7 @@ from paxos_rsm.replica.snapshot_keeper import sound_snapshot
 from paxos_rsm.server.joining import check_name, renamed
 from paxos_rsm.storage.base import DrawBits
 from paxos_rsm.storage.directory import DataDirectory
+from paxos_rsm.storage.etcd_directory import refuse_etcd_directory
 from paxos_rsm.storage.files import FileSystem, storage_error
 from paxos_rsm.storage.identity import Identity, coming_identity
 from paxos_rsm.storage.replacement import decide_replacement, finish_replacement, stage_snapshot
@@ -87,6 +88,7 @@ class Survivor:
         self._draw_bits = draw_bits
         path = str(config.directory)
         try:
+            refuse_etcd_directory(files, path)
             identity = coming_identity(files, path)
         except OSError as error:
             raise storage_error(error, f"reading the data directory {path}") from error
@@ -224,10 +226,8 @@ class Survivor:
         me = Member(
             identity.incarnation, identity.member_id, identity.name, config.peer_url, config.client_urls
         )
-        gone = {*before.removed, *before.everybody, self._directory.identity.incarnation}
-        return Configuration(
-            identity.cluster_id, (me,), QuorumSizes.majority(1), tuple(sorted(gone)), before.changes
-        )
+        # No old incarnation is listed, not even as removed: clients could then continue sessions of the old cluster.
+        return Configuration(identity.cluster_id, (me,), QuorumSizes.majority(1), changes=before.changes)
 
 
 def _listed(slots: tuple[Slot, ...]) -> str:

@@ -22,7 +22,6 @@ from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.storage.files import FileSystem
 from paxos_rsm.storage.identity import Identity
 from paxos_rsm.storage.set_aside import set_aside
-from paxos_rsm.storage.verify import Verdict, verify
 from paxos_rsm.transport.describe import join_identity, newest_description
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.peer_port import is_called
@@ -80,6 +79,8 @@ def _is_obsolete(files: FileSystem, path: str, identity: Identity, configuration
         return identity.incarnation not in configuration.everybody
     if identity.restored_from or configuration.by_member_id(identity.member_id) is not None:
         return False
+    from paxos_rsm.storage.verify import Verdict, verify  # other starts do not need it
+
     # The configuration may be older than this member. That does no harm if it has never taken part.
     found = verify(files, path)
     return found.verdict is Verdict.SOUND and found.promised == NO_BALLOT and not found.decided_through

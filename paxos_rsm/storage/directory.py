@@ -67,13 +67,14 @@ class DataDirectory:
         draw_bits: DrawBits,
         segment_bytes: int = SEGMENT_BYTES,
         joined: bool = False,
+        alone: bool = False,
         repair: bool = False,
         hold_us: int = 0,
     ) -> "DataDirectory":
         """Opens the directory of the member ``name``, or creates it if it is empty.
 
         A ``joined`` directory has the ids of a running cluster, which are not compared at later starts. ``hold_us``
-        (see Identity) is durable when this returns. For ``repair`` see recovery.py.
+        (see Identity) is durable when this returns. For ``repair`` see recovery.py. The first start records ``alone``.
 
         Raises DirectoryLocked, DirectoryUnusable, IdentityMismatch, LogDamaged, LogIOError, DiskFull, and UnknownEntry
         or InvariantViolation for content that a newer version or a bug has written.
@@ -84,6 +85,8 @@ class DataDirectory:
             finish_replacement(files, directory)
             wanted = Identity(cluster_id, member_id, name, 0, joined=joined)
             identity = _identify(files, directory, wanted, draw_bits)
+            if identity.boot_count == 0:
+                identity = dataclasses.replace(identity, founded_alone=alone and not identity.joined)
             snapshots = SnapshotStore.open(files, f"{directory}/{SNAPSHOTS_NAME}")
             log, recovered = SegmentLog.open(
                 files,

@@ -15,6 +15,7 @@ from google.protobuf.message import DecodeError
 from paxos_rsm._proto import storage_pb2
 from paxos_rsm.codec.lives import LIVES_MAX, Life, lives_from_pb, lives_to_pb
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
+from paxos_rsm.settings import ServerConfig
 from paxos_rsm.storage.base import REPLACE_MEMBER, DrawBits
 from paxos_rsm.storage.files import FileSystem
 from paxos_rsm.storage.small_files import payload_of, replace_file
@@ -56,6 +57,8 @@ class Identity:
     """The latest starts. The last one is start number ``boot_count``."""
     refusal: str = ""
     """Why a peer has refused this directory as a copy. If that is set, the directory never votes again."""
+    founded_alone: bool = False
+    """Whether its first start had no ``--initial-cluster``. Earlier releases do not record it."""
 
     def started(self, life: Life, hold_us: int) -> "Identity":
         """Returns the identity of the next start. ``hold_us`` never decreases: an earlier hold may still last."""
@@ -65,6 +68,13 @@ class Identity:
             lives=(*self.lives, life)[-LIVES_MAX:],
             format_version=FORMAT_VERSION,
             hold_us=max(hold_us, self.hold_us),
+        )
+
+    def may_give_way(self, config: ServerConfig) -> bool:
+        """Whether it was founded alone, and ``config`` names other members (server/lone_founder.py)."""
+        # For earlier releases, the id shows a cluster that was founded without any settings.
+        return len(config.members) > 1 and (
+            self.founded_alone or self.cluster_id == ServerConfig().cluster_id
         )
 
     def check(self, directory: str, *, cluster_id: int, member_id: int, name: str) -> None:

@@ -12,6 +12,7 @@ from paxos_rsm.errors import DirectoryUnusable, DiskFull
 from paxos_rsm.storage.backup_format import Backup, check_backup
 from paxos_rsm.storage.base import DrawBits
 from paxos_rsm.storage.directory import make_and_lock, sync_above
+from paxos_rsm.storage.etcd_directory import refuse_etcd_directory
 from paxos_rsm.storage.files import File, FileSystem, is_no_space, names_in, storage_error
 from paxos_rsm.storage.identity import Identity, draw_incarnation, write_identity
 from paxos_rsm.storage.initial import INITIAL_NAME, NEXT_INITIAL_NAME
@@ -86,6 +87,7 @@ def _write_initial(files: FileSystem, directory: str, fill: Callable[[File], Non
 
 def _require_empty(files: FileSystem, directory: str) -> None:
     try:
+        refuse_etcd_directory(files, directory)
         names = names_in(files, directory)
     except OSError as error:
         raise storage_error(error, f"looking into {directory}") from error

@@ -44,17 +44,12 @@ def set_aside(files: FileSystem, directory: str) -> str | None:
 
 
 def finish_setting_aside(files: FileSystem, directory: str) -> None:
-    """Completes :func:`set_aside` if a crash has interrupted it. Raises StorageError."""
-    try:
-        if UNFINISHED_NAME not in names_in(files, directory):
-            return
-        with contextlib.closing(lock_directory(files, directory)):
-            if UNFINISHED_NAME in files.names(
-                directory
-            ):  # no other process has done it before we had the lock
-                _move_all(files, directory, _make_target(files, directory, _last_number(files, directory)))
-    except OSError as error:
-        raise storage_error(error, f"reading the data directory {directory} (--data-dir)") from error
+    """Completes :func:`set_aside` if a crash has interrupted it. Raises OSError, and StorageError for the lock."""
+    if UNFINISHED_NAME not in names_in(files, directory):
+        return
+    with contextlib.closing(lock_directory(files, directory)):
+        if UNFINISHED_NAME in files.names(directory):  # no other process has done it before we had the lock
+            _move_all(files, directory, _make_target(files, directory, _last_number(files, directory)))
 
 
 def _last_number(files: FileSystem, directory: str) -> int:

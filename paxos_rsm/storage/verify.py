@@ -16,6 +16,7 @@ from paxos_rsm.errors import (
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Slot
 from paxos_rsm.storage.base import Recovered
 from paxos_rsm.storage.directory import lock_directory
+from paxos_rsm.storage.etcd_directory import refuse_etcd_directory
 from paxos_rsm.storage.files import FileSystem, names_in, storage_error
 from paxos_rsm.storage.headers import RECORDS_START, SegmentHeader, decode_header, segment_name
 from paxos_rsm.storage.identity import IDENTITY_NAME, NEXT_IDENTITY_NAME, Identity, read_identity
@@ -77,6 +78,7 @@ def verify(files: FileSystem, path: str | os.PathLike[str]) -> Report:
     directory = os.path.abspath(path)
     try:
         if {IDENTITY_NAME, LOG_NAME}.isdisjoint(names_in(files, directory)):
+            refuse_etcd_directory(files, directory)
             raise DirectoryUnusable(
                 f"there is no data directory at {directory}: it has neither the file {IDENTITY_NAME} nor the "
                 f"directory {LOG_NAME}. Give the --data-dir of a server"

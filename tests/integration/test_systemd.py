@@ -18,6 +18,7 @@ from paxos_rsm.transport.signs_of_life import BUSY_MAX_S
 from tests.integration.conftest import ROOT
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.manual import blocks
+from tests.unit.cli.helpers import refused
 
 UNITS = ROOT / "deploy" / "systemd"
 WATCHDOG_S = 2
@@ -93,6 +94,16 @@ def test_the_settings_in_the_default_file_are_valid():
     settings = dict(line[1:].split("=", 1) for line in lines if line.startswith("#PAXOS_RSM_"))
     assert settings.keys() <= {option.env for option in OPTIONS}
     assert len(load_config(environ=settings).members) == 3
+
+
+def test_the_service_founds_no_cluster_before_its_settings_are_edited(tmp_path):
+    (command,) = re.findall(r"^ExecStart=\S+ (.*)$", (UNITS / "paxos-rsm.service").read_text(), re.MULTILINE)
+    assert not re.search(r"^\w", (UNITS / "paxos-rsm.default").read_text(), re.MULTILINE), "only comments"
+    said = refused(
+        *command.split(), env={"PAXOS_RSM_DATA_DIR": str(tmp_path)}, code=128
+    )  # prevents a restart
+    assert "Name all members in PAXOS_RSM_INITIAL_CLUSTER" in said
+    assert not list(tmp_path.iterdir())
 
 
 def test_the_units_are_valid(tmp_path):

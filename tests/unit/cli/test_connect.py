@@ -3,7 +3,7 @@ import socket
 
 import pytest
 
-from paxos_rsm.cli.connect import dial, missing_quorum
+from paxos_rsm.cli.connect import dial, different_clusters, missing_quorum
 from paxos_rsm.cli.failures import BadConnection
 from paxos_rsm.client import MemberStatus
 from tests.network import unknown_names
@@ -55,3 +55,20 @@ def test_a_majority_of_the_voters_must_answer():
         assert words in said
         assert said.count("connection refused") == (silent if words else 0)
         assert bool(said) == bool(words)
+
+
+def test_clusters_with_the_same_settings_are_told_apart_by_their_incarnations():
+    def row(endpoint, member_id, incarnation, cluster_id=7):
+        return MemberStatus("default", member_id, endpoint, cluster_id=cluster_id, incarnation=incarnation)
+
+    one = [
+        row("a:1", 1, 11),
+        row("alias:1", 1, 11),
+        row("b:1", 2, 22),
+        MemberStatus("", 0, "c:1", error="down"),
+    ]
+    assert different_clusters(one) == ""
+    assert different_clusters([*one, row("d:1", 1, 33), row("e:1", 3, 44, cluster_id=8)]) == (
+        "the endpoints belong to 3 different clusters, which share no data: a:1, alias:1, b:1 (id 7); d:1 (id 7); "
+        "e:1 (id 8)"
+    )

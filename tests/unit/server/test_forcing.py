@@ -131,7 +131,7 @@ def test_it_is_a_new_cluster_of_one_with_all_that_was_accepted():
     assert [(m.incarnation, m.name, m.peer_url) for m in configuration.members] == [
         (identity.incarnation, "n1", "http://h1:1")
     ]
-    assert set(configuration.removed) == {INCARNATION, 0x222, 0x333, 0x999}
+    assert configuration.removed == (), "clients of the old incarnations cannot continue sessions here"
     # Sessions end, and leases stay.
     assert sessions.session_count == 0
     assert machine.lease_ids() == [LEASE]
@@ -166,13 +166,12 @@ def test_it_goes_on_from_a_snapshot(snapshot, compact):
 
 
 def test_a_configuration_that_was_only_accepted_counts_too():
-    """The server that this configuration adds must not be treated as a member of the new cluster."""
+    """The server that this configuration adds is named among those that are left behind."""
     members = (*OLD.members, Member(0x444, 4, "n4", "http://h4:4"))
     later = Configuration(CONFIG.cluster_id, members, QuorumSizes.majority(4), OLD.removed)
     files = survivor([*LOG, WriteAccepted(8, Ballot(1, 0x222), ConfigChange(later))])
-    force(files)
-    directory, _, _ = state_in(files)
-    assert 0x444 in directory.snapshots.infos()[0].meta.configuration.removed
+    with Survivor(CONFIG, files, Random(1).getrandbits) as found:
+        assert found.loss.others == members[1:]
 
 
 def test_once_it_is_alone_there_is_nothing_to_force():
