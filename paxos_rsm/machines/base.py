@@ -246,6 +246,18 @@ class FormedStateMachine(VersionedStateMachine, Protocol):
         """
 
 
+class BeginStrict(Timeout):
+    """A time-out of a timer in ``versions``, from which on the strict rules hold for the commands of an object."""
+
+
+@runtime_checkable
+class StrictStateMachine(Protocol):
+    """A machine of replicated objects. Earlier releases do not know their strict rules (``object_machine.py``)."""
+
+    def strict_notices(self) -> Sequence[BeginStrict]:
+        """Returns the time-outs to put after the announcements if all members know them. Empty once the rules hold."""
+
+
 @runtime_checkable
 class ClockStateMachine(VersionedStateMachine, Protocol):
     """A VersionedStateMachine whose queries read the time that came with CLOCK.

@@ -24,6 +24,7 @@ from paxos_rsm.objects.journal import View
 from paxos_rsm.objects.methods import refusal
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.shapes import Shape, encodable, encoded, encoder_of, pieces
+from paxos_rsm.objects.stack import with_room
 
 R = TypeVar("R")
 PART_BYTES = 64 * 1024
@@ -62,6 +63,7 @@ class ObjectFolder(ObjectMachine):
         vars(self._folder).update(_journal=journal, objects=self._objects, in_order=self._in_order)
         self._folder_machine._take(self._folder)
         journal.narrowing = self._narrowing  # the class of the folder has none
+        journal.is_strict = self._is_strict
         self._first = {
             name: shape.decoded(encoded(encodable(vars(replicated)[name], shape), View(0, {})))
             for name, shape in self._all_shapes.items()
@@ -205,7 +207,7 @@ class ObjectFolder(ObjectMachine):
                 known = {
                     each: shape.decoded(found[each]) for each, shape in self._shapes.items() if each in found
                 }
-                self._objects.content[name] = self._made(name, known)
+                self._objects.content[name] = with_room(self._made, name, known)
         except (TypeError, ValueError, LookupError, RecursionError) as error:
             raise self._other_state(error) from None
         self._in_order.update(self._objects)

@@ -2,19 +2,24 @@
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from copy import copy
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from hashlib import blake2b
 from itertools import count, repeat
-from traceback import extract_tb
+from sys import getrecursionlimit
+from traceback import walk_tb
 from typing import Any, TypeVar
 from zlib import crc32
 
 import msgspec
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.base import CLOCK, VERSION, NewForm, OneShot, Position, Timeout, Timer
+from paxos_rsm.machines.base import CLOCK, VERSION, BeginStrict, NewForm, OneShot, Position, Timeout, Timer
+from paxos_rsm.objects.accidents import CONCERNS_SERVER, fatal_in, is_plain, may_be_accident
 from paxos_rsm.objects.advice import advice_in
+from paxos_rsm.objects.caches import Caches
 from paxos_rsm.objects.containers import ENCODE
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.forms import Form, own_form
@@ -23,14 +28,14 @@ from paxos_rsm.objects.methods import Method, Outcome, refusal
 from paxos_rsm.objects.packing import LEFT_OUT, PackingFailed
 from paxos_rsm.objects.replicated import Replicated, Scheduled
 from paxos_rsm.objects.shapes import encodable, encoded
+from paxos_rsm.objects.stack import CALLS_MAX, LARGE, USUAL, counted
+from paxos_rsm.objects.used_code import used_code
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 LENGTH_BYTES = 4
 LEASES, TIMERS = "_Replicated__leases", "_timers"
 WITHOUT_VALUES = int(Outcome.REFUSED)
 """From this outcome on, answers are error messages, which depend on the versions of packages."""
-CONCERNS_SERVER = (MemoryError, KeyboardInterrupt)
-"""Exceptions that other servers do not get from the same call. The server must stop."""
 
 REMEDY = (
     "Install the class that the other servers have. To change a command, keep its earlier form beside the new one; to "
@@ -39,6 +44,8 @@ REMEDY = (
 )
 FORMED = 1 << 31
 """Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
+STRICT = 1 << 30
+"""Stands for a version in the notice that begins the strict rules."""
 FIRST_BYTES_MAX = 64 * 1024
 """Largest first value of an attribute in the log. For a larger one, each server takes the value in its class."""
 DECODE_NEW_FORM = msgspec.msgpack.Decoder(tuple[int, Form, dict[str, list[bytes]]]).decode
@@ -55,6 +62,11 @@ class ObjectMachine:
     The log says which form of the class counts (``forms.py``). This machine does what all servers can do that have this
     form: it refuses other commands, and its state has no other attributes and fields.
 
+    No result depends on the process. A call first runs in place. If its outcome may be an accident (``accidents.py``),
+    its changes are undone, and it is repeated on another stack (``stack.py``). The *strict rules* change results, so
+    they begin through the log: fixed limits for the depth of calls and values (``nesting.py``), and empty caches for
+    each command (``caches.py``). Earlier commands have Python's limits, as in the releases that executed them.
+
     A snapshot is a sequence of parts, each after its length: the header, then for each attribute its elements
     in lists, and an empty part. The header is a map, so that later versions can add to it.
     """
@@ -62,7 +74,11 @@ class ObjectMachine:
     def __init__(self, replicated: Replicated) -> None:
         self._definition = definition_of(type(replicated))
         self._name = self._definition.name
-        self._calls = self._definition.calls
+        code = used_code(self._definition)
+        self._catching = code.catching
+        self._caches = Caches(replicated, code)
+        self._calls = {name: self._guarded(method) for name, method in self._definition.calls.items()}
+        self._has_strict_notice = False
         self.version = self._definition.version
         self.versions = {VERSION: self.version}
         self._own = own_form(self._definition)
@@ -80,6 +96,14 @@ class ObjectMachine:
         self._journal.checksum = 0  # ignores initial values: a newer class may have more
         self.forms = {VERSION: self._own.number}
 
+    def _guarded(self, method: Method) -> Method:
+        """Returns a method as this server executes it."""
+        made = copy(method)
+        made.catches_accidents = method.name in self._catching
+        if self._caches.exist:
+            made.run = (self._caches.command if method.is_command else self._caches.query)(method.run)
+        return made
+
     def _take(self, replicated: Replicated) -> None:
         missing = self._definition.shapes.keys() - vars(replicated).keys()
         if missing:
@@ -96,6 +120,12 @@ class ObjectMachine:
         self._journal.narrowing = self._narrowing
         # Servers of the first release have no forms.
         self._journal.all_are_newest = self._form is not None or not self._active
+        self._journal.is_strict = self._is_strict
+
+    @property
+    def _is_strict(self) -> bool:
+        """Whether the strict rules hold. They also do for a machine without notices, which has no other servers."""
+        return self._has_strict_notice or not self._active
 
     # ---- calls ---------------------------------------------------------------------------------------------
 
@@ -105,7 +135,16 @@ class ObjectMachine:
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[bytes]:
         """Executes several commands, which is cheaper."""
-        return self._execute(commands, zip(repeat(at.slot), count(at.index)), self._for_clients)
+        if len(commands) == 1:
+            return self._execute(commands, ((at.slot, at.index),), self._for_clients)
+        arguments = commands, zip(repeat(at.slot), count(at.index)), self._for_clients
+        if self._journal.is_strict and (getrecursionlimit() > CALLS_MAX or self._has_catching(commands)):
+            return LARGE.run(self._execute, *arguments)  # changes the thread once instead of for each command
+        return self._execute(*arguments)
+
+    def _has_catching(self, commands: Sequence[bytes]) -> bool:
+        methods = (self._calls.get(command.partition(b"\0")[0]) for command in commands)
+        return bool(self._catching) and any(method and method.catches_accidents for method in methods)
 
     def encode_result(self, result: bytes) -> bytes:
         """Returns an answer, which is encoded already."""
@@ -119,8 +158,8 @@ class ObjectMachine:
     ) -> list[bytes]:
         """Executes commands, each at its position in the log."""
         journal, begin, replicated = self._journal, self._journal.begin_from_log, self.object
-        answers = []
-        for command, position in zip(commands, positions, strict=False):
+        answers, error, uses, is_limit_low = [], None, -1, False
+        for command, position in zip(commands, positions):  # noqa: B905  # the keyword is slow
             name, _, arguments = command.partition(b"\0")
             method = methods.get(name)
             if method is None:
@@ -128,24 +167,83 @@ class ObjectMachine:
                 continue
             journal.at = position
             mark, checksum = begin(), journal.checksum
-            try:
-                answer = method.run(replicated, arguments)
-                if journal.unsettled and self._form is not None:
-                    journal.given.check()  # Without a form, some servers may have an earlier version of this package.
-            except CONCERNS_SERVER:
-                raise
-            except BaseException as error:
-                journal.end(mark, undo=True)
-                journal.checksum = checksum  # servers may reach a RecursionError at different depths
-                answer = self._answer(method, error)
-            else:
-                if journal.unsettled:
-                    journal.end(mark)
-                elif mark < 0:
-                    journal.changes = READ_ONLY  # as `end` does, but faster
+            answer = b""
+            # Under a higher limit, a command could go deeper in place than on other servers.
+            if uses != LARGE.uses:
+                uses = LARGE.uses
+                is_limit_low = not uses % 2 and getrecursionlimit() <= CALLS_MAX
+            if is_limit_low and not method.catches_accidents:
+                try:
+                    answer = method.run(replicated, arguments)
+                    if journal.unsettled and self._form is not None:
+                        journal.given.check()  # Without a form, some servers may have an earlier release.
+                except BaseException as caught:
+                    answer, error = b"", caught
+            if not answer or uses != LARGE.uses:
+                answer = self._conclude(method, arguments, mark, checksum, error, uses == LARGE.uses)
+                error = None  # its traceback refers to this frame
+            elif journal.unsettled:
+                journal.end(mark)
+            elif mark < 0:
+                journal.changes = READ_ONLY  # as `end` does, but faster
             journal.checksum = crc32(answer if answer[0] < WITHOUT_VALUES else answer[:1], journal.checksum)
             answers.append(answer)
         return answers
+
+    def _conclude(
+        self,
+        method: Method,
+        arguments: bytes,
+        mark: int,
+        checksum: int,
+        error: BaseException | None,
+        is_sure: bool,
+    ) -> bytes:
+        """Undoes a command that has no valid answer in place. Returns the answer that every server gives.
+
+        ``is_sure``: whether Python's limit has stayed the same meanwhile.
+        """
+        journal = self._journal
+        is_own = error is not None and is_plain(error, method.function)
+        if error is not None and not is_own:
+            if fatal := fatal_in(error):
+                with suppress(Exception):  # a change may be half done; the server stops anyway
+                    journal.end(mark, undo=True)
+                raise fatal
+            is_own = not may_be_accident(error)
+        journal.end(mark, undo=True)
+        journal.checksum = checksum
+        if error is not None and is_own and is_sure:
+            return self._answer(method, error)
+        journal.rewind_random()
+        stack = LARGE if journal.is_strict else USUAL
+        return self._repeated(method, error, stack.run(self._repeat, method, arguments))
+
+    def _repeat(self, method: Method, arguments: bytes) -> bytes | BaseException:
+        """Executes a command on another stack. Returns its answer, or its exception."""
+        journal = self._journal
+        mark, checksum = journal.begin_from_log(), journal.checksum
+        try:
+            if journal.is_strict:
+                answer = counted(method.run, self.object, arguments)
+            else:
+                answer = method.run(self.object, arguments)
+            if self._form is not None:
+                journal.given.check()
+        except BaseException as error:
+            journal.end(mark, undo=True)
+            journal.checksum = checksum
+            return error
+        journal.end(mark)
+        return answer
+
+    def _repeated(self, method: Method, first: BaseException | None, outcome: bytes | BaseException) -> bytes:
+        """Returns the answer for the outcome of a repetition. ``first`` is the exception of the call in place."""
+        if isinstance(outcome, CONCERNS_SERVER):
+            raise outcome
+        if not isinstance(first, Exception | None) and type(outcome) is not type(first):
+            raise first  # of a signal handler, for example SystemExit
+        return outcome if isinstance(outcome, bytes) else self._answer(method, outcome)
 
     def _not_callable(self, name: bytes) -> bytes:
         if name.startswith(b"_"):
@@ -164,10 +262,16 @@ class ObjectMachine:
             return self._unknown(name, "this server does not have the query")
         try:
             return method.run(self.object, arguments, waits=waits)
-        except CONCERNS_SERVER:
-            raise
-        except BaseException as error:
+        except BaseException as caught:
+            if is_plain(caught, method.function):
+                return self._answer(method, caught)
+            error = caught
+        if fatal := fatal_in(error):
+            raise fatal
+        if not may_be_accident(error):
             return self._answer(method, error)
+        run = partial(method.run, self.object, arguments, waits=waits)
+        return self._repeated(method, error, LARGE.run(_outcome_of, run))
 
     def _unknown(self, name: bytes, what: str) -> bytes:
         shown = name[:100].decode(errors="replace")
@@ -176,10 +280,10 @@ class ObjectMachine:
     def _answer(self, method: Method, error: BaseException) -> bytes:
         if not method.declares(error):
             # Not the message, which may contain values.
-            frames = extract_tb(error.__traceback__)
+            frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
             files = {each.function.__code__.co_filename for each in self._definition.methods.values()}
-            own = [each for each in frames if each.filename in files] or frames
-            where = f"{own[-1].filename}:{own[-1].lineno}"
+            own = [each for each in frames if each[0] in files] or frames
+            where = f"{own[-1][0]}:{own[-1][1]}"
             if (where, type(error).__name__) not in self._reported:
                 self._reported.add((where, type(error).__name__))
                 # The place is also in the text, because tests and simulations show no fields.
@@ -193,7 +297,7 @@ class ObjectMachine:
                         "at": where,
                     },
                 )
-        return method.raised(error)
+        return method.raised(error, self._journal.is_strict)
 
     @property
     def has_form(self) -> bool:
@@ -208,6 +312,7 @@ class ObjectMachine:
     def clear(self) -> None:
         """Resets the state, as if the object had never been created."""
         self._activate(0)
+        self._has_strict_notice = False
         self._replace(type(self.object)())
         self._journal.checksum = 0
 
@@ -217,6 +322,7 @@ class ObjectMachine:
         state.update(new)
         for cached in state.keys() - new.keys():
             del state[cached]
+        self._caches.clear(self.object)
         self._take(self.object)
 
     def begin(self) -> int:
@@ -283,6 +389,8 @@ class ObjectMachine:
                 self._journal.time_ms = max(self._journal.time_ms, armed)
             elif isinstance(timeout, NewForm):
                 self._begin_form(timeout.form)
+            elif timeout == (VERSION, STRICT):
+                self._begin_strict()
             elif timer == VERSION:
                 if self._form is None:
                     self._activate(max(self._active, armed, 1))
@@ -291,6 +399,16 @@ class ObjectMachine:
                 call = self._end_timer(timer)
                 self._check_timers([call])
                 self._execute([call], [(at.slot, at.index, timer)], self._commands)
+
+    def _begin_strict(self) -> None:
+        if self.exists and not self._has_strict_notice:  # only an object that exists is in snapshots
+            self._has_strict_notice = True
+            self._tell_journal()
+            self._caches.clear(self.object)
+
+    def strict_notices(self, timer: int = VERSION) -> Sequence[BeginStrict]:
+        """See StrictStateMachine."""
+        return () if self._has_strict_notice else (BeginStrict(timer, STRICT),)
 
     def _is_early(self, timer: int) -> bool:
         """Whether the cluster's time is before that of a timer, because the entry with the time was lost."""
@@ -351,7 +469,7 @@ class ObjectMachine:
         self._shapes = {name: shape for name, shape in definition.shapes.items() if name in attributes}
         """The attributes that all servers have."""
         self._commands = {
-            name: method if self._narrowing is None else method.narrowed(self._narrowing)
+            name: self._guarded(method if self._narrowing is None else method.narrowed(self._narrowing))
             for name, method in definition.calls.items()
             if method.is_command and name in names
         }
@@ -373,6 +491,7 @@ class ObjectMachine:
         if ended := known.keys() - self._shapes.keys():
             self._reset(ended)
         self._begin_attributes({name: parts for name, parts in first.items() if name not in known})
+        self._caches.end_queries()
         log.info("the servers agree on a class", extra={"class": self._name, "number": number})
 
     def _reset(self, attributes: Iterable[str]) -> None:
@@ -457,6 +576,8 @@ class ObjectMachine:
     def _header(self) -> dict[str, Any]:
         journal = self._journal
         header = {"version": self._active, "time_ms": journal.time_ms, "checksum": journal.checksum}
+        if self._has_strict_notice:
+            header["strict"] = True
         if self._form is None:
             return header
         return header | {"version": FORMED + self._active, "form": self._form, "number": self._number}
@@ -524,6 +645,7 @@ class ObjectMachine:
             self._activate(form.version, form, int(header["number"]))
         else:
             self._activate(int(header["version"]))
+        self._has_strict_notice = "strict" in header
         journal.narrowing, shapes = self._narrowing, self._shapes
         left_out: dict[str, bytes] = dict(header.get("left_out", {}))
         for name in header["attributes"]:
@@ -554,6 +676,13 @@ class ObjectMachine:
         """Returns a hash of the answers and of the values that were stored since the last call."""
         checksum, self._journal.checksum = self._journal.checksum, 0
         return checksum.to_bytes(4, "big")
+
+
+def _outcome_of(query: Callable[[], bytes]) -> bytes | BaseException:
+    try:
+        return counted(query)
+    except BaseException as error:
+        return error
 
 
 def _size(parts: Iterable[bytes]) -> int:

@@ -162,20 +162,20 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
         self.content[key] = GONE
 
     def _bring_back(self, key: Any, old: Any) -> None:
-        del self._gone[key]
+        self._gone.pop(key, None)  # the stack may have run out before the change
         self._put_back("content", key, old)
 
     def _put_back(self, where: str, key: Any, old: Any) -> None:
         values = getattr(self, where)
         if old is MISSING:
-            del values[key]
+            values.pop(key, None)
             self._removed += 1
         else:
             values[key] = old
 
     def settle(self) -> None:
         for key in self._gone:
-            del self.content[key]
+            self.content.pop(key, None)  # may be repeated
         self.content |= self._again
         self._gone, self._again = {}, {}
 

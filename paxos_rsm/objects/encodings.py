@@ -260,10 +260,13 @@ def fields_of(cls: Any) -> tuple[str, ...]:
     return tuple(getattr(cls, "__struct_fields__", getattr(cls, "_fields", ())))
 
 
-def fields_in(annotation: Any, name: str = "") -> Iterator[tuple[inspect.Type, str]]:
+def fields_in(
+    annotation: Any, name: str = "", *, repeats: bool = False
+) -> Iterator[tuple[inspect.Type, str]]:
     """Yields the type of an annotation and, at any depth, those of its parts.
 
-    Each comes with the name of the field that declares it, or ``name``.
+    Each comes with the name of the field that declares it, or ``name``. With ``repeats``, a class also comes at each
+    further occurrence, without its parts.
     """
     waiting: list[tuple[Any, str]] = [(inspect.type_info(annotation), name)]
     seen: set[type] = set()
@@ -272,6 +275,8 @@ def fields_in(annotation: Any, name: str = "") -> Iterator[tuple[inspect.Type, s
         cls = getattr(kind, "cls", None)
         if isinstance(kind, inspect.Type):
             if cls in seen:
+                if repeats:
+                    yield kind, name
                 continue
             if cls is not None:
                 seen.add(cls)

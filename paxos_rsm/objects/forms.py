@@ -92,6 +92,7 @@ class OwnForm:
         self._types: dict[str, TypeForm] = {}
         self._classes: dict[type, str] = {}
         self._texts = texts = FunctionTexts(cls, definition.shapes, self._described_class, dialect)
+        self.is_own = texts.is_own
         retired = definition.retired
         commands, uses, used, only_timers, of_all = {}, {}, {}, [], []
         for name, method in definition.methods.items():

@@ -67,8 +67,8 @@ class FunctionTexts:
         """Whether it uses all fields of a class, or all members of an enum."""
 
     def is_own(self, each: Any) -> bool:
-        """Whether a class or function is in the package of the class."""
-        module = getattr(each, "__module__", None) or ""
+        """Whether a class, function or module is in the package of the class."""
+        module = each.__name__ if isinstance(each, ModuleType) else getattr(each, "__module__", None) or ""
         is_ours = module.partition(".")[0] == OURS
         return module.startswith(READY_MADE) if is_ours else module.partition(".")[0] in self._packages
 

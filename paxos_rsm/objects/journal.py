@@ -7,6 +7,7 @@ has taken a snapshot.
 """
 
 from collections.abc import Callable
+from functools import partial
 from random import Random
 from typing import Any, Protocol, TypeAlias
 from weakref import WeakSet
@@ -14,6 +15,7 @@ from weakref import WeakSet
 from paxos_rsm.objects.advice import advice
 from paxos_rsm.objects.given import PLAIN, Given
 from paxos_rsm.objects.narrowing import Narrowing
+from paxos_rsm.objects.stack import LARGE, is_on_own_stack
 
 ONLY_COMMANDS = "only a command can change the state"
 
@@ -65,6 +67,7 @@ class Journal:
 
     __slots__ = (
         "_random",
+        "_random_before",
         "_views",
         "all_are_newest",
         "armed",
@@ -75,6 +78,7 @@ class Journal:
         "given",
         "has_read_time",
         "is_locked",
+        "is_strict",
         "narrowing",
         "nested",
         "time_ms",
@@ -90,6 +94,8 @@ class Journal:
         self.views_made = 0
         self.is_locked = False
         """Whether only the log may start commands."""
+        self.is_strict = False
+        """Whether the strict rules hold (``ObjectMachine``). They never do for an object outside of a server."""
         self.checksum = 0
         """CRC-32 of all values that were stored since the last running digest."""
         self.at: tuple[int, ...] = ()
@@ -110,6 +116,8 @@ class Journal:
         self.narrowing: Narrowing | None = None
         """See :class:`View`."""
         self._random: tuple[tuple[int, ...], Random] | None = None
+        self._random_before: tuple[Any, ...] | None = None
+        """The state of ``_random`` before the running command, if an earlier one of its transaction has used it."""
 
     def record(self, undo: Callable[..., object], *arguments: Any) -> None:
         """Records the call that undoes the next change. Raises TypeError outside a command."""
@@ -158,23 +166,39 @@ class Journal:
 
     def end(self, mark: int, *, undo: bool = False) -> None:
         """Ends a command. With ``undo``, the state is again as it was when the command began."""
-        if undo:
-            changes = self.changes
-            while len(changes) > max(mark, 0):
-                revert, arguments = changes.pop()
-                revert(*arguments)
-        if mark < 0:
-            self.changes = READ_ONLY
-            if self.unsettled:
-                for container in self.unsettled:
-                    container.settle()
-                self.unsettled = []
+        try:
+            if undo:
+                changes = self.changes
+                while len(changes) > max(mark, 0):
+                    revert, arguments = changes[-1]
+                    revert(*arguments)
+                    del changes[-1]  # only now, because the stack may run out
+            if mark < 0:
+                self.changes = READ_ONLY
+                if self.unsettled:
+                    for container in self.unsettled:
+                        container.settle()
+                    self.unsettled = []
+        except RecursionError:  # for example, in the hash of a deep key
+            if is_on_own_stack():
+                raise
+            LARGE.run(partial(self.end, mark, undo=undo))
 
     def random(self) -> Random:
         """Returns random numbers for the running command, which depend only on its position in the log."""
         if self._random is None or self._random[0] != self.at:
-            self._random = self.at, Random(repr(self.at))
+            self._random, self._random_before = (self.at, Random(repr(self.at))), None
+        elif self._random[0] is not self.at:  # the calls of a transaction have equal positions
+            self._random, self._random_before = (self.at, self._random[1]), self._random[1].getstate()
         return self._random[1]
+
+    def rewind_random(self) -> None:
+        """Lets a repetition of the running command draw the same numbers."""
+        if self._random is not None and self._random[0] is self.at:
+            if self._random_before is None:
+                self._random = None
+            else:
+                self._random[1].setstate(self._random_before)
 
     # ---- snapshots -----------------------------------------------------------------------------------------
 

@@ -22,6 +22,8 @@ from paxos_rsm.objects.containers import TrackedDict, TrackedSequence, TrackedSe
 from paxos_rsm.objects.encodings import decode_hook, encoded, encoding_of, fields_in, fields_of, known
 from paxos_rsm.objects.leasing import Leased
 from paxos_rsm.objects.narrowing import Narrowing, NotYet
+from paxos_rsm.objects.nesting import NESTING_MAX, TOO_DEEP, check_nesting, has_any_depth, is_too_deep
+from paxos_rsm.objects.stack import LARGE, is_on_own_stack, with_room
 
 METHOD = "_paxos_rsm_method"
 """The attribute by which a decorator marks a function."""
@@ -44,7 +46,7 @@ class Outcome(IntEnum):
     """The method raised an exception that it does not declare; a sentence follows."""
 
 
-RETURNED = bytes([Outcome.RETURNED])
+RETURNED, RAISED = bytes([Outcome.RETURNED]), bytes([Outcome.RAISED])
 
 
 class Marked(NamedTuple):
@@ -97,6 +99,10 @@ class Method:
         elif any(isinstance(kind, SETS) for kind, _ in fields_in(known(returned))):
             self._order = _in_order
         self._by_name = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
+        self._limits_arguments = self.is_command and any(map(has_any_depth, types))
+        self._limits_result = self.is_command and has_any_depth(returned)
+        self.catches_accidents = False
+        """Whether the method must run on a stack of its own (``accidents.py``). A server sets it in a copy."""
         self.run = self._runner(self._order)
         """Calls the method with encoded arguments. Returns the answer, or raises what the method raises.
 
@@ -113,10 +119,14 @@ class Method:
         """Encodes a call. Raises InvalidArgument if the arguments do not have the declared types."""
         try:
             if named or len(arguments) != self._count:
-                arguments = msgspec.structs.astuple(self.arguments(*arguments, **named))
+                arguments, named = msgspec.structs.astuple(self.arguments(*arguments, **named)), {}
             # Without a call of `_encoded`, which would take a tenth of the time.
             data = ENCODE(arguments) if self._types is None else self._encoded(arguments)
             self._decode_all(data)
+        except RecursionError:
+            if is_on_own_stack():
+                raise advice(InvalidArgument(f"{self.title}: {TOO_DEEP}")) from None
+            return LARGE.run(self.call, arguments, named)
         except (TypeError, ValueError, OverflowError, NotImplementedError) as error:
             refused = InvalidArgument(f"{self.title}: {self._explained(error)}")
             told = without_values(error, "an argument has another type")
@@ -130,10 +140,13 @@ class Method:
         """Returns the result in an answer, or raises the exception that the method raised."""
         content = answer[1:]
         if answer[:1] == RETURNED:
-            return self._decode_result(content)
+            try:  # `with_room` would cost each call
+                return self._decode_result(content)
+            except RecursionError:
+                return LARGE.run(self._decode_result, content)
         match answer[0] if answer else None:
             case Outcome.RAISED:
-                name, arguments = msgspec.msgpack.decode(content)
+                name, arguments = with_room(msgspec.msgpack.decode, content)
                 for declared in self.raises:
                     if declared.__name__ == name:
                         raise declared(*arguments)
@@ -154,7 +167,7 @@ class Method:
     def _runner(self, order: Callable[[Any], Any] | None) -> Callable[..., bytes]:
         """Returns :attr:`run`, which executes each command. Its variables are local, because that is faster."""
         function, decode, count = self.function, self._decode_all, self._count
-        by_name = self._by_name
+        by_name, limits_arguments, limits_result = self._by_name, self._limits_arguments, self._limits_result
         if by_name:
 
             def function(replicated: Any, *values: Any) -> Any:
@@ -162,12 +175,16 @@ class Method:
                 return self.function(replicated, *values[: -len(by_name)], **named)
 
         def run(replicated: Any, data: bytes, *, waits: bool = False) -> bytes:
+            if limits_arguments and len(data) > NESTING_MAX and has_deep_arguments(replicated, data):
+                return refusal(f"{self.title}: {TOO_DEEP}")
             try:
                 values = decode(data)
             except (ValueError, RecursionError):
                 try:  # a caller with an older class may leave out arguments with defaults
                     values = msgspec.structs.astuple(self._decode_arguments(data))
                 except (ValueError, RecursionError) as error:
+                    if isinstance(error, RecursionError) and not is_on_own_stack():
+                        raise
                     return refusal(f"{self.title}: {self._explained(error)}")
             if count == 2:  # faster than `*values`
                 first, second = values
@@ -182,7 +199,10 @@ class Method:
                 result = order(result)
             elif type(result) in PYTHON_SETS:
                 result = _in_order(result)
-            return RETURNED + ENCODE(result)
+            data = ENCODE(result)
+            if limits_result and len(data) > NESTING_MAX and vars(replicated)["_journal"].is_strict:
+                check_nesting(data)
+            return RETURNED + data
 
         return run
 
@@ -204,8 +224,11 @@ class Method:
                 data = self._encoded(narrowing(msgspec.structs.astuple(self._decode_arguments(data))))
             except NotYet as error:
                 return refusal(f"{self.title}: {error}")
-            except (ValueError, RecursionError):
+            except ValueError:
                 pass  # `run` explains it
+            except RecursionError:
+                if not is_on_own_stack():
+                    raise
             return run(replicated, data, waits=waits)
 
         order = self._order
@@ -227,14 +250,19 @@ class Method:
         """Whether the method declares that it raises this exception."""
         return isinstance(error, self.raises)
 
-    def raised(self, error: BaseException) -> bytes:
-        """Returns the answer for an exception."""
+    def raised(self, error: BaseException, is_strict: bool = False) -> bytes:
+        """Returns the answer for an exception. ``is_strict`` limits the nesting of its arguments."""
         what = type(error).__name__
         for declared in self.raises:
             if isinstance(error, declared):
                 try:
-                    return bytes([Outcome.RAISED]) + ENCODE((declared.__name__, self._args_of(error)))
-                except (TypeError, ValueError, OverflowError, NotImplementedError):
+                    data = ENCODE((declared.__name__, self._args_of(error)))
+                    if is_strict and len(data) > NESTING_MAX:
+                        check_nesting(data)
+                    return RAISED + data
+                except (TypeError, ValueError, OverflowError, NotImplementedError, RecursionError) as failed:
+                    if isinstance(failed, RecursionError) and not is_on_own_stack():
+                        return LARGE.run(self.raised, error, is_strict)
                     what += " with arguments that cannot be sent"
         sentence = f"{self.title} raised {what}. The state has not changed. The logs of the servers say where"
         return bytes([Outcome.FAILED]) + sentence.encode()
@@ -243,6 +271,11 @@ class Method:
         """Returns an error of msgspec with names of arguments instead of positions."""
         names = self.arguments.__struct_fields__
         return re.sub(r"`\$\[(\d+)\]", lambda found: f"`{names[int(found[1])]}", str(error))
+
+
+def has_deep_arguments(replicated: Any, arguments: bytes) -> bool:
+    """Whether the strict rules hold for an object, and refuse a list of encoded arguments."""
+    return vars(replicated)["_journal"].is_strict and is_too_deep(arguments, NESTING_MAX + 1)
 
 
 def refusal(sentence: str) -> bytes:

@@ -9,8 +9,11 @@ from traceback import extract_tb
 from typing import Any
 
 from paxos_rsm.errors import MachineFailed
+from paxos_rsm.objects.accidents import fatal_in
+from paxos_rsm.objects.caches import without_filling
 from paxos_rsm.objects.journal import Journal, View
 from paxos_rsm.objects.shapes import Shape, encodable, encoded
+from paxos_rsm.objects.stack import with_room
 
 
 class PackingFailed(MachineFailed):
@@ -131,16 +134,17 @@ class Packing:
     def _run(self, function: Callable[[Any], Any], given: Any, then: Callable[[Any], Any]) -> Any:
         """Calls a function of the author, and ``then`` with its result."""
         try:
-            return then(function(given))
-        except MemoryError:
-            raise  # concerns this server only
-        except (Exception, SystemExit) as error:
-            where = extract_tb(error.__traceback__)[-1]
-            told = f": {error}" if isinstance(error, TypeError) else ""  # others may contain values
-            raise PackingFailed(
-                f"{self.title}: {_name(function)} raised {type(error).__name__}{told} at "
-                f"{where.filename}:{where.lineno}"
-            ) from None
+            return with_room(without_filling, lambda: then(function(given)))
+        except (Exception, SystemExit) as caught:
+            error = caught
+        if fatal := fatal_in(error):
+            raise fatal
+        where = extract_tb(error.__traceback__, limit=-1)[-1]
+        told = f": {error}" if isinstance(error, TypeError) else ""  # others may contain values
+        raise PackingFailed(
+            f"{self.title}: {_name(function)} raised {type(error).__name__}{told} at "
+            f"{where.filename}:{where.lineno}"
+        )
 
 
 def _name(function: Callable[..., Any]) -> str:

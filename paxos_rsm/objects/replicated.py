@@ -28,7 +28,8 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.events import Events
 from paxos_rsm.objects.journal import READ_ONLY, Journal
 from paxos_rsm.objects.leasing import Leased, V
-from paxos_rsm.objects.methods import METHOD, Marked
+from paxos_rsm.objects.methods import METHOD, Marked, has_deep_arguments
+from paxos_rsm.objects.nesting import NESTING_MAX, TOO_DEEP
 from paxos_rsm.objects.stubs import Declared
 
 P = ParamSpec("P")
@@ -172,6 +173,8 @@ class Replicated:
         if (narrowing := self._own_journal().narrowing) is not None:
             arguments, named = narrowing(arguments), narrowing(named)
         call = definition_of(type(self)).methods[method.__name__].call(arguments, named)
+        if len(call) > NESTING_MAX and has_deep_arguments(self, call.partition(b"\0")[2]):
+            raise advice(InvalidArgument(f"{method.__name__}: {TOO_DEEP}"))
         self._timers_made += 1
         self._timers[self._timers_made] = Scheduled(call, due)
         self._own_journal().armed.append(self._timers_made)

@@ -18,7 +18,7 @@ from zlib import crc32
 import msgspec
 from msgspec import inspect
 
-from paxos_rsm.objects.advice import advice, without_values
+from paxos_rsm.objects.advice import advice, advice_in, without_values
 from paxos_rsm.objects.annotations import unaliased
 from paxos_rsm.objects.containers import (
     ENCODE,
@@ -34,6 +34,8 @@ from paxos_rsm.objects.encodings import Encoding, decode_hook, encoding_of, fiel
 from paxos_rsm.objects.events import Events
 from paxos_rsm.objects.journal import ONLY_COMMANDS, READ_ONLY, Journal, View
 from paxos_rsm.objects.narrowing import Narrowing
+from paxos_rsm.objects.nesting import NESTING_MAX, check_nesting, has_any_depth
+from paxos_rsm.objects.stack import roomy, with_room
 
 PIECE_ITEMS = 256
 """Elements of a collection in one piece of a snapshot. Do not change it: packed snapshots have hashes of pieces."""
@@ -70,12 +72,12 @@ class Shape(ABC):
 
     def decoded(self, parts: Iterable[bytes]) -> Any:
         """Returns what :meth:`load` needs, from the parts that :func:`encoded` yields."""
-        content = [each for part in parts for each in self.decoder.decode(part)]
+        content = [each for part in parts for each in with_room(self.decoder.decode, part)]
         return content if self.is_collection else content[0]
 
     def read(self, parts: Iterable[bytes], journal: Journal) -> Any:
         """Returns the value of an attribute from the parts that :func:`encoded` yields."""
-        return self.load(self.decoded(parts), journal)
+        return with_room(self.load, self.decoded(parts), journal)
 
 
 class _Value(Shape):
@@ -88,9 +90,11 @@ class _Value(Shape):
         self._name = name
         self._encode: Callable[[Any], bytes] = ENCODE
         if encoding := encoding_of(annotation):
-            prepare = self.to_encode = encoding.encode
+            prepare = encoding.encode
+            self.to_encode = roomy(prepare)
             self._encode = lambda value: ENCODE(prepare(value))
         self._decode = msgspec.msgpack.Decoder(self.encoded, dec_hook=decode_hook).decode
+        self._has_any_depth = has_any_depth(annotation)
         self._exact = annotation if annotation in (int, float, str, bytes, bool) else None
         """The type, if its values would be the same after encoding and decoding. None: they may change."""
 
@@ -100,9 +104,11 @@ class _Value(Shape):
                 data, stored = ENCODE(value), value
             else:
                 data = self._encode(value if journal.narrowing is None else journal.narrowing(value))
+                if self._has_any_depth and journal.is_strict and len(data) > NESTING_MAX:
+                    check_nesting(data)
                 stored = self._decode(data)
         except (TypeError, ValueError, OverflowError) as error:
-            told = without_values(error, f"this {type(value).__name__} cannot be stored")
+            told = advice_in(error) or without_values(error, f"this {type(value).__name__} cannot be stored")
             raise advice(TypeError(f"{self._name}: {error}"), f"{self._name}: {told}") from None
         if journal.changes is READ_ONLY:
             raise advice(TypeError(ONLY_COMMANDS))
@@ -299,7 +305,7 @@ def _is_frozen(cls: Any) -> bool:
 def encodable(value: Any, shape: Shape, narrowing: Narrowing | None = None) -> Any:
     """Returns the value of an attribute as :func:`encoded` and :func:`pieces` need it."""
     if narrowing is not None:
-        value = narrowing(value)
+        value = with_room(narrowing, value)
     return value if shape.to_encode is None else shape.to_encode(value)
 
 
@@ -309,7 +315,7 @@ def encoder_of(view: View) -> Callable[[Any], bytes]:
     def as_listed(value: Any) -> Any:
         return list(_elements_in(value, _content(value, view), view.narrowing))
 
-    return msgspec.msgpack.Encoder(order="deterministic", enc_hook=as_listed).encode
+    return roomy(msgspec.msgpack.Encoder(order="deterministic", enc_hook=as_listed).encode)
 
 
 def encoded(value: Any, view: View) -> Iterator[bytes]:
@@ -352,5 +358,5 @@ def _elements_in(value: Any, content: Any, narrowing: Narrowing | None) -> Itera
 
 def _ready(values: Iterable[Any], shape: Any, narrowing: Narrowing | None) -> Iterable[Any]:
     if narrowing is not None:
-        values = map(narrowing, values)
+        values = map(roomy(narrowing), values)
     return values if shape.to_encode is None else map(shape.to_encode, values)

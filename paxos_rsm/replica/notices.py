@@ -7,9 +7,11 @@ they agree.
 
 from paxos_rsm.machines.base import (
     CLOCK,
+    BeginStrict,
     ClockStateMachine,
     FormedStateMachine,
     StateMachine,
+    StrictStateMachine,
     Timeout,
     VersionedStateMachine,
 )
@@ -24,6 +26,7 @@ class Notices:
 
     def __init__(self, machine: StateMachine, peers: Peers, clock: Clock, tick_ms: int) -> None:
         self._formed = machine if isinstance(machine, FormedStateMachine) else None
+        self._strict = machine if isinstance(machine, StrictStateMachine) else None
         self._timed = machine if isinstance(machine, ClockStateMachine) else None
         self.versions = machine.versions if isinstance(machine, VersionedStateMachine) else {}
         self.forms = {} if self._formed is None else self._formed.forms
@@ -46,5 +49,9 @@ class Notices:
         """Returns the next notice."""
         lowest, time = self._peers.least_versions(), Timeout(CLOCK, self.time_ms())
         if self._formed is not None:
-            return [time, *self._formed.announcements(lowest, self._peers.other_forms)]
+            notice = [time, *self._formed.announcements(lowest, self._peers.other_forms)]
+            strict = () if self._strict is None else self._strict.strict_notices()
+            if strict and any(lowest.values()) and self._peers.all_know(BeginStrict):  # 0: a member is not up
+                notice += strict
+            return notice
         return [time, *map(Timeout._make, lowest.items())]

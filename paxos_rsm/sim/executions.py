@@ -18,6 +18,7 @@ from paxos_rsm.machines.base import (
     GuardedStateMachine,
     Position,
     StateMachine,
+    StrictStateMachine,
     TimedStateMachine,
     Timeout,
 )
@@ -221,6 +222,8 @@ class Watched:
         self.formed = getattr(machine, "formed", machine if isinstance(machine, FormedStateMachine) else None)
         if self.formed is not None:
             self.forms, self.announcements = self.formed.forms, self.formed.announcements
+        if isinstance(self.formed, StrictStateMachine):
+            self.strict_notices = self.formed.strict_notices
         self.ran = 0
         """Number of runs executed in the present slot."""
 

@@ -34,6 +34,7 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.entries import ballot_to_pb, member_from_pb, member_to_pb
 from paxos_rsm.codec.lives import Life, lives_from_pb, lives_to_pb
 from paxos_rsm.codec.messages import NUMBER_MAX, MalformedMessage, read_ballot
+from paxos_rsm.machines.base import BeginStrict
 from paxos_rsm.paxos.configuration_changes import ReplaceMember
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Accepted, Message, Promise, StateDigest, TimerReply, TimerRequest
@@ -50,9 +51,9 @@ Level 3: TimerRequest and TimerReply. Level 4: alarms that people set. Level 5: 
 independent of the process. A server uses an extension only if all servers concerned support it."""
 
 LEVEL_OF: Mapping[type, int] = MappingProxyType(
-    {StateDigest: 1, TimerRequest: 3, TimerReply: 3, ReplaceMember: 5}
+    {StateDigest: 1, TimerRequest: 3, TimerReply: 3, ReplaceMember: 5, BeginStrict: 5}
 )
-"""Level that a peer needs for messages that the first version does not know."""
+"""Level that a peer needs for messages and notices that the first version does not know."""
 
 TEXT_CHARS_MAX = 4_096
 LIST_ITEMS_MAX = 256

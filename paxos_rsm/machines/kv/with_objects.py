@@ -29,6 +29,7 @@ from paxos_rsm.machines.base import (
     NOT_FOR_TWIN,
     TWIN,
     VERSION,
+    BeginStrict,
     Caller,
     NewForm,
     OneShot,
@@ -256,6 +257,10 @@ class StoreWithObjects(KeyValueMachine):
             machine.announcement(timers, versions[timers], others, is_alone=False)
             for timers, machine in self._by_timer.items()
         ]
+
+    def strict_notices(self) -> Sequence[BeginStrict]:
+        """See StrictStateMachine."""
+        return [each for timers, machine in self._by_timer.items() for each in machine.strict_notices(timers)]
 
     def _is_reserved(self, timer: int) -> bool:
         """Whether an object may give this number to a timer."""

@@ -33,6 +33,7 @@ from tests.mutants.catalogue.forms import FORMS
 from tests.mutants.catalogue.learning import LEARNING
 from tests.mutants.catalogue.leases import LEASES
 from tests.mutants.catalogue.members import MEMBERS
+from tests.mutants.catalogue.processes import PROCESSES
 from tests.mutants.catalogue.programs import PROGRAMS
 from tests.mutants.catalogue.promises import PROMISES
 from tests.mutants.catalogue.read_ways import READ_WAYS
@@ -60,4 +61,5 @@ MUTANTS = (
     *PROGRAMS,
     *ACCESS,
     *FORMS,
+    *PROCESSES,
 )

@@ -4,9 +4,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from paxos_rsm.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.codec.kv import KvCodec
-from paxos_rsm.machines.base import CLOCK, VERSION, NewForm, Position, Timeout
+from paxos_rsm.machines.base import CLOCK, VERSION, BeginStrict, NewForm, Position, Timeout
 from paxos_rsm.machines.kv.with_objects import StoreWithObjects
+from paxos_rsm.machines.object_folder import ObjectFolder
 from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects import Replicated
 from paxos_rsm.replica.notices import Notices
@@ -14,10 +16,12 @@ from paxos_rsm.replica.notices import Notices
 TICK_MS = 10
 
 
-def notices(machine, version=1, *forms, clock=None):
+def notices(machine, version=1, *forms, clock=None, is_known=False):
     clock = clock or SimpleNamespace(tick=1, now=lambda: 0, day_ms=lambda: 5)
     peers = SimpleNamespace(
-        least_versions=lambda: {VERSION: version}, other_forms=lambda: {VERSION: {*forms}}
+        least_versions=lambda: {VERSION: version},
+        other_forms=lambda: {VERSION: {*forms}},
+        all_know=lambda _: is_known,
     )
     return Notices(machine, peers, clock, TICK_MS)
 
@@ -53,3 +57,31 @@ def test_a_class_gets_its_form_unless_a_member_runs_a_release_without_forms():
     time, new = notices(machine, 2, form).make()
     assert (time, type(new)) == (Timeout(CLOCK, 5), NewForm)
     assert notices(machine, 2, form, 0).make()[1] == Timeout(VERSION, 2)
+
+
+def test_the_strict_rules_begin_once_when_all_members_are_up_and_know_them():
+    machine = ObjectMachine(Replicated())
+
+    def has_them(version, is_known):
+        notice = notices(machine, version, is_known=is_known).make()
+        machine.time_out(decode_frame(timeouts_frame(notice)).timeouts, Position(1, 0))
+        return isinstance(notice[-1], BeginStrict)
+
+    assert not has_them(1, False)
+    assert not has_them(0, True)
+    assert has_them(1, True)
+    assert not has_them(1, True)
+
+
+@pytest.mark.parametrize("kind", [ObjectMachine, ObjectFolder])
+def test_objects_beside_the_store_get_them_when_they_exist_and_keep_them_in_snapshots(kind):
+    machine, other = (StoreWithObjects(KvCodec(), {"one": kind(Replicated())}) for _ in range(2))
+    machine.time_out(machine.strict_notices(), Position(1, 0))
+    machine.time_out([Timeout(timer, 1) for timer in machine.versions], Position(2, 0))
+    earlier = list(machine.snapshot())
+    assert machine.strict_notices()
+    machine.time_out(machine.strict_notices(), Position(3, 0))
+    for snapshot, is_strict in ((machine.snapshot(), True), (earlier, False)):
+        other.restore(snapshot)
+        assert vars(other.objects["one"].object)["_journal"].is_strict is is_strict
+        assert bool(other.strict_notices()) is not is_strict

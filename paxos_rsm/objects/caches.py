@@ -1,0 +1,199 @@
+"""Keeps what methods cache between calls out of the results of commands.
+
+A cache is not part of the state: a query fills it at one server, and a server that restores a snapshot lacks it. So
+under the strict rules each command begins with empty caches. Queries use a shadow of the object, which has the same
+state and separate caches. It lasts until the next command, so that queries still profit from them.
+
+Before the strict rules, the caches that commands fill stay, as they did in the releases that wrote such logs.
+"""
+
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from functools import cached_property, partial
+from inspect import getattr_static, signature
+from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+
+from paxos_rsm.objects.journal import Journal
+from paxos_rsm.objects.source_code import with_inner
+
+if TYPE_CHECKING:
+    from paxos_rsm.objects.used_code import UsedCode
+
+T = TypeVar("T")
+Run: TypeAlias = Callable[..., bytes]
+"""See :attr:`Method.run`."""
+
+BY_HAND = frozenset(["vars", "__dict__", "__setattr__"])
+"""Names by which code can set an attribute that is not part of the state."""
+NOT_CACHING = (FunctionType, staticmethod, classmethod, property, GetSetDescriptorType, MemberDescriptorType)
+EXACT = ("str", "bytes", "int", str, bytes, int)
+"""Annotations of arguments that are alike if they are equal, unlike 1 and 1.0."""
+
+_FILLED: ContextVar[list[tuple[Any, str]] | None] = ContextVar("filled", default=None)
+"""The values whose cached properties the running call has filled, with their names. None outside of calls."""
+
+
+class Caches:
+    """The caches that the objects of a class may use."""
+
+    def __init__(self, replicated: Any, code: "UsedCode") -> None:
+        """``replicated``: a new object."""
+        used = code.of_all
+        members = {
+            name: each for cls in reversed(type(replicated).__mro__) for name, each in vars(cls).items()
+        }
+        cached = {name for name, each in members.items() if _may_cache(each) and not name.startswith("__")}
+        self._attributes = frozenset(vars(replicated).keys() - cached)
+        """Those of the state. Others are caches."""
+        self._functions = [each for each in used if _is_memoized(each) and not _is_pure(each)]
+        self._of_values: list[tuple[Any, str]] = []
+        """The cached properties of values that commands have filled."""
+        self._shadow: tuple[Any, Any] = None, None
+        """The object of the last query, and its shadow."""
+        self._noted = [cls for cls in code.values if _note_fillings(cls)]
+        """The classes of values with cached properties."""
+        written = filter(code.is_written, used)
+        self.exist = bool(cached or self._noted or self._functions or any(map(_sets_attributes, written)))
+        """Whether there may be any. If not, calls need nothing of this class."""
+
+    def command(self, run: Run) -> Run:
+        """Returns what executes a command without the caches of other calls."""
+
+        def run_command(replicated: Any, data: bytes) -> bytes:
+            journal: Journal = vars(replicated)["_journal"]
+            if journal.is_strict:
+                self.clear(replicated)  # the application may have read the object
+            before = _FILLED.set(self._of_values)
+            try:
+                return run(replicated, data)
+            finally:
+                _FILLED.reset(before)
+                self._shadow = None, None
+                if journal.is_strict:
+                    self.clear(replicated)
+
+        return run_command
+
+    def query(self, run: Run) -> Run:
+        """Returns what executes a query, and leaves no cache to commands."""
+
+        def run_query(replicated: Any, data: bytes, *, waits: bool = False) -> bytes:
+            state = vars(replicated)
+            if self._shadow[0] is not replicated:
+                if state["_journal"].is_strict:
+                    self.clear(replicated)  # frees earlier shadows
+                self._shadow = replicated, object.__new__(type(replicated))
+                vars(self._shadow[1]).update({name: state[name] for name in self._attributes & state.keys()})
+            try:
+                if self._noted:
+                    return without_filling(partial(run, self._shadow[1], data, waits=waits))
+                return run(self._shadow[1], data, waits=waits)
+            finally:
+                if state["_journal"].has_read_time:
+                    self._shadow = None, None
+
+        return run_query
+
+    def end_queries(self) -> None:
+        """Empties the caches of queries, because the state has changed."""
+        self._shadow = None, None
+
+    def clear(self, replicated: Any) -> None:
+        """Empties all caches, but the cached attributes only of this object."""
+        state = vars(replicated)
+        if len(state) > len(self._attributes):
+            for name in state.keys() - self._attributes:
+                del state[name]
+        for function in self._functions:
+            function.cache_clear()
+        if self._of_values:
+            _empty(self._of_values)
+        self._shadow = None, None
+
+
+def without_filling(function: Callable[[], T]) -> T:
+    """Calls a function, and then empties the cached properties of values that it has filled."""
+    filled: list[tuple[Any, str]] = []
+    before = _FILLED.set(filled)
+    try:
+        return function()
+    finally:
+        _FILLED.reset(before)
+        _empty(filled)
+
+
+def _empty(filled: list[tuple[Any, str]]) -> None:
+    for value, name in filled:
+        with suppress(AttributeError):
+            object.__delattr__(value, name)
+    filled.clear()
+
+
+def _note_fillings(cls: Any) -> bool:
+    """Lets the cached properties of a class note the values that they fill. Returns whether it has any.
+
+    A search of the state for them would take too long.
+    """
+    properties = [each for each in vars(cls).values() if isinstance(each, cached_property)]
+    for each in properties:
+        if type(each) is cached_property:
+            each.__class__ = _NotedProperty
+    # In a class with slots, attrs turns them into slots that `__getattr__` fills.
+    fill = vars(cls).get("__getattr__") if hasattr(cls, "__attrs_attrs__") else None
+    if fill is not None and fill.__module__ != __name__:
+
+        def noted(value: Any, name: str) -> Any:
+            found = fill(value, name)
+            _note(value, name)
+            return found
+
+        cls.__getattr__ = noted
+    return bool(properties or fill)
+
+
+class _NotedProperty(cached_property[Any]):
+    def __get__(self, value: Any, owner: type | None = None) -> Any:
+        if value is not None:
+            _note(value, str(self.attrname))
+        return super().__get__(value, owner)
+
+
+def _note(value: Any, name: str) -> None:
+    if (filled := _FILLED.get()) is not None:
+        filled.append((value, name))
+
+
+def _may_cache(member: Any) -> bool:
+    """Whether a member of a class may be a cached property, also that of another package."""
+    return hasattr(type(member), "__get__") and not isinstance(member, NOT_CACHING)
+
+
+def _sets_attributes(function: FunctionType) -> bool:
+    codes = with_inner(function.__code__)
+    return any(BY_HAND.intersection(code.co_names) for code in codes if not code.co_name.startswith("__"))
+
+
+def _is_memoized(each: Any) -> bool:
+    """Whether it is a function with the interface of ``lru_cache``, and not one of the standard library."""
+    if isinstance(each, type) or getattr_static(each, "cache_clear", None) is None:
+        return False
+    return str(each.__module__).partition(".")[0] not in sys.stdlib_module_names
+
+
+def _is_pure(memoized: Any) -> bool:
+    """Whether the cache of a function cannot change a result, as that of ``compiled(pattern: str)``.
+
+    Its arguments cannot lead to the state, and it does not shorten its own recursion.
+    """
+    function = getattr(memoized, "__wrapped__", None)
+    if not isinstance(function, FunctionType) or function.__closure__:
+        return False
+    try:
+        parameters = signature(function).parameters.values()
+    except NameError:  # in an annotation
+        return False
+    is_recursive = any(function.__name__ in each.co_names for each in with_inner(function.__code__))
+    return not is_recursive and all(each.annotation in EXACT for each in parameters)

@@ -1,0 +1,124 @@
+"""Finds the code that the methods of a class may run.
+
+It follows the names in compiled code, so it needs no source. It may find more than a method runs: an attribute of an
+unknown object stands for all members with this name.
+"""
+
+import inspect
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import cache, partial, partialmethod, singledispatchmethod
+from types import FunctionType, MethodType, ModuleType
+from typing import Any, TypeGuard
+
+from paxos_rsm.objects.accidents import catches_accidents
+from paxos_rsm.objects.annotations import signature_of
+from paxos_rsm.objects.definition import Definition
+from paxos_rsm.objects.encodings import Encoding, fields_in, known
+from paxos_rsm.objects.forms import own_form
+from paxos_rsm.objects.leasing import END
+from paxos_rsm.objects.replicated import Replicated
+from paxos_rsm.objects.shapes import EventsShape
+from paxos_rsm.objects.source_code import with_inner
+
+INNER = ("__wrapped__", "__func__", "fget", "func")
+"""The attributes in which decorators keep a function."""
+WRAPPERS = (MethodType, partial, partialmethod, singledispatchmethod, property, staticmethod, classmethod)
+
+
+class UsedCode:
+    """The code of a class of replicated objects, of its values, and of the helpers in its package."""
+
+    def __init__(self, definition: Definition) -> None:
+        self._definition = definition
+        self._is_own = own_form(definition).is_own
+        self.values = list(dict.fromkeys(_classes_in(definition)))
+        """The classes in the types of the state and of arguments, with their bases."""
+        classes = [*filter(self._is_own, definition.cls.__mro__), *self.values]
+        self.of_all = self.of(*(member for cls in classes for _, member in _members(cls)))
+        """What any method may use, also a helper."""
+        catching = {id(each) for each in self.of_all if self.is_written(each) and catches_accidents(each)}
+        self.catching = {
+            name
+            for name, method in definition.methods.items()
+            if catching and not catching.isdisjoint(map(id, self.of(method.function)))
+        }
+        """The methods that may catch an accident."""
+        if self.catching:
+            self.catching.add(END)  # calls any command
+
+    def is_written(self, each: Any) -> TypeGuard[FunctionType]:
+        """Whether it is a function of the package, or wraps one. Python's and our own wrappers are harmless."""
+        if not isinstance(each, FunctionType) or not self._is_own(each):
+            return False
+        module = str(each.__globals__.get("__name__"))
+        return module != Replicated.__module__ and module.partition(".")[0] not in sys.stdlib_module_names
+
+    def of(self, *functions: Any) -> list[Any]:
+        """Returns the functions, their wrappers and the classes that some functions may use."""
+        found = {id(each): each for each in (*functions, *self._definition.cls.__mro__, *self.values)}
+        waiting = list(found.values())
+        names: set[str] = set()
+        members: list[tuple[str, Any]] = []
+        while waiting:
+            each = waiting.pop()
+            more = list(self._parts(each))
+            if self.is_written(each):
+                used = {name for code in with_inner(each.__code__) for name in code.co_names}
+                more += [each.__globals__.get(name) for name in sorted(used)]
+                names |= used
+            elif isinstance(each, type) and self._is_own(each):
+                members += _members(each)
+            elif isinstance(each, ModuleType) and self._is_own(each):
+                members += [pair for pair in vars(each).items() if not pair[0].startswith("__")]
+            if not waiting:  # all names so far are known
+                is_dynamic = "getattr" in names
+                more += [value for name, value in members if is_dynamic or name in names or name[:2] == "__"]
+            for value in more:
+                if id(value) not in found:
+                    found[id(value)] = value
+                    waiting.append(value)
+        return list(found.values())
+
+    def _parts(self, each: Any) -> Iterable[Any]:
+        """Returns what a wrapper, a table of functions or a closure contains, and the classes of an instance."""
+        if isinstance(each, type):
+            return each.__mro__
+        if isinstance(each, dict | list | tuple):
+            return [*filter(callable, each.values() if isinstance(each, dict) else each)]
+        parts: list[Any] = [type(each)] if self._is_own(type(each)) else []
+        read = getattr if isinstance(each, WRAPPERS) else inspect.getattr_static
+        parts += [read(each, name, None) for name in INNER]
+        if isinstance(each, FunctionType):
+            for cell in each.__closure__ or ():
+                with suppress(ValueError):  # not assigned yet
+                    parts.append(cell.cell_contents)
+        return parts
+
+
+@cache
+def used_code(definition: Definition) -> UsedCode:
+    """Returns the code of a class. Reads the source, so only servers need it."""
+    return UsedCode(definition)
+
+
+def _members(cls: type) -> list[tuple[str, Any]]:
+    """Returns the members of a class, without the function for its annotations, which refers to all others."""
+    return [pair for pair in vars(cls).items() if not pair[0].startswith("__annotat")]
+
+
+def _classes_in(definition: Definition) -> Iterator[type]:
+    annotations = [
+        shape.event if isinstance(shape, EventsShape) else definition.annotations[name]
+        for name, shape in definition.shapes.items()
+    ]
+    for method in definition.methods.values():
+        parameters, returned = signature_of(method.function, definition.cls)
+        annotations += [returned, *(each.annotation for each in parameters)]
+    for annotation in annotations:
+        for kind, _ in fields_in(known(annotation)):
+            cls: Any = getattr(kind, "cls", None)
+            if isinstance(cls, type) and issubclass(cls, Encoding):
+                cls = cls.cls
+            yield from getattr(getattr(cls, "__origin__", cls), "__mro__", ())

@@ -1,0 +1,145 @@
+"""Bugs that let the result of a command depend on the process in which it runs."""
+
+from tests.mutants.mutant import Mutant
+
+STACK = "tests/unit/objects/test_stack.py"
+NESTING = "tests/unit/objects/test_nesting.py"
+ACCIDENTS = "tests/unit/objects/test_accidents.py"
+CACHES = "tests/unit/objects/test_caches.py"
+NOTICES = "tests/unit/replica/test_notices.py"
+ANY_PLACE = "no result depends on the stack, the signals or the memory of a server"
+NO_CACHE = "no cache carries anything into a command"
+THROUGH_LOG = "the strict rules begin through the log, when all members know them"
+
+PROCESSES = (
+    Mutant(
+        name="a-short-stack-fails-a-command",
+        at="objects.accidents:may_be_accident",
+        old="isinstance(each, RecursionError)",
+        new="False",
+        rule=ANY_PLACE,
+        why="a command fails in a replay, which has less stack left",
+        tests=(f"{STACK}::test_a_command_does_not_notice_that_the_stack_of_its_server_is_short",),
+    ),
+    Mutant(
+        name="a-high-limit-lets-a-command-go-deeper",
+        at="machines.object_machine:ObjectMachine._execute",
+        old="getrecursionlimit() <= CALLS_MAX",
+        new="True",
+        rule=ANY_PLACE,
+        why="a server in an application with a high recursion limit executes what the others refuse",
+        tests=(f"{STACK}::test_the_limit_is_the_same_everywhere_and_in_every_python",),
+    ),
+    Mutant(
+        name="a-command-catches-the-end-of-the-stack",
+        at="machines.object_machine:ObjectMachine._execute",
+        old="not method.catches_accidents",
+        new="True",
+        rule=ANY_PLACE,
+        why="a command catches a RecursionError that only one server gets",
+        tests=(f"{STACK}::test_a_command_does_not_notice_that_the_stack_of_its_server_is_short",),
+    ),
+    Mutant(
+        name="a-repetition-draws-other-numbers",
+        at="machines.object_machine:ObjectMachine._conclude",
+        old="journal.rewind_random()",
+        new="pass",
+        rule=ANY_PLACE,
+        why="only the server that repeats a command draws further random numbers",
+        tests=(f"{STACK}::test_a_repeated_command_draws_the_same_numbers_also_later_in_a_transaction",),
+    ),
+    Mutant(
+        name="a-deep-value-is-stored",
+        at="objects.shapes:_Value.store",
+        old="check_nesting(data)",
+        new="pass",
+        rule=ANY_PLACE,
+        why="only the version of Python limits the depth of the state",
+        tests=(f"{NESTING}::test_a_command_cannot_store_or_return_more_than_the_limit",),
+    ),
+    Mutant(
+        name="a-snapshot-needs-a-long-stack",
+        at="objects.shapes:Shape.decoded",
+        old="with_room(self.decoder.decode, part)",
+        new="self.decoder.decode(part)",
+        rule=ANY_PLACE,
+        why="a server cannot restore a state that it has acknowledged",
+        tests=(f"{NESTING}::test_the_deepest_state_is_saved_restored_and_read_with_a_short_stack",),
+    ),
+    Mutant(
+        name="a-signal-handler-fails-a-command",
+        at="objects.accidents:fatal_in",
+        old="_is_signal_handler(frame)",
+        new="False",
+        rule=ANY_PLACE,
+        why="the exception of a signal handler undoes a command at one server",
+        tests=(f"{ACCIDENTS}::test_the_exception_of_a_signal_handler_is_passed_on_and_is_no_answer",),
+    ),
+    Mutant(
+        name="a-command-catches-a-lack-of-memory",
+        at="objects.stack:counted",
+        old="fatal.append(argument[1])",
+        new="pass",
+        rule=ANY_PLACE,
+        why="a command goes on after a MemoryError that only one server gets",
+        tests=(f"{ACCIDENTS}::test_a_lack_of_memory_stops_the_server_even_if_the_command_catches_it",),
+    ),
+    Mutant(
+        name="a-query-fills-the-cache-of-commands",
+        at="objects.caches:Caches.query",
+        old="return run(self._shadow[1], data, waits=waits)",
+        new="return run(replicated, data, waits=waits)",
+        rule=NO_CACHE,
+        why="a read at one server decides the next command there",
+        tests=(f"{CACHES}::test_a_query_leaves_nothing_to_commands_or_to_queries_after_them",),
+    ),
+    Mutant(
+        name="a-memoized-method-keeps-its-results",
+        at="objects.caches:Caches.clear",
+        old="function.cache_clear()",
+        new="pass",
+        rule=NO_CACHE,
+        why="a restored server lacks what the others have cached",
+        tests=(f"{CACHES}::test_a_restored_server_does_what_the_others_do",),
+    ),
+    Mutant(
+        name="a-value-keeps-its-cached-property",
+        at="objects.caches:_note",
+        old="filled.append((value, name))",
+        new="pass",
+        rule=NO_CACHE,
+        why="a read changes a value in the state of one server",
+        tests=(f"{CACHES}::test_the_caches_of_values_in_the_state_last_for_one_call",),
+    ),
+    Mutant(
+        name="old-logs-get-the-strict-rules",
+        at="machines.object_machine:ObjectMachine._is_strict",
+        old="self._has_strict_notice or not self._active",
+        new="True",
+        rule=THROUGH_LOG,
+        why="the log of an earlier release replays to other results",
+        tests=(
+            f"{CACHES}::test_the_log_of_an_earlier_release_keeps_the_caches_of_commands_until_the_strict_rules_begin",
+        ),
+    ),
+    Mutant(
+        name="strict-rules-before-all-know-them",
+        at="replica.notices:Notices.make",
+        old="self._peers.all_know(BeginStrict)",
+        new="True",
+        rule=THROUGH_LOG,
+        why="servers of two releases give different results during an upgrade",
+        tests=(f"{NOTICES}::test_the_strict_rules_begin_once_when_all_members_are_up_and_know_them",),
+    ),
+    Mutant(
+        name="the-strict-rules-are-not-in-snapshots",
+        at="machines.object_machine:ObjectMachine._read",
+        old='"strict" in header',
+        new="False",
+        rule=THROUGH_LOG,
+        why="a restored server has other rules than the rest",
+        tests=(
+            f"{NOTICES}::test_objects_beside_the_store_get_them_when_they_exist_and_keep_them_in_snapshots",
+        ),
+    ),
+)
