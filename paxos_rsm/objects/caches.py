@@ -9,20 +9,16 @@ Before the strict rules, the caches that commands fill stay, as they did in the 
 
 import sys
 from collections.abc import Callable
-from contextlib import suppress
-from contextvars import ContextVar
-from functools import cached_property, partial
+from functools import partial
 from inspect import getattr_static, signature
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 from paxos_rsm.objects.journal import Journal
 from paxos_rsm.objects.source_code import with_inner
+from paxos_rsm.objects.used_code import UsedCode
+from paxos_rsm.objects.value_caches import FILLED, empty, note_fillings, without_filling
 
-if TYPE_CHECKING:
-    from paxos_rsm.objects.used_code import UsedCode
-
-T = TypeVar("T")
 Run: TypeAlias = Callable[..., bytes]
 """See :attr:`Method.run`."""
 
@@ -32,14 +28,11 @@ NOT_CACHING = (FunctionType, staticmethod, classmethod, property, GetSetDescript
 EXACT = ("str", "bytes", "int", str, bytes, int)
 """Annotations of arguments that are alike if they are equal, unlike 1 and 1.0."""
 
-_FILLED: ContextVar[list[tuple[Any, str]] | None] = ContextVar("filled", default=None)
-"""The values whose cached properties the running call has filled, with their names. None outside of calls."""
-
 
 class Caches:
     """The caches that the objects of a class may use."""
 
-    def __init__(self, replicated: Any, code: "UsedCode") -> None:
+    def __init__(self, replicated: Any, code: UsedCode) -> None:
         """``replicated``: a new object."""
         used = code.of_all
         members = {
@@ -53,7 +46,7 @@ class Caches:
         """The cached properties of values that commands have filled."""
         self._shadow: tuple[Any, Any] = None, None
         """The object of the last query, and its shadow."""
-        self._noted = [cls for cls in code.values if _note_fillings(cls)]
+        self._noted = [cls for cls in code.values if note_fillings(cls)]
         """The classes of values with cached properties."""
         written = filter(code.is_written, used)
         self.exist = bool(cached or self._noted or self._functions or any(map(_sets_attributes, written)))
@@ -66,11 +59,11 @@ class Caches:
             journal: Journal = vars(replicated)["_journal"]
             if journal.is_strict:
                 self.clear(replicated)  # the application may have read the object
-            before = _FILLED.set(self._of_values)
+            before = FILLED.set(self._of_values)
             try:
                 return run(replicated, data)
             finally:
-                _FILLED.reset(before)
+                FILLED.reset(before)
                 self._shadow = None, None
                 if journal.is_strict:
                     self.clear(replicated)
@@ -110,60 +103,8 @@ class Caches:
         for function in self._functions:
             function.cache_clear()
         if self._of_values:
-            _empty(self._of_values)
+            empty(self._of_values)
         self._shadow = None, None
-
-
-def without_filling(function: Callable[[], T]) -> T:
-    """Calls a function, and then empties the cached properties of values that it has filled."""
-    filled: list[tuple[Any, str]] = []
-    before = _FILLED.set(filled)
-    try:
-        return function()
-    finally:
-        _FILLED.reset(before)
-        _empty(filled)
-
-
-def _empty(filled: list[tuple[Any, str]]) -> None:
-    for value, name in filled:
-        with suppress(AttributeError):
-            object.__delattr__(value, name)
-    filled.clear()
-
-
-def _note_fillings(cls: Any) -> bool:
-    """Lets the cached properties of a class note the values that they fill. Returns whether it has any.
-
-    A search of the state for them would take too long.
-    """
-    properties = [each for each in vars(cls).values() if isinstance(each, cached_property)]
-    for each in properties:
-        if type(each) is cached_property:
-            each.__class__ = _NotedProperty
-    # In a class with slots, attrs turns them into slots that `__getattr__` fills.
-    fill = vars(cls).get("__getattr__") if hasattr(cls, "__attrs_attrs__") else None
-    if fill is not None and fill.__module__ != __name__:
-
-        def noted(value: Any, name: str) -> Any:
-            found = fill(value, name)
-            _note(value, name)
-            return found
-
-        cls.__getattr__ = noted
-    return bool(properties or fill)
-
-
-class _NotedProperty(cached_property[Any]):
-    def __get__(self, value: Any, owner: type | None = None) -> Any:
-        if value is not None:
-            _note(value, str(self.attrname))
-        return super().__get__(value, owner)
-
-
-def _note(value: Any, name: str) -> None:
-    if (filled := _FILLED.get()) is not None:
-        filled.append((value, name))
 
 
 def _may_cache(member: Any) -> bool:

@@ -10,10 +10,10 @@ from typing import Any
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.objects.accidents import fatal_in
-from paxos_rsm.objects.caches import without_filling
 from paxos_rsm.objects.journal import Journal, View
 from paxos_rsm.objects.shapes import Shape, encodable, encoded
 from paxos_rsm.objects.stack import with_room
+from paxos_rsm.objects.value_caches import without_filling
 
 
 class PackingFailed(MachineFailed):

@@ -6,6 +6,7 @@ STACK = "tests/unit/objects/test_stack.py"
 NESTING = "tests/unit/objects/test_nesting.py"
 ACCIDENTS = "tests/unit/objects/test_accidents.py"
 CACHES = "tests/unit/objects/test_caches.py"
+VALUE_CACHES = "tests/unit/objects/test_value_caches.py"
 NOTICES = "tests/unit/replica/test_notices.py"
 ANY_PLACE = "no result depends on the stack, the signals or the memory of a server"
 NO_CACHE = "no cache carries anything into a command"
@@ -104,12 +105,12 @@ PROCESSES = (
     ),
     Mutant(
         name="a-value-keeps-its-cached-property",
-        at="objects.caches:_note",
+        at="objects.value_caches:_note",
         old="filled.append((value, name))",
         new="pass",
         rule=NO_CACHE,
         why="a read changes a value in the state of one server",
-        tests=(f"{CACHES}::test_the_caches_of_values_in_the_state_last_for_one_call",),
+        tests=(f"{VALUE_CACHES}::test_the_caches_of_values_in_the_state_last_for_one_call",),
     ),
     Mutant(
         name="old-logs-get-the-strict-rules",

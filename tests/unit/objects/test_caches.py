@@ -1,9 +1,7 @@
 """No cache carries anything from one call into a command."""
 
-from dataclasses import dataclass
 from functools import cache, cached_property, lru_cache
 
-import attrs
 import pytest
 
 from paxos_rsm.machines.base import CLOCK, Timeout
@@ -108,53 +106,6 @@ def test_objects_in_a_folder_have_no_caches_either():
     assert folder.query(b"b\0favourite\0\x91\xa4kept") == b"\0\xa6nobody"
     assert folder.query(b"a\0favourite\0\x91\xa4kept") == b"\0\xa3Ann"
     assert folder.apply(b"a\0draw\0\x91\xa4kept", AT) == b"\0\xa3Ann"
-
-
-def _words(self):
-    return self.text.split()
-
-
-@dataclass(frozen=True)
-class Note:
-    text: str
-    words = cached_property(_words)
-
-
-@attrs.frozen
-class SlottedNote:
-    text: str
-    words = cached_property(_words)
-
-
-@attrs.frozen(slots=False)
-class OpenNote:
-    text: str
-    words = cached_property(_words)
-
-
-@pytest.mark.parametrize("kind", [Note, SlottedNote, OpenNote])
-def test_the_caches_of_values_in_the_state_last_for_one_call(kind):
-    class Board(Replicated):
-        notes: dict[str, tuple[kind, ...]]
-
-        @command
-        def pin(self, note: kind) -> None:
-            self.notes["top"] = (note,)
-
-        @command
-        def take(self) -> str:
-            return self.notes["top"][0].words.pop()
-
-        @query
-        def peek(self) -> str:
-            return self.notes["top"][0].words.pop()
-
-    for machine in (lenient(Board), strict(Board)):
-        call(machine, "pin", kind("one two"))
-        digest = machine.digest()
-        assert [call(machine, name) for name in ("peek", "peek", "take")] == ["two"] * 3
-    assert call(machine, "take") == "two"
-    assert machine.digest() == digest
 
 
 @lru_cache

@@ -1,0 +1,65 @@
+"""Finds the cached properties that a call fills in the values of the state, so that they can be emptied."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
+from functools import cached_property
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+FILLED: ContextVar[list[tuple[Any, str]] | None] = ContextVar("filled", default=None)
+"""The values whose cached properties the running call has filled, with their names. None outside of calls."""
+
+
+def without_filling(function: Callable[[], T]) -> T:
+    """Calls a function, and then empties the cached properties of values that it has filled."""
+    filled: list[tuple[Any, str]] = []
+    before = FILLED.set(filled)
+    try:
+        return function()
+    finally:
+        FILLED.reset(before)
+        empty(filled)
+
+
+def empty(filled: list[tuple[Any, str]]) -> None:
+    """Empties cached properties, and the list of them."""
+    for value, name in filled:
+        with suppress(AttributeError):
+            object.__delattr__(value, name)
+    filled.clear()
+
+
+def note_fillings(cls: Any) -> bool:
+    """Lets the cached properties of a class note the values that they fill. Returns whether it has any.
+
+    A search of the state for them would take too long.
+    """
+    properties = [each for each in vars(cls).values() if isinstance(each, cached_property)]
+    for each in properties:
+        if type(each) is cached_property:
+            each.__class__ = _NotedProperty
+    # In a class with slots, attrs turns them into slots that `__getattr__` fills.
+    fill = vars(cls).get("__getattr__") if hasattr(cls, "__attrs_attrs__") else None
+    if fill is not None and fill.__module__ != __name__:
+
+        def noted(value: Any, name: str) -> Any:
+            found = fill(value, name)
+            _note(value, name)
+            return found
+
+        cls.__getattr__ = noted
+    return bool(properties or fill)
+
+
+class _NotedProperty(cached_property[Any]):
+    def __get__(self, value: Any, owner: type | None = None) -> Any:
+        if value is not None:
+            _note(value, str(self.attrname))
+        return super().__get__(value, owner)
+
+
+def _note(value: Any, name: str) -> None:
+    if (filled := FILLED.get()) is not None:
+        filled.append((value, name))
