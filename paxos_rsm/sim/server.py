@@ -47,7 +47,7 @@ from paxos_rsm.storage.memory import CrashMode, MemoryFiles, PowerLost
 from paxos_rsm.storage.restore import restore_directory
 from paxos_rsm.storage.snapshot_files import SnapshotInfo, SnapshotStore, snapshot_slot
 from paxos_rsm.structs import mutable
-from paxos_rsm.transport.handshake import LEVEL_OF, Hello, PeerBook, Reason, Refusal
+from paxos_rsm.transport.handshake import LEVEL, LEVEL_OF, Hello, PeerBook, Reason, Refusal
 
 DIRECTORY = "/data"
 SNAPSHOTS = f"{DIRECTORY}/snapshots"
