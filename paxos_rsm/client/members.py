@@ -216,7 +216,10 @@ async def ask_members(endpoints: Sequence[str], timeout_s: float) -> list[Member
     }
     new = {url for _, urls in unseen.values() for url in urls}.difference(endpoints)
     asked |= await ask_each(sorted(new), STATUS, request, answer_type, max(deadline - loop.time(), 0.1))
-    return _by_member([_row(endpoint, answer) for endpoint, answer in asked.items()], unseen)
+    rows = _by_member([_row(endpoint, answer) for endpoint, answer in asked.items()], unseen)
+    # A silent learner is not missing for a quorum.
+    learners = {member.member_id for answer in answers for member in answer.members if member.learner}
+    return [replace(row, learner=True) if row.error and row.member_id in learners else row for row in rows]
 
 
 def _row(endpoint: str, answer: admin_pb2.StatusResponse | RpcError) -> MemberStatus:

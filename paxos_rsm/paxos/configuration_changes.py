@@ -128,7 +128,7 @@ class PromoteMember:
 
 @frozen
 class ReplaceMember:
-    """Removes a member, and adds its substitute with the same name and peer URL.
+    """Removes a member, and adds its substitute with the same name and addresses.
 
     The substitute is a learner that has not joined, so the voters change as by :class:`RemoveMember`.
     """
@@ -314,7 +314,7 @@ def _substitute(configuration: Configuration, change: ReplaceMember) -> tuple[Me
             Reason.NEVER_STARTED, f"member {change.member_id:x} has never started: start its server"
         )
     promote = member.promote or not member.learner
-    substitute = Member(0, change.substitute_id, member.name, member.peer_url, learner=True, promote=promote)
+    substitute = replace(member, incarnation=0, member_id=change.substitute_id, learner=True, promote=promote)
     return (*_remove(configuration, RemoveMember(change.member_id)), substitute)
 
 

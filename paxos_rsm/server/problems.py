@@ -100,7 +100,10 @@ def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
             text=f"the servers run different versions ({runs})",
             remedy="Upgrade the older ones, one after the other",
         )
-    if max((server.voters for server in answering), default=0) == 2:
+    awaits_third = any(
+        each.learner and not each.joined for server in answering for each in server.status.members
+    )
+    if max((server.voters for server in answering), default=0) == 2 and not awaits_third:
         yield pb.Problem(
             text="the cluster has two voters, so it stops when either of them fails",
             remedy="Add a third member: `paxos-rsm member add NAME --peer-urls URL` tells how to start its server",

@@ -7,9 +7,12 @@ from dataclasses import replace
 import pytest
 
 from paxos_rsm.errors import LogDamaged, RefusedByCluster
+from paxos_rsm.paxos.configuration_changes import ReplaceMember
 from paxos_rsm.server import substitute
 from paxos_rsm.server.app import Server
 from paxos_rsm.testing import InProcessCluster, PortHolder
+from paxos_rsm.transport import transport
+from paxos_rsm.transport.handshake import LEVEL, LEVEL_OF
 from tests.unit.cli.helpers import run
 
 
@@ -62,6 +65,11 @@ async def test_a_refused_server_returns_with_the_settings_that_it_has(cluster, t
     for which in ("n3", f"{n3.config.member_id:x}"):
         again = await replaced(cluster, which)
         assert again.split()[1] == said.split()[1], "a repetition finds the same new member"
+    for command in ("status", "doctor"):
+        shown = await asyncio.to_thread(run, command, "--endpoints", ",".join(cluster.endpoints))
+        assert "quorum" not in shown.output
+        assert "Add a third" not in shown.output
+        assert "n3" in shown.output
     await start_until_it_votes(cluster, "n3")
 
     await n3.stop()
@@ -136,3 +144,8 @@ async def test_without_a_quorum_the_missing_members_come_first(cluster):
     said = (await member(cluster, "replace", "n3", "--command-timeout", "0.3s")).stderr
     assert "there is no quorum: 1 of 3 members answers" in said
     assert "Start the other missing members first" in said
+
+
+async def test_no_request_goes_to_a_leader_that_may_not_know_it(cluster, monkeypatch):
+    monkeypatch.setattr(transport, "LEVEL_OF", {**LEVEL_OF, ReplaceMember: LEVEL + 1})
+    assert "Upgrade it first" in (await member(cluster, "replace", "n3")).stderr
