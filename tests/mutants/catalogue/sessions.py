@@ -169,7 +169,7 @@ SESSIONS = (
         rule="a connected client keeps its session",
         why="a session expires because the leader's full queue has dropped its signs of life",
         tests=(
-            "tests/unit/replica/test_expiry.py::test_under_overload_only_the_session_of_a_client_that_is_gone_expires",
+            "tests/unit/replica/test_expiry.py::test_a_session_stays_although_a_full_queue_drops_its_signs_of_life",
         ),
     ),
     Mutant(

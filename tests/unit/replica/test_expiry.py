@@ -1,4 +1,5 @@
 from dataclasses import replace
+from itertools import count
 
 import pytest
 
@@ -6,6 +7,7 @@ from paxos_rsm.codec.frames import decode_frame
 from paxos_rsm.machines.frames import Expire
 from paxos_rsm.machines.sessions import SessionInfo
 from paxos_rsm.paxos.core import Ticks
+from paxos_rsm.replica import expiry as expiry_module
 from paxos_rsm.replica.expiry import Expiry
 from tests.unit.paxos.harness import SETTINGS
 from tests.unit.replica.harness import Servers, pass_ticks
@@ -100,30 +102,37 @@ def test_an_idle_session_outlasts_disks_that_stand_still():
     assert exists(servers, idle)
 
 
-@pytest.mark.parametrize("queue_frames", [1_000, 4], ids=["a long queue", "a full queue"])
-def test_under_overload_only_the_session_of_a_client_that_is_gone_expires(queue_frames):
-    """The log takes one frame for each sync, and gets two."""
-    frame_bytes = 1_000
-    protocol = replace(
-        SETTINGS, window_slots=1, entry_bytes_max=1_500, waiting_bytes_max=queue_frames * frame_bytes
-    )
-    servers = elected(protocol)
+def overloaded(queue_bytes):
+    """Returns servers whose log has long got two frames for each that it took, an idle client, and one that is gone."""
+    servers = elected(replace(SETTINGS, window_slots=1, entry_bytes_max=1_500, waiting_bytes_max=queue_bytes))
     follower = servers.others[0]
     idle, gone, busy = servers.open(follower), servers.open(follower), servers.open(servers.leader)
     gone.handle.close()
-    numbers = iter(range(1, 1_000))
+    numbers = count(1)
 
     def submit_two():
         for _ in range(2):
-            busy.submit(next(numbers), bytes(frame_bytes - 18))
+            busy.submit(next(numbers), bytes(1_000))
 
-    run_with_slow_disks(servers, 60, before_each=submit_two)
+    run_with_slow_disks(servers, 70, before_each=submit_two)
+    return servers, idle, gone
+
+
+def test_with_a_growing_queue_only_the_session_of_a_client_that_is_gone_expires():
+    servers, idle, gone = overloaded(queue_bytes=1_000_000)
+    assert (exists(servers, idle), exists(servers, gone)) == (True, False)
+
+
+def test_a_session_stays_although_a_full_queue_drops_its_signs_of_life(monkeypatch):
+    proposed = set()
+    monkeypatch.setattr(
+        expiry_module, "Expire", lambda session, seq: proposed.add(session) or Expire(session, seq)
+    )
+    servers, idle, gone = overloaded(queue_bytes=500)
+    assert proposed == {gone.sink.session}
     servers.slow_disks = set()
-    assert exists(servers, idle)
-    servers.run(20)
-    assert (exists(servers, idle), exists(servers, busy)) == (True, True)
-    servers.run(SESSION_TICKS + 50 if queue_frames == 4 else 0)  # its Expire has found no room either
-    assert not exists(servers, gone)
+    servers.run(SESSION_TICKS + 80)
+    assert (exists(servers, idle), exists(servers, gone)) == (True, False)
 
 
 def test_a_session_stays_that_is_opened_again_shortly_before_its_time_is_over():
