@@ -48,7 +48,8 @@ LEVEL = 5
 """Extensions of the protocol that this code supports. Each level includes those below it. Level 1: the message
 StateDigest, and the command that sets the quota of the key-value store. Level 2: users of frames, and access control.
 Level 3: TimerRequest and TimerReply. Level 4: alarms that people set. Level 5: rules that make the commands of objects
-independent of the process. A server uses an extension only if all servers concerned support it."""
+independent of the process, and the marks of twins in time-outs. A server uses an extension only if all servers
+concerned support it."""
 
 LEVEL_OF: Mapping[type, int] = MappingProxyType(
     {StateDigest: 1, TimerRequest: 3, TimerReply: 3, ReplaceMember: 5, BeginStrict: 5}
