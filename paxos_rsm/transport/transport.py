@@ -295,6 +295,9 @@ class Transport:
         self._configuration = configuration
         self._members = {member.member_id: member for member in configuration.members}
         self._book.form(configuration)
+        for node in configuration.everybody.intersection(self._met):
+            # A joining server replays older configurations, which make the book forget the later members.
+            self._book.hear(self._met[node].hello)
         for member in configuration.members:
             self._look_for(member)
         self._end_links(even_open=False)

@@ -340,6 +340,25 @@ async def test_a_copy_that_lacks_a_counted_vote_is_told_to_stop():
     assert not old.up
 
 
+async def test_a_server_that_has_replayed_older_configurations_still_recognises_a_copy():
+    joiner, b = make_peers(2)
+    founder = hello_of(3, *free_ports(1))
+    await start(joiner, b)
+    joiner.transport.form(configuration_of(founder))
+    joiner.transport.form(configuration_of(founder, b.hello, joiner.hello))
+    b.hello = replace(b.hello, promised=BALLOT, durable_record=8, formed=True)
+    b.transport.send([Envelope(joiner.node, Accepted(BALLOT, (1,)))])
+    await until(lambda: joiner.received)
+    await close(b)
+    await until(lambda: joiner.down)
+    lives = (Life(b.hello.process, 0), Life(77, 7))
+    old = rebooted(b, [joiner, b], lives=lives, process=77, durable_record=7)
+    await old.transport.start()
+    await until(lambda: old.refused or old.up)
+    assert not old.up
+    assert old.refused[0].reason is Reason.ROLLED_BACK
+
+
 async def test_a_process_that_was_set_back_with_its_memory_stops_before_it_hears_a_message():
     a, b = await after_a_vote_in_record(8)
     old = make_peer(replace(b.hello, durable_record=7), [a.hello, b.hello])
