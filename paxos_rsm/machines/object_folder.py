@@ -25,6 +25,7 @@ from paxos_rsm.objects.methods import refusal
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.shapes import Shape, encodable, encoded, encoder_of, pieces
 from paxos_rsm.objects.stack import with_room
+from paxos_rsm.objects.value_caches import without_filling
 
 R = TypeVar("R")
 PART_BYTES = 64 * 1024
@@ -201,18 +202,21 @@ class ObjectFolder(ObjectMachine):
         parts = unframed(chunks)
         super().restore([next(parts, b"")])
         try:
-            attributes = msgspec.msgpack.decode(next(parts, b""), type=list[str])
-            while name := next(parts, b"").decode():
-                found = {each: list(iter(partial(next, parts, b""), b"")) for each in attributes}
-                known = {
-                    each: shape.decoded(found[each]) for each, shape in self._shapes.items() if each in found
-                }
-                self._objects.content[name] = with_room(self._made, name, known)
+            without_filling(partial(self._read_objects, parts))
         except (TypeError, ValueError, LookupError, RecursionError) as error:
             raise self._other_state(error) from None
         self._in_order.update(self._objects)
         self._journal.armed = list(self._timers)
         self._check_timers(self._owner(timer)[TIMERS][timer].call for timer in self._timers)
+
+    def _read_objects(self, parts: Iterator[bytes]) -> None:
+        attributes = msgspec.msgpack.decode(next(parts, b""), type=list[str])
+        while name := next(parts, b"").decode():
+            found = {each: list(iter(partial(next, parts, b""), b"")) for each in attributes}
+            known = {
+                each: shape.decoded(found[each]) for each, shape in self._shapes.items() if each in found
+            }
+            self._objects.content[name] = with_room(self._made, name, known)
 
     def digest(self) -> bytes:
         """See ObjectMachine."""

@@ -30,6 +30,7 @@ from paxos_rsm.objects.replicated import Replicated, Scheduled
 from paxos_rsm.objects.shapes import encodable, encoded
 from paxos_rsm.objects.stack import CALLS_MAX, LARGE, USUAL, counted
 from paxos_rsm.objects.used_code import used_code
+from paxos_rsm.objects.value_caches import without_filling
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 LENGTH_BYTES = 4
@@ -616,7 +617,7 @@ class ObjectMachine:
         """
         restored = type(self.object)()
         try:
-            self._read(unframed(chunks), restored)
+            without_filling(partial(self._read, unframed(chunks), restored))
         except PackingFailed as error:
             raise MachineFailed(
                 f"{error}. If the class has changed, first start this server with the earlier code and only_read=True "

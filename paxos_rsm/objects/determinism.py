@@ -23,6 +23,7 @@ from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, TypeAlias
 
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.outer_variables import outer_variables
 from paxos_rsm.objects.source_code import is_ignored, node_of
 from paxos_rsm.structs import frozen
 
@@ -119,6 +120,8 @@ def differences(cls: type) -> Iterator[tuple[str, bool]]:
             reader.store(reader.read(method.function, (THIS,)))
     for source, is_stored in reader.used.items():
         yield str(source), source.is_certain and is_stored
+    for told in outer_variables(cls):
+        yield told, False
 
 
 class _Reader:

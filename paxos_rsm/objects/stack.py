@@ -11,7 +11,7 @@ Python's own limit is not higher.
 import gc
 import os
 import sys
-from _thread import allocate_lock, get_ident, stack_size, start_new_thread
+from _thread import allocate_lock, get_ident, get_native_id, stack_size, start_new_thread
 from collections.abc import Callable
 from contextvars import copy_context
 from queue import SimpleQueue
@@ -101,7 +101,7 @@ class Stack:
                 before = stack_size(self._size_bytes)
                 try:
                     # Not `threading`, which simulated worlds replace.
-                    self.thread = start_new_thread(self._serve, (jobs,))
+                    self.thread = start_new_thread(self._serve, (jobs, get_native_id()))
                 except RecursionError:
                     raise
                 except RuntimeError as error:
@@ -111,8 +111,9 @@ class Stack:
                 self._jobs = jobs
             return self._jobs
 
-    def _serve(self, jobs: SimpleQueue[Callable[[], None]]) -> None:
-        if self._room and sys.version_info < (3, 14):  # later versions measure the stack instead
+    def _serve(self, jobs: SimpleQueue[Callable[[], None]], caller: int) -> None:
+        # Later versions measure the stack instead. In a client with gevent, this is a greenlet on the caller's stack.
+        if self._room and sys.version_info < (3, 14) and get_native_id() != caller:
             _add_levels(self._room)
         while True:
             jobs.get()()

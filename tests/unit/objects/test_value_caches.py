@@ -6,8 +6,9 @@ from functools import cached_property
 import attrs
 import pytest
 
+from paxos_rsm.machines.object_folder import ObjectFolder
 from paxos_rsm.objects import Replicated, command, query
-from tests.unit.objects.places import call, lenient, strict
+from tests.unit.objects.places import AT, call, lenient, restored, strict
 
 
 def _words(self):
@@ -55,3 +56,28 @@ def test_the_caches_of_values_in_the_state_last_for_one_call(kind):
         assert [call(machine, name) for name in ("peek", "peek", "take")] == ["two"] * 3
     assert call(machine, "take") == "two"
     assert machine.digest() == digest
+
+
+@attrs.frozen(slots=False)
+class CheckedNote:
+    text: str
+    words = cached_property(_words)
+
+    def __attrs_post_init__(self):
+        assert self.words
+
+
+class Wall(Replicated):
+    notes: list[CheckedNote]
+
+    @command
+    def pin(self) -> None:
+        self.notes.append(CheckedNote("one"))
+
+
+def test_a_restore_fills_none():
+    machine, folder = strict(Wall), ObjectFolder(Wall())
+    call(machine, "pin")
+    folder.apply(b"a\0pin\0\x90", AT)
+    assert restored(machine).digest() == machine.digest()
+    assert restored(folder).digest() == folder.digest()
