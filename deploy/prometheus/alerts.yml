@@ -102,6 +102,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "no backup of {{ $labels.job }} was taken for two days"
+      - alert: PaxosFilesLost
+        expr: paxos_rsm_file_lost_timestamp_seconds{job=~".*paxos.*"} > 0 and paxos_rsm_time_seconds - paxos_rsm_file_lost_timestamp_seconds < 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "another program has deleted or changed files in the data directory of {{ $labels.instance }}"
       - alert: PaxosReplicasDiffer
         expr: paxos_rsm_divergent_members{job=~".*paxos.*"} > 0
         for: 1m

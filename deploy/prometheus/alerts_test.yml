@@ -28,6 +28,7 @@ tests:
       - {series: 'paxos_rsm_backup_timestamp_seconds{job="paxos", instance="n1"}', values: "0x60"}
       - {series: 'paxos_rsm_certificate_expiry_timestamp_seconds{job="paxos", instance="n1", file="a"}', values: "9e9x60"}
       - {series: 'paxos_rsm_divergent_members{job="paxos", instance="n1"}', values: "0x60"}
+      - {series: 'paxos_rsm_file_lost_timestamp_seconds{job="paxos", instance="n1"}', values: "0x60"}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 50m, exp_samples: [{labels: '{}', value: 0}]}
 
@@ -58,6 +59,7 @@ tests:
       - {series: 'paxos_rsm_backup_timestamp_seconds{job="paxos", instance="n1"}', values: "0x60"}
       - {series: 'paxos_rsm_certificate_expiry_timestamp_seconds{job="paxos", instance="n1", file="a"}', values: "90000x60"}
       - {series: 'paxos_rsm_divergent_members{job="paxos", instance="n1"}', values: "1x60"}
+      - {series: 'paxos_rsm_file_lost_timestamp_seconds{job="paxos", instance="n1"}', values: "1x60"}
     promql_expr_test:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
         eval_time: 61m
@@ -77,3 +79,4 @@ tests:
           - {labels: '{alertname="PaxosCertificateEnds"}', value: 1}
           - {labels: '{alertname="PaxosBackupOld"}', value: 1}
           - {labels: '{alertname="PaxosReplicasDiffer"}', value: 1}
+          - {labels: '{alertname="PaxosFilesLost"}', value: 1}

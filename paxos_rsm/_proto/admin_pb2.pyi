@@ -412,6 +412,9 @@ class ServerOverview(_message.Message):
     LEASE_CLIENTS_FIELD_NUMBER: _builtins.int
     OLD_BYTES_FIELD_NUMBER: _builtins.int
     CLOCK_IS_SYNCHRONISED_FIELD_NUMBER: _builtins.int
+    FILE_LOST_AT_MS_FIELD_NUMBER: _builtins.int
+    LOST_FILE_FIELD_NUMBER: _builtins.int
+    REPAIR_ERROR_FIELD_NUMBER: _builtins.int
     error: _builtins.str
     """why it does not answer"""
     at_ms: _builtins.int
@@ -453,6 +456,12 @@ class ServerOverview(_message.Message):
     """the part of `state_bytes` that a compaction at `revision` frees"""
     clock_is_synchronised: _builtins.bool
     """by NTP or a similar service; false: it is not, or the system does not say"""
+    file_lost_at_ms: _builtins.int
+    """when it last found a file of its data directory deleted or changed; 0: not since its start"""
+    lost_file: _builtins.str
+    """that file"""
+    repair_error: _builtins.str
+    """why it cannot write lost files anew, so that it neither votes nor leads; empty: it can"""
     @_builtins.property
     def status(self) -> Global___StatusResponse: ...
     @_builtins.property
@@ -511,10 +520,13 @@ class ServerOverview(_message.Message):
         lease_clients: _abc.Iterable[Global___LeaseClient] | None = ...,
         old_bytes: _builtins.int = ...,
         clock_is_synchronised: _builtins.bool = ...,
+        file_lost_at_ms: _builtins.int = ...,
+        lost_file: _builtins.str = ...,
+        repair_error: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["samples", b"samples", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "error", b"error", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quota_bytes", b"quota_bytes", "revision", b"revision", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "error", b"error", "file_lost_at_ms", b"file_lost_at_ms", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quota_bytes", b"quota_bytes", "repair_error", b"repair_error", "revision", b"revision", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

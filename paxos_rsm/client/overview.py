@@ -149,6 +149,11 @@ class ServerOverview:
     """The part of ``state_bytes`` that a compaction at ``revision`` frees."""
     clock_is_synchronised: bool = False
     """Whether NTP or a similar service is known to synchronise its clock."""
+    file_lost_at_ms: int = 0
+    """When it last found a file of its data directory deleted or changed; 0: not since its start."""
+    lost_file: str = ""
+    repair_error: str = ""
+    """Why it cannot write lost files anew. Meanwhile it neither votes nor leads."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,4 +53,9 @@ class ReplicaStatus:
     divergent: frozenset[int] = frozenset()
     """Incarnations whose state differs from a majority's; without a majority, all that differ (comparison.py)."""
     disk_full: bool = False
+    file_lost_at: float = 0.0
+    """When a file of the data directory was last found deleted or changed, in seconds since 1970; 0: never."""
+    lost_file: str = ""
+    repair_error: str = ""
+    """Why lost files cannot be written anew. Meanwhile the server neither votes nor leads."""
     """Whether the log of this server waits for disk space. Meanwhile the server neither votes nor leads."""

@@ -13,7 +13,14 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from paxos_rsm.errors import DiskFull, MembershipRefused, RefusedByCluster, StorageError, Unavailable
+from paxos_rsm.errors import (
+    DiskFull,
+    MembershipRefused,
+    RefusedByCluster,
+    SnapshotDamaged,
+    StorageError,
+    Unavailable,
+)
 from paxos_rsm.histogram import WAIT_SECONDS, Histogram
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.paxos.configuration_changes import Change
@@ -25,6 +32,7 @@ from paxos_rsm.replica.api import ReplicaStatus, SessionSink
 from paxos_rsm.replica.blueprint import Blueprint
 from paxos_rsm.replica.comparison import Difference, Verdict, told
 from paxos_rsm.replica.entry_times import EntryTimes
+from paxos_rsm.replica.file_watch import FileWatch
 from paxos_rsm.replica.local_sessions import LocalSession
 from paxos_rsm.replica.replica import Effects
 from paxos_rsm.replica.snapshot_keeper import Outcome
@@ -101,6 +109,10 @@ class ReplicaLoop:
         self.writer = open_log(self)
         self.turns = blueprint.build(self.network, Clock(blueprint.settings.tick_ms), self)
         self.replica, self.snapshots = self.turns.replica, self.turns.snapshots
+        self.file_watch = FileWatch(
+            blueprint.directory, self.writer, self.turns, self._from_thread, self.failed
+        )
+        self.files_lost = self.file_watch.lost
 
     # ---- starting and stopping -------------------------------------------------------------------------------
 
@@ -110,6 +122,7 @@ class ReplicaLoop:
         for _ in self.turns.start():
             await asyncio.sleep(0)
         self._running = True
+        self.file_watch.start()
         await self.network.start()
         self.ask_turn()
 
@@ -120,6 +133,7 @@ class ReplicaLoop:
         self.replica.node.decisions.mark()
         self._turn()
         self._halt()
+        await self.file_watch.look()
         if self.failed.done() or self.replica.node.log.waits_for_state:
             return False
         while self.replica.machine.applied_slot > self.replica.transfer.newest:
@@ -141,6 +155,7 @@ class ReplicaLoop:
         self._stopped = True
         self.replica.local.stop()
         self._halt()
+        await self.file_watch.stop()
         await self._files.close()
         self.snapshots.close()
         await self.network.close()
@@ -297,15 +312,16 @@ class ReplicaLoop:
         self._from_thread(self._full, is_full)
 
     def _full(self, is_full: bool) -> None:
-        self._disk_full = is_full
-        if not is_full:
+        was_full, self._disk_full = self._disk_full, is_full and not self._log.obstacle
+        self.file_watch.log_waits(is_full)
+        if was_full and not is_full:
             log.info("there is disk space for the log again; this server votes as before")
-            return
-        log.error(
-            "no space left for the log: this server neither votes nor leads until you free some space on its disk. It "
-            "then continues automatically"
-        )
-        if self._running:
+        if self._disk_full:
+            log.error(
+                "no space left for the log: this server neither votes nor leads until you free some space on its "
+                "disk. It then continues automatically"
+            )
+        if is_full and self._running:
             self.replica.node.resign()
             self.ask_turn()
 
@@ -530,6 +546,8 @@ class ReplicaLoop:
         outcome = await answer
         if isinstance(outcome, DiskFull):
             raise outcome
+        if isinstance(outcome, SnapshotDamaged):
+            raise Unavailable(f"{outcome}; retry")
         return (outcome.slot, outcome.bytes) if outcome is not None else (self.replica.transfer.newest, 0)
 
     def watch_install(self, installing: Callable[[bool], None]) -> None:
@@ -568,6 +586,9 @@ class ReplicaLoop:
             reachable=node.election.reach(),
             divergent=replica.divergent,
             disk_full=self._disk_full,
+            file_lost_at=self.file_watch.lost_at,
+            lost_file=self.file_watch.lost_path,
+            repair_error=self._log.obstacle,
         )
 
     @property

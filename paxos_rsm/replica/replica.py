@@ -480,6 +480,11 @@ class Replica:
         self._compact_to = self._compact_through(slot)
         self._compact()
 
+    def snapshot_lost(self, newest: Slot) -> None:
+        """Another program has deleted the newest snapshot. That of ``newest`` is left, or none if it is 0."""
+        self.transfer.newest = newest
+        self._compact_to = 0
+
     def compact_all(self) -> None:
         """Removes the slots up to the snapshot with which this server started. Peers that need them get a snapshot."""
         if not self.node.log.waits_for_state:

@@ -5,11 +5,12 @@ fetched snapshot is restored, the server still votes. Linearizable reads wait, a
 state machine supports that.
 
 A snapshot is checked and durable before the log records that it may start later, and then drops slots. So a crash
-leaves one state and a log that continues it (rule 7).
+leaves one state and a log that continues it (rule 7). If another program deletes the snapshot, the keeper takes a new
+one, and the server's votes wait for it (:meth:`SnapshotKeeper.look`).
 """
 
 import logging
-from collections.abc import Callable, Coroutine, Generator, Iterator
+from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
@@ -25,14 +26,14 @@ from paxos_rsm.storage.snapshot_format import SnapshotMeta
 log = logging.getLogger(__name__)
 
 RETRY_MS = 10_000
-"""Milliseconds until the next snapshot after one for which there was no space."""
+"""Milliseconds until the next snapshot after one that could not be written."""
 
 T = TypeVar("T")
 
 Work: TypeAlias = Callable[[], Any]
 Done: TypeAlias = Callable[..., None]
 """Called with the result of some work and, if it failed, with the error."""
-Outcome: TypeAlias = SnapshotInfo | DiskFull | None
+Outcome: TypeAlias = SnapshotInfo | DiskFull | SnapshotDamaged | None
 """Result of a requested snapshot. None if nothing was applied since the last one."""
 
 
@@ -65,6 +66,9 @@ class SnapshotHost(Protocol):
     def report(self, event: str, detail: SnapshotInfo | Exception | None = None) -> None:
         """Reports an event to the operator."""
 
+    def files_lost(self, paths: Sequence[str]) -> None:
+        """Reports that another program has deleted or changed these files of the data directory."""
+
 
 class SnapshotKeeper:
     """Takes, fetches and installs snapshots. After the start, only the host's work on files uses ``store``."""
@@ -76,9 +80,13 @@ class SnapshotKeeper:
         self._host = host
         self._fetch: SnapshotFetch | None = None
         self._retry_at = 0
-        """The tick until which no snapshot is taken, because there was no space for one."""
+        """The tick until which no snapshot is taken, because the last one could not be written."""
         self._until_taken: list[Callable[[Outcome], None]] = []
         """Called with the outcome of the snapshot that is being taken."""
+        self._owed: Slot = 0
+        """The lowest slot of a snapshot that replaces what the disk has lost."""
+        self.saving = 0
+        """Number of jobs that may have to save a lost state. Votes wait while there is one."""
         self.taking = False
         self.installing = False
         """Whether the state is being replaced, so that the state machine must not be queried."""
@@ -132,10 +140,11 @@ class SnapshotKeeper:
                 for piece in pieces:
                     await self._on_files(partial(writer.write, piece))
                 info = await self._on_files(writer.finish)
-        except DiskFull as error:
+        except (DiskFull, SnapshotDamaged) as error:
             outcome = error
             self._retry_at = replica.node.ticks.now + RETRY_MS // replica.settings.tick_ms
-            self._host.report("no space for a snapshot", error)
+            is_full = isinstance(error, DiskFull)
+            self._host.report("no space for a snapshot" if is_full else "a new snapshot is gone", error)
         else:
             # If the state was found to be wrong meanwhile, the snapshot is wrong, too.
             if not self.installing:
@@ -146,6 +155,49 @@ class SnapshotKeeper:
         until_taken, self._until_taken = self._until_taken, []
         for done in until_taken:
             done(outcome)
+
+    # ---- lost files ------------------------------------------------------------------------------------------
+
+    def look(self, done: Callable[[], object] = lambda: None) -> None:
+        """Takes a snapshot if another program has deleted or changed the newest one. Then calls ``done``."""
+        self._run(self._look(done))
+
+    def look_after_loss(self, *, has_initial_state: bool) -> None:
+        """Like :meth:`look`, after other files were lost. Votes wait at once, because the state may be lost, too."""
+        self._owed = max(self._owed, int(has_initial_state))
+        self._retry_at = 0
+        self.saving += 1
+        self.look(self._saved)
+
+    def _saved(self) -> None:
+        self.saving -= 1
+
+    async def _look(self, done: Callable[[], object]) -> None:
+        replica = self._replica
+        lost, newest = await self._on_files(self._forget_lost)
+        if lost:
+            self._host.files_lost(lost)
+        if newest < replica.transfer.newest:
+            self._owed = max(self._owed, min(replica.transfer.newest, replica.node.log.released_through))
+            self._retry_at = 0
+            replica.snapshot_lost(newest)
+        if self._can_save() and replica.node.ticks.now >= self._retry_at:
+            self.saving += 1
+            outcome = await _Pause(self.take)
+            if self._can_save() and not isinstance(outcome, DiskFull):  # not simulated: rare
+                await _Pause(self.take)  # the first one had begun before the loss
+            self._saved()
+        done()
+
+    def _can_save(self) -> bool:
+        """Whether the disk lacks a state that is in memory."""
+        replica = self._replica
+        is_there = not (self.installing or replica.node.log.waits_for_state)
+        return is_there and replica.transfer.newest < self._owed <= replica.machine.applied_slot
+
+    def _forget_lost(self) -> tuple[list[str], Slot]:
+        lost, newest = self._store.forget_lost(), self._store.newest()
+        return lost, 0 if newest is None else newest.slot
 
     # ---- tasks of the replica ----------------------------------------------------------------------------------
 
@@ -201,8 +253,13 @@ class SnapshotKeeper:
         return (size, data) if data else (0, b"")
 
     async def _write(self, task: WritePart) -> None:
-        through = await self._on_files(partial(self._write_part, task))
-        self._replica.transfer.written(task.slot, through)
+        try:
+            through = await self._on_files(partial(self._write_part, task))
+        except SnapshotDamaged as error:  # not simulated: rare
+            self._host.report("a fetched snapshot is damaged", error)
+            self._replica.transfer.finished()
+        else:
+            self._replica.transfer.written(task.slot, through)
 
     def _write_part(self, task: WritePart) -> int:
         fetch = self._open_fetch(task.slot, task.size)
@@ -212,6 +269,7 @@ class SnapshotKeeper:
     def _open_fetch(self, slot: Slot, size: int) -> SnapshotFetch:
         if self._fetch is None or (self._fetch.slot, self._fetch.size) != (slot, size):
             self.close()
+            self._fetch = None
             self._fetch = self._store.fetch(slot, size)
         return self._fetch
 
@@ -231,6 +289,7 @@ class SnapshotKeeper:
             self._fetch = None
 
     def _put_aside(self) -> None:
+        self._store.forget_lost()
         for info in self._store.infos():
             self._store.mark_damaged(info.slot)
 
@@ -240,10 +299,11 @@ class SnapshotKeeper:
             await self._wait_until_taken()
         try:
             info = await self._on_files(partial(self._finish_fetch, task))
+            # If the file is deleted during the restore, the server has no state until the next fetch ends.
+            await self._install(info)
         except SnapshotDamaged as error:  # not simulated: rare
             self._host.report("a fetched snapshot is damaged", error)
         else:
-            await self._install(info)
             # A leader has not installed the snapshot, but it is on disk, where it may have replaced an older one.
             self._replica.transfer.newest = max(self._replica.transfer.newest, info.slot)
         self._replica.transfer.finished()

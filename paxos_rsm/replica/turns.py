@@ -84,6 +84,8 @@ class Turns:
     configuration: Configuration | None = None
     rebuilds: int = 0
     """Times that the state of this server was found to be wrong."""
+    held_batch: int = 0
+    """The last durable batch whose messages wait until a lost state is on disk again; 0: none."""
 
     def start(self) -> Iterator[None]:
         """Replays the log after the restored snapshot. Yields between two steps, so that the host can do other work."""
@@ -161,6 +163,9 @@ class Turns:
         replica, ticks = self.replica, self.passed_ticks
         if ticks >= self.idle_ticks:
             self._tick()
+        if self.held_batch and not self.snapshots.saving:
+            replica.durable(self.held_batch)
+            self.held_batch = 0
         reads = replica.node.reads
         if self.now >= self.polls_all_at:
             self.polls_all_at = math.inf
@@ -214,7 +219,14 @@ class Turns:
 
     def durable(self, batch: int) -> bool:
         """Sends the messages that waited for the log at once. See :meth:`Replica.durable`."""
+        if self.snapshots.saving:
+            self.held_batch = batch
+            return False
         return self._answer(self.replica.durable(batch))
+
+    def repaired(self) -> None:
+        """Lost files of the data directory are durable again. Comes before any later call of :meth:`durable`."""
+        self.snapshots.look_after_loss(has_initial_state=bool(self.directory.identity.restored_from))
 
     def _answer(self, needs_turn: bool) -> bool:
         replica = self.replica

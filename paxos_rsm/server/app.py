@@ -177,6 +177,7 @@ class Server:
         self._grpc = self._make_client_server(self._replica, machine, directory.identity)
         if self._code is not None:
             await asyncio.to_thread(self._code.write, stopped=False)
+            self._replica.file_watch.after_repair = partial(self._code.write, stopped=False)
         await self._replica.start()
         self._etcd.start()
         await self._grpc.start()

@@ -97,6 +97,11 @@ class Metrics(Collector):
             ("paxos_rsm_log_bytes", "Size of the log on disk.", state.log_bytes),
             ("paxos_rsm_disk_full", "Whether the log of this server waits for disk space.", state.disk_full),
             (
+                "paxos_rsm_file_lost_timestamp_seconds",
+                "When a file of the data directory was last found deleted or changed; 0: not since the start.",
+                state.file_lost_at,
+            ),
+            (
                 "paxos_rsm_divergent_members",
                 "Members whose state differs from that of a majority.",
                 len(state.divergent),

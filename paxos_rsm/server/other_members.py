@@ -28,10 +28,13 @@ async def record_others(replica: "ReplicaLoop", directory: "DataDirectory") -> N
     """
     path = f"{directory.path}/{OTHERS_NAME}"
     recorded: Configuration | None = None
+    repairs = 0
     while True:
         configuration = replica.status().configuration
-        if configuration is not None and configuration is not recorded:
-            recorded = configuration
+        if configuration is not None and (
+            configuration is not recorded or repairs != replica.file_watch.repairs
+        ):
+            recorded, repairs = configuration, replica.file_watch.repairs
             urls = [
                 url
                 for member in configuration.members

@@ -17,6 +17,8 @@ REMEDIES = {
     "PaxosWritesWait": "A write needs a majority of the members and their disks. Find out which of them are slow "
     "or missing",
     "PaxosReplicasDiffer": "The member replaces its state by itself. If it happens again, check its memory",
+    "PaxosFilesLost": "Find the program that deletes or changes them, such as a job that cleans up `*.log` files, and "
+    "exclude the data directory. The server writes lost files anew only while it runs",
     "PaxosDiskFillsUp": "Free some space, or lower `--snapshot-log-bytes`. A server whose disk is full waits, and "
     "continues by itself",
     "PaxosNoSpareVoter": "Start or repair the missing member, or replace it",
@@ -44,6 +46,7 @@ CRITICAL = frozenset(
         "PaxosLeaderChanges",
         "PaxosWritesWait",
         "PaxosReplicasDiffer",
+        "PaxosFilesLost",
         "PaxosDiskFillsUp",
         "PaxosNoSpareVoter",
         "PaxosQuotaReached",
@@ -62,6 +65,8 @@ OLD_SHARE = 0.1
 """Share of the quota that old versions must use before a compaction is advised."""
 CLOCKS_S = 5
 DAY_MS = 86_400_000
+LOST_FILES_MS = DAY_MS
+"""Milliseconds for which lost files are a problem. A job that runs at night is still seen on the next day."""
 CERTIFICATE_DAYS = 14
 BACKUP_DAYS = 2
 
@@ -151,6 +156,10 @@ def _cut_off(server: pb.ServerOverview, hearing: Sequence[str]) -> pb.Problem:
 def _listed(names: Sequence[str]) -> str:
     *first, last = names
     return f"{', '.join(first)} and {last}" if first else last
+
+
+def _utc(at_ms: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at_ms / 1000))
 
 
 def _never_started(member: pb.MemberStatus) -> pb.Problem:
@@ -289,9 +298,19 @@ def _of_quota(answering: Iterable[pb.ServerOverview]) -> Iterator[tuple[str, ...
         yield "PaxosQuotaNearlyReached", "", text, remedy
 
 
-def _of_server(server: pb.ServerOverview, now_ms: int) -> Iterator[tuple[str, str, str]]:
-    """Yields alert, member and text for a server that has answered."""
+def _of_server(server: pb.ServerOverview, now_ms: int) -> Iterator[tuple[str, ...]]:
+    """Like :func:`_of_cluster`, for a server that has answered."""
     name = server.status.name
+    if server.repair_error:
+        text = f"{name} has lost files and cannot write them anew, so it neither votes nor leads: {server.repair_error}"
+        remedy = (
+            "Do not stop the server. It continues by itself when its data directory exists, and it has the "
+            "permission and the space to write there"
+        )
+        yield "PaxosFilesLost", name, text, remedy
+    elif server.file_lost_at_ms and server.at_ms - server.file_lost_at_ms < LOST_FILES_MS:
+        text = f"another program has deleted or changed files of {name} on {_utc(server.file_lost_at_ms)}"
+        yield "PaxosFilesLost", name, f"{text}, such as {server.lost_file}"
     if server.disk_full:
         yield "PaxosDiskFillsUp", name, f"the disk of {name} is full, so it neither votes nor leads"
     elif server.disk_bytes and server.disk_free_bytes < 2 * server.status.log_bytes + DISK_FREE_BYTES:
@@ -302,7 +321,7 @@ def _of_server(server: pb.ServerOverview, now_ms: int) -> Iterator[tuple[str, st
         yield "PaxosFewDescriptors", name, f"{name} uses {share} of its file descriptors"
     ends_in = server.certificate_ends_at_ms - now_ms
     if server.certificate_ends_at_ms and ends_in < CERTIFICATE_DAYS * DAY_MS:
-        at = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(server.certificate_ends_at_ms / 1000))
+        at = _utc(server.certificate_ends_at_ms)
         which = f"the certificate {server.certificate_file}" if server.certificate_file else "a certificate"
         ends = "expires" if ends_in > 0 else "expired"
         yield "PaxosCertificateEnds", name, f"{which} of {name} {ends} on {at}"

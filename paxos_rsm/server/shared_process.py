@@ -232,6 +232,8 @@ class LockedFiles(RealFiles):
         self._lock = lock
 
     def lock(self, path: str, note: bytes) -> Lock:
+        if not (os.path.exists(path) and os.path.samestat(os.stat(path), os.fstat(self._lock))):
+            return super().lock(path, note)  # another program has deleted the locked file
         return held_lock(os.dup(self._lock), note)  # the directory stays locked when this one is closed
 
 

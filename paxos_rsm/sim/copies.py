@@ -46,7 +46,7 @@ class Copies(Losses):
     # ---- a machine is set back -------------------------------------------------------------------------------
 
     def _old_copy(self, server: SimServer) -> bool:
-        if not server.formed or not self._may_lose(server):
+        if not server.formed or server.exposure or not self._may_lose(server):
             return False
         self._stage.schedule(self._ticks(4 * ELECTION_TICKS), self._put_back, server, self._take_copy(server))
         return True
@@ -73,7 +73,7 @@ class Copies(Losses):
     # ---- a machine is cloned ---------------------------------------------------------------------------------
 
     def _clone(self, server: SimServer) -> bool:
-        if not server.formed or server.is_old:
+        if not server.formed or server.exposure or server.is_old:
             return False
         self._stage.schedule(
             self._ticks(2 * ELECTION_TICKS), self._start_clone, server, self._take_copy(server)

@@ -156,6 +156,15 @@ class DiskModel:
             )
         )
 
+    def may_be(self, recovered: Recovered) -> bool:
+        """Whether a recovered log has all synced writes and a prefix of the others."""
+        trial = self.clone()
+        for write in self.unsynced:
+            if trial.is_what(recovered, is_damaged=True):
+                return True
+            trial.write(write)
+        return trial.is_what(recovered, is_damaged=True)
+
     def _are_left(self, votes: Mapping[Slot, tuple[Ballot | None, Entry]], recovered: Recovered) -> bool:
         """Whether all readable slots are there. For a decided slot, an older vote for the same entry is also right."""
         left = {slot: vote for slot, vote in votes.items() if slot not in recovered.unreadable}

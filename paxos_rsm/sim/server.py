@@ -33,6 +33,7 @@ from paxos_rsm.settings import Tuning
 from paxos_rsm.sim.clock import SimClock
 from paxos_rsm.sim.disk import SimDisk
 from paxos_rsm.sim.executions import Executions, Watched
+from paxos_rsm.sim.exposure import Exposure
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.marks import Marks
 from paxos_rsm.sim.oracle import DiskModel, Oracle
@@ -168,6 +169,8 @@ class SimServer:
         self.sync_units = world.sync_units
         self.lazy = world.lazy
         self.armed: int | None = None
+        self.exposure: Exposure | None = None
+        """Set from a deletion of its files until it has written them anew."""
         self.book = PeerBook(set())
         self.seen: defaultdict[NodeId, Seen] = defaultdict(Seen)
         self.node: NodeId = 0
@@ -222,6 +225,7 @@ class SimServer:
             confirm_delay=self._random.randint(1, TICK_UNITS // 8),
         ).build(self, self.clock, self)
         self.replica, self.snapshots = self.turns.replica, self.turns.snapshots
+        directory.on_lost, directory.on_repaired = self.files_lost, self.turns.repaired
         self._start()
 
     def open_directory(self, files: MemoryFiles, hold_us: int = 0) -> DataDirectory:
@@ -345,7 +349,7 @@ class SimServer:
             self.stage.event(DIED, self.number)
             self._network.went_down(self)
         self.life += 1
-        self.armed = None
+        self.armed = self.exposure = None
         self.paused_until = 0
 
     def _lose_power(self) -> None:
@@ -416,6 +420,13 @@ class SimServer:
         self.armed = effects
         if disk_operations is not None:
             self.files.power_off_after(disk_operations)
+
+    def disarm(self) -> None:
+        """Cancels planned failures of its power and its disk."""
+        self.armed = None
+        self.files.power_off_after(None)
+        self.files.forget_failures()
+        self.files.capacity_bytes = None
 
     # ---- called by other parts of the simulation ---------------------------------------------------------------
 
@@ -568,7 +579,43 @@ class SimServer:
         self._disk.go_on()
         if self.stage.trace is not None:
             self.stage.tell(f"n{self.number} has batch {batch} {'on disk' if synced else 'written'}")
-        return self.turns.durable(batch)
+        needs_turn = self.turns.durable(batch)
+        if self.exposure is not None and not self.turns.held_batch:
+            self.exposure.released(batch)
+        return needs_turn
+
+    # ---- deleted files ---------------------------------------------------------------------------------------
+
+    def expose(self) -> Exposure:
+        """Begins the checks for files that are about to be deleted."""
+        self.exposure = Exposure(self.files, self.turns.directory, self._model)
+        return self.exposure
+
+    def end_exposure(self) -> bool:
+        """Checks that all files are there again. Returns whether that includes the state."""
+        exposure, self.exposure = self.exposure, None
+        if exposure is not None:
+            exposure.expect_whole("finds nothing to repair")
+        return exposure is not None and exposure.needs_state
+
+    def look_at_files(self, done: Callable[[], object] = lambda: None) -> None:
+        """Looks for lost files, like ``replica/file_watch.py``."""
+
+        def look() -> None:
+            self.turns.directory.look()
+            self.snapshots.look(done)
+
+        self.feed(look)
+
+    def files_lost(self, paths: Sequence[str]) -> None:
+        if self.exposure is None and not (self.spoilt or self.rotten):
+            raise Broken("liveness", f"n{self.number} reports files as lost that are not: {paths}")
+        self.fire("lost files noticed")
+
+    def finish_work_on_files(self) -> None:
+        """Does all work on snapshots at once."""
+        while self.up and self.file_work:
+            self.feed(self._file)
 
     # ---- snapshots -------------------------------------------------------------------------------------------
 
@@ -578,6 +625,8 @@ class SimServer:
             self._after_io(self._snapshot_random, FILED, self._file)
 
     def _file(self) -> None:
+        if not self.file_work:
+            return  # finish_work_on_files() has done it
         work, done = self.file_work[0]
         try:
             result, failure = work(), None
@@ -598,6 +647,7 @@ class SimServer:
 
     def installing(self, begins: bool) -> None:
         if begins:
+            self._excuse_state()
             return
         self._expect_base()
         self.rotten = False
@@ -609,6 +659,12 @@ class SimServer:
 
     def report(self, event: str, detail: SnapshotInfo | Exception | None = None) -> None:
         self.fire(event)
+        if isinstance(detail, DiskFull):
+            self._excuse_state()
+
+    def _excuse_state(self) -> None:
+        if self.exposure is not None:
+            self.exposure.needs_state = False
 
     def _expect_rebuilt(self) -> None:
         self.wrong = False
@@ -702,8 +758,10 @@ class SimServer:
 
     def write(self, batch: int, writes: Sequence[Write], sync: bool) -> None:
         self.effect()
+        if self.exposure is not None:
+            self.exposure.written(batch, writes)
         for write in writes:
-            if type(write) is WriteCompacted:
+            if type(write) is WriteCompacted and self.exposure is None:
                 self._expect_snapshot(write.slot)
         self._disk.submit(batch, writes, sync)
 

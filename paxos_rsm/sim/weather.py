@@ -18,6 +18,7 @@ from paxos_rsm.paxos.configuration_changes import (
 )
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.sim.copies import Copies
+from paxos_rsm.sim.deletions import Deletions
 from paxos_rsm.sim.network import Network
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.server import SimServer, number_of
@@ -49,6 +50,7 @@ class Weather(Copies):
             "blackout": self._blackout,
             "slow-disk": self._slow_disk,
             "flip": self._flip,
+            "delete": Deletions(network, oracle, "deletions").strike,
             "partition": self._partition,
             "ragged": self._ragged,
             "quorum-loss": self._quorum_loss,
@@ -117,10 +119,7 @@ class Weather(Copies):
             server.paused_until = 0
             server.sync_units = 1
             server.lazy = 0.0
-            server.armed = None
-            server.files.power_off_after(None)
-            server.files.forget_failures()
-            server.files.capacity_bytes = None
+            server.disarm()
             if server.is_old:
                 server.is_old = False  # upgrade and restart it
                 server.kill()

@@ -43,6 +43,7 @@ FAULTS: Mapping[str, tuple[float, ...]] = MappingProxyType(
         "full-disk": (0.0, 0.0, 0.005),
         "flip": (0.0, 0.0, 0.05, 0.2),
         "wipe": (0.0, 0.0, 0.01),
+        "delete": (0.0, 0.0, 0.0, 0.02),
         # Links.
         "isolate": (0.0, 0.005, 0.02),
         "one-way": (0.0, 0.005, 0.02),
@@ -178,7 +179,7 @@ class World:
             return {name: min(0.3, rnd.choice(FAULTS[name]) * storm) for name in names}
 
         rates = draw_rates(
-            name for name in FAULTS if name not in _DRAWN_LAST | {"diverge", "expire", "clone"}
+            name for name in FAULTS if name not in _DRAWN_LAST | {"diverge", "expire", "clone", "delete"}
         )
         phase2 = rnd.choice((0, 0, 0, rnd.randint(1, servers)))
         settings = Settings(
@@ -246,7 +247,7 @@ class World:
             rates["diverge"] = 0.0  # without a majority, no server could tell which state is right
         if rates["diverge"]:
             replica = replace(replica, compare_ticks=rnd.choice((3, 8, 20)))
-        rates |= draw_rates(["expire", "clone"])
+        rates |= draw_rates(["expire", "clone", "delete"])
         return cls(servers=servers, phase2=phase2, settings=settings, replica=replica, rates=rates, **drawn)
 
     @property

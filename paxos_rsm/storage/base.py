@@ -139,5 +139,8 @@ class LogWriter(Protocol):
     def submit(self, batch_number: int, writes: Sequence[Write], sync: bool = True) -> None:
         """Queues a batch. Batch numbers increase. Never blocks."""
 
+    def run(self, work: Callable[[], None]) -> None:
+        """Queues work that uses the log, between two groups of writes. An error is one of the log. Never blocks."""
+
     def close(self) -> None:
         """Writes the queued batches and closes the log. Blocks until that is done."""

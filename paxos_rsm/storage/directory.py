@@ -14,18 +14,22 @@ identity without its log, or a log without its identity, is refused (rule 9).
 After a crash, a snapshot may be ahead of the log. Then the log is compacted through the snapshot first. The log may be
 ahead of every snapshot if the one that it was compacted for is damaged. Then the server votes, but it must fetch a
 snapshot before it applies or serves anything.
+
+A running server writes files anew that another program has deleted or changed (:meth:`DataDirectory.look`). The
+identity comes before the log, so that a crash in between leaves a directory that is refused.
 """
 
 import contextlib
 import dataclasses
 import os
+from collections.abc import Callable, Sequence
 
 from paxos_rsm.codec.lives import Life
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, DiskFull, IdentityMismatch, LogDamaged
 from paxos_rsm.paxos.ready import WriteCompacted
 from paxos_rsm.paxos.types import NO_BALLOT
 from paxos_rsm.storage.base import REPLACE_MEMBER, DrawBits, Recovered
-from paxos_rsm.storage.files import FileSystem, Lock, is_no_space, storage_error
+from paxos_rsm.storage.files import FileSystem, Lock, is_lost, is_no_space, storage_error
 from paxos_rsm.storage.identity import (
     IDENTITY_NAME,
     Identity,
@@ -39,6 +43,8 @@ from paxos_rsm.storage.replacement import finish_replacement
 from paxos_rsm.storage.segments import SEGMENT_BYTES, SegmentLog
 from paxos_rsm.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotStore
 from paxos_rsm.structs import mutable
+
+_LOCK_NAME = "LOCK"
 
 
 @mutable
@@ -54,6 +60,15 @@ class DataDirectory:
     """``identity.hold_us`` of earlier processes. The last one may have been killed just now."""
     _files: FileSystem
     _lock: Lock
+    on_lost: Callable[[Sequence[str]], None] = lambda paths: None
+    """Called by :meth:`look` with the files that it finds lost."""
+    on_repaired: Callable[[], None] = lambda: None
+    """Called when these are durable again, except for the state: the initial one and the snapshots may be lost, too."""
+    _initial_bytes: int | None = 0
+    """Size of the initial state at the last look. None: its loss was reported."""
+
+    def __post_init__(self) -> None:
+        self.log.on_lost = self.look
 
     @classmethod
     def open(
@@ -142,6 +157,68 @@ class DataDirectory:
         with contextlib.closing(self._lock):
             self.log.close()
 
+    def look(self) -> None:
+        """Finds files that were deleted, replaced or truncated, and writes them anew. Only for the log's thread.
+
+        Raises the errors of the log, and DirectoryLocked or IdentityMismatch if the path now names the directory of
+        another server.
+        """
+        checks = {
+            _LOCK_NAME: self._has_lock,
+            IDENTITY_NAME: self._has_identity,
+            INITIAL_NAME: self._has_initial,
+        }
+        lost = [f"{self.path}/{name}" for name, is_whole in checks.items() if is_lost(is_whole)]
+        if f"{self.path}/{INITIAL_NAME}" in lost:
+            self._initial_bytes = None
+        if lost := self.log.lost_files() + lost:
+            self.on_lost(lost)
+            self.log.repair(self._repair)
+            self.on_repaired()
+
+    def _has_lock(self) -> bool:
+        return self._lock.is_at(f"{self.path}/{_LOCK_NAME}")
+
+    def _found_identity(self) -> Identity | None:
+        try:
+            return read_identity(self._files, self.path)
+        except LogDamaged:
+            return None
+
+    def _has_identity(self) -> bool:
+        return self._found_identity() == self.identity
+
+    def _has_initial(self) -> bool:
+        is_needed = self.identity.restored_from and not (
+            self.recovered.compacted_through or self.snapshots.infos()
+        )
+        if not is_needed or self._initial_bytes is None:
+            return True
+        with contextlib.closing(self._files.open(f"{self.path}/{INITIAL_NAME}")) as file:
+            size = file.size()
+        least, self._initial_bytes = max(self._initial_bytes, 1), size
+        return size >= least
+
+    def _repair(self) -> None:
+        """Makes the directory, its lock, the identity and the log's directory durable again. Raises OSError."""
+        files, directory = self._files, self.path
+        if is_lost(self._has_lock):
+            found = self._found_identity()
+            if found is not None and found.incarnation != self.identity.incarnation:
+                raise IdentityMismatch(
+                    f"the data directory {directory} was replaced by another one while this server was running. "
+                    "The server has stopped and left it unchanged. Start it again to use that directory"
+                )
+            _make_directories(files, directory)
+            lock = _take_lock(files, directory)
+            self._lock.close()
+            self._lock = lock
+        if is_lost(self._has_identity):
+            write_identity(files, directory, self.identity)
+        files.mkdir(f"{directory}/{LOG_NAME}")
+        files.sync_directory(directory)
+        sync_above(files, directory)
+
 
 def make_and_lock(files: FileSystem, directory: str) -> Lock:
     """Creates the directory if necessary, and locks it. Raises the errors of :func:`lock_directory`."""
@@ -154,7 +231,14 @@ def make_and_lock(files: FileSystem, directory: str) -> Lock:
 
 def lock_directory(files: FileSystem, directory: str) -> Lock:
     """Locks an existing directory. Raises DirectoryLocked, DirectoryUnusable, DiskFull."""
-    path = f"{directory}/LOCK"
+    try:
+        return _take_lock(files, directory)
+    except OSError as error:
+        raise _unusable(directory, error) from error
+
+
+def _take_lock(files: FileSystem, directory: str) -> Lock:
+    path = f"{directory}/{_LOCK_NAME}"
     try:
         return files.lock(path, f"{os.getpid()}\n".encode())
     except BlockingIOError as error:
@@ -162,8 +246,6 @@ def lock_directory(files: FileSystem, directory: str) -> Lock:
             f"the data directory {directory} is in use by {_holder(files, path)}. Stop that process, or give this "
             "server another directory (--data-dir)"
         ) from error
-    except OSError as error:
-        raise _unusable(directory, error) from error
 
 
 def _unusable(directory: str, error: OSError) -> DiskFull | DirectoryUnusable:

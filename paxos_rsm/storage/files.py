@@ -13,6 +13,7 @@ guarantees:
 import contextlib
 import errno
 import os
+from collections.abc import Callable
 from typing import Protocol
 
 from paxos_rsm import system
@@ -38,6 +39,9 @@ class File(Protocol):
     def size(self) -> int:
         """Size of the file."""
 
+    def is_at(self, path: str, size: int = 0) -> bool:
+        """Whether ``path`` names this file, and it has at least ``size`` bytes. Raises FileNotFoundError."""
+
     def fdatasync(self) -> None:
         """Makes the content and the size of the file durable."""
 
@@ -47,6 +51,9 @@ class File(Protocol):
 
 class Lock(Protocol):
     """A lock that is held until it is closed or the process ends."""
+
+    def is_at(self, path: str) -> bool:
+        """Whether ``path`` names the locked file. Raises FileNotFoundError."""
 
     def close(self) -> None:
         """Releases the lock. May be called twice."""
@@ -91,6 +98,19 @@ def names_in(files: FileSystem, directory: str) -> list[str]:
         return []
 
 
+def is_lost(is_whole: Callable[..., bool], *arguments: object) -> bool:
+    """Whether ``is_whole(*arguments)`` finds a file changed or missing. Other errors, such as EMFILE, prove nothing."""
+    try:
+        return not is_whole(*arguments)
+    except OSError as error:
+        return error.errno in (errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
+
+
+def is_obstacle(error: OSError) -> bool:
+    """Whether a file cannot be created until an operator has repaired its directory, or freed space."""
+    return error.errno in (errno.ENOENT, *_NOT_ALLOWED, *_NO_SPACE)
+
+
 def is_no_space(error: OSError) -> bool:
     """Whether the disk or its quota is full."""
     return error.errno in _NO_SPACE
@@ -115,10 +135,11 @@ def storage_error(error: OSError, what: str) -> StorageError:
 
 
 class _RealFile:
-    __slots__ = ("_fd",)
+    __slots__ = ("_fd", "_opened")
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
+        self._opened: os.stat_result | None = None
 
     def pread(self, length: int, offset: int) -> bytes:
         parts: list[bytes] = []
@@ -141,6 +162,12 @@ class _RealFile:
 
     def size(self) -> int:
         return os.fstat(self._fd).st_size
+
+    def is_at(self, path: str, size: int = 0) -> bool:
+        if self._opened is None:
+            self._opened = os.fstat(self._fd)
+        found = os.stat(path)
+        return os.path.samestat(found, self._opened) and found.st_size >= size
 
     def fdatasync(self) -> None:
         system.sync_data(self._fd)

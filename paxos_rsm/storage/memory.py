@@ -16,7 +16,6 @@ import errno
 import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import lru_cache
@@ -84,7 +83,7 @@ class MemoryFiles:
         self._names: dict[str, _Inode] = {"/": _Inode(is_directory=True)}
         self._durable_names = dict(self._names)
         self._changes: dict[str, list[_NameChange]] = {}
-        self._locked: set[str] = set()
+        self._locked: set[_Inode] = set()
         self._failures: list[tuple[str, int, int]] = []
         self._changes_left: int | None = None
         self._is_off = False
@@ -141,16 +140,15 @@ class MemoryFiles:
 
     def lock(self, path: str, note: bytes) -> Lock:
         self.step("lock")
-        if path in self._locked:
+        if self._names.get(path) in self._locked:
             raise BlockingIOError(errno.EWOULDBLOCK, os.strerror(errno.EWOULDBLOCK), path)
         if path not in self._names:
+            self._directory(_parent(path))
             self._change(_parent(path), ((path, _Inode()),))
         inode = self._file(path)
         inode.cached[:] = note
-        self._locked.add(path)
-        lock = ExitStack()
-        lock.callback(self._unlock, path, self.epoch)
-        return lock
+        self._locked.add(inode)
+        return _MemoryLock(self, inode, path)
 
     # ---- faults ----------------------------------------------------------------------------------------------
 
@@ -192,6 +190,20 @@ class MemoryFiles:
         for content in (inode.cached, inode.durable):
             if bit // 8 < len(content):
                 content[bit // 8] ^= 1 << bit % 8
+
+    def delete(self, path: str) -> None:
+        """Deletes a file, or a directory with its content, durably, as another process would. Open files live on."""
+        gone = {name for name in (*self._names, *self._durable_names) if f"{name}/".startswith(f"{path}/")}
+        for names in (self._names, self._durable_names):
+            _assign(names, tuple((name, None) for name in gone))
+        for changes in self._changes.values():
+            changes[:] = [tuple(each for each in change if each[0] not in gone) for change in changes]
+
+    def truncate(self, path: str, size: int = 0) -> None:
+        """Shortens a file durably, as another process would."""
+        inode = self._file(path)
+        inode.keep(inode.unsynced, len(inode.cached))
+        del inode.cached[size:], inode.durable[size:]
 
     def fail(self, call: str, nth: int, code: int) -> None:
         """Makes the ``nth`` next call fail once. A failing ``pwrite`` writes half of its data, a sync loses it."""
@@ -260,9 +272,13 @@ class MemoryFiles:
                 self._failures.remove(failure)
                 raise _os_error(failure[2], call)
 
-    def _unlock(self, path: str, epoch: int) -> None:
-        if epoch == self.epoch:  # otherwise the process that held the lock has ended
-            self._locked.discard(path)
+    def unlock(self, inode: _Inode) -> None:
+        """Releases the lock of a file."""
+        self._locked.discard(inode)
+
+    def is_named(self, inode: _Inode, path: str) -> bool:
+        """Whether ``path`` names this file. Raises FileNotFoundError."""
+        return self._file(path) is inode
 
     def _file(self, path: str) -> _Inode:
         inode = self._names.get(path)
@@ -324,6 +340,9 @@ class _MemoryFile:
     def size(self) -> int:
         return len(self._inode.cached)
 
+    def is_at(self, path: str, size: int = 0) -> bool:
+        return self._files.is_named(self._inode, path) and self.size() >= size
+
     def fdatasync(self) -> None:
         self._require_open()
         try:
@@ -347,6 +366,13 @@ class _MemoryFile:
             cached.extend(bytes(offset + len(data) - len(cached)))
         cached[offset : offset + len(data)] = data
         self._inode.unsynced.append((offset, bytes(data)))
+
+
+class _MemoryLock(_MemoryFile):
+    def close(self) -> None:
+        if not self._closed and self._epoch == self._files.epoch:  # otherwise its process has ended
+            self._files.unlock(self._inode)
+        super().close()
 
 
 def _os_error(code: int, path: str) -> OSError:

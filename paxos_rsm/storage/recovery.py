@@ -55,12 +55,16 @@ _EMPTY_BLOCK = bytes(4096)
 
 @mutable
 class SegmentContent:
-    """Summary of a segment: the promise at its start, the highest slot of its entries, and the end of its records."""
+    """Summary of a segment: the promise at its start, the highest slot of its entries, and the end of its records.
+
+    ``seen_end`` is the end of its records when the running server last looked at the file.
+    """
 
     sequence: int
     promised: Ballot
     newest_slot: Slot = 0
     end: int = RECORDS_START
+    seen_end: int = RECORDS_START
 
 
 @mutable
@@ -93,7 +97,7 @@ def read_log(
     IdentityMismatch if the log does not belong to the incarnation ``owner``, UnknownEntry if a newer version wrote it,
     InvariantViolation if a bug wrote it, and OSError.
     """
-    start = _read_start(files, directory)
+    start = read_start(files, directory)
     everything = segment_sequences(files, directory)
     if start is None and not everything:
         return None
@@ -282,7 +286,8 @@ def _damaged(path: str, offset: int, number: int | None, why: str) -> LogDamaged
     return LogDamaged(f"the log is damaged in {path} at byte {offset}{record}: {why}. {WHAT_TO_DO}")
 
 
-def _read_start(files: FileSystem, directory: str) -> LogStart | None:
+def read_start(files: FileSystem, directory: str) -> LogStart | None:
+    """Reads the start of a log. Returns None if the file does not exist. Raises LogDamaged and OSError."""
     path = f"{directory}/{START_NAME}"
     try:
         data = files.read(path)

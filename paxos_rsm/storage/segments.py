@@ -13,37 +13,71 @@ The log is a directory of segment files (headers.py) with records (log_records.p
   systems that copy on write (btrfs, ZFS) need space even to overwrite preallocated bytes. Every other error, and every
   one of a sync of records, is final, because the system reports a failed sync only once (files.py).
 - *Old segments are removed* in the order of start.py, one between two groups, because that takes some 20 ms.
+- *Lost files are written anew* from memory (kept_writes.py), if another program deletes, replaces or truncates them.
+  The log checks its open segment before each group with a vote or a promise. See :meth:`SegmentLog._rewrite`.
 """
 
+import errno
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
+from itertools import count
 from typing import TypeVar
 
 from paxos_rsm.errors import InvariantViolation, LogDamaged, LogIOError, StorageError
-from paxos_rsm.paxos.ready import Write, WriteAccepted, WriteCompacted, WriteDecided, WritePromise
+from paxos_rsm.paxos.ready import (
+    Write,
+    WriteAccepted,
+    WriteCompacted,
+    WriteDecided,
+    WriteDecidedThrough,
+    WritePromise,
+)
 from paxos_rsm.paxos.types import NO_BALLOT, Slot
 from paxos_rsm.storage.base import DrawBits, Recovered
-from paxos_rsm.storage.files import File, FileSystem, is_no_space, storage_error
+from paxos_rsm.storage.files import (
+    File,
+    FileSystem,
+    is_lost,
+    is_no_space,
+    is_obstacle,
+    names_in,
+    storage_error,
+)
 from paxos_rsm.storage.headers import (
+    HEADER_BYTES,
     RECORDS_START,
     SEAL_START,
     VERSION,
     SegmentHeader,
+    decode_header,
     encode_header,
     encode_seal,
     segment_name,
 )
+from paxos_rsm.storage.kept_writes import KeptWrites
 from paxos_rsm.storage.log_records import MARK, NOTHING, PAYLOAD_BYTES_MAX, RecordFormat, Row, record_bytes
 from paxos_rsm.storage.payloads import encode_write
-from paxos_rsm.storage.recovery import WHAT_TO_DO, SegmentContent, Tail, read_log
-from paxos_rsm.storage.start import LogStart, write_start
+from paxos_rsm.storage.recovery import (
+    WHAT_TO_DO,
+    SegmentContent,
+    Tail,
+    read_log,
+    read_start,
+    segment_sequences,
+)
+from paxos_rsm.storage.start import START_NAME, WHOLE, LogStart, decode_start, write_start
 
 SEGMENT_BYTES = 64 << 20
 """Size of a segment. A larger record gets a larger one."""
 SEGMENT_BYTES_MIN = 16 << 10
 _ZEROS_AHEAD = bytes(256 << 10)
 _TEMPORARY = ".new"
+_REWRITTEN = ".anew"
+_REWRITE_BYTES = 1 << 20
+"""Bytes that are written at a time when the log is written anew."""
+_QUICK_TRIES = 3
+"""Tries to write lost files before the log waits. A program that deletes a directory may still be at work."""
 
 T = TypeVar("T")
 
@@ -78,6 +112,15 @@ class SegmentLog:
         self._failure: StorageError | None = None
         self.wait_for_space: Callable[[], bool] = lambda: False
         """Called repeatedly while the disk is full. Waits a while, and returns whether to try again."""
+        self._kept = KeptWrites(recovered)
+        self._lost: list[str] = []
+        """Files that were found lost, until the log is written anew."""
+        self._last_rewritten = 0
+        """Number of the segment of the last try to write the log anew."""
+        self.on_lost: Callable[[], None] = self.repair
+        """Called by :meth:`append` if it finds a file lost. It must call :meth:`repair`."""
+        self.obstacle = ""
+        """Why lost files cannot be written now; empty if they can. Any thread may read it."""
 
     @classmethod
     def open(
@@ -97,6 +140,7 @@ class SegmentLog:
         recovery.py. Also raises LogIOError and DiskFull.
         """
         try:
+            _finish_rewrite(files, directory)
             found = read_log(files, directory, owner, repair=repair)
         except OSError as error:
             raise storage_error(error, f"reading the log in {directory}") from error
@@ -133,15 +177,16 @@ class SegmentLog:
         self._check()
         rows = self._encode(writes)
         with self._io("writing"):
-            first = 0
-            for at, write in enumerate(writes):
-                if isinstance(write, WriteCompacted):
-                    self._append(writes[first:at], rows[first:at])
-                    self._compact(write.slot)
-                    first = at + 1
-            self._append(writes[first:], rows[first:])
-            if self._left_over:
-                self._remove_one()
+            self._kept.add(writes)
+            # A lone watermark is no vote, and follows most commands. It needs no check.
+            is_watermark = len(writes) == 1 and type(writes[0]) is WriteDecidedThrough
+            if is_watermark or self._is_open_in_place():
+                try:
+                    self._append_group(writes, rows)
+                    return
+                except FileNotFoundError:
+                    self._lost.append(self._directory)
+            self.on_lost()
 
     def sync(self) -> None:
         """Makes all appended writes durable. Raises LogIOError and DiskFull."""
@@ -190,6 +235,17 @@ class SegmentLog:
                 )
             rows.append(row)
         return rows
+
+    def _append_group(self, writes: Sequence[Write], rows: Sequence[Row]) -> None:
+        first = 0
+        for at, write in enumerate(writes):
+            if isinstance(write, WriteCompacted):
+                self._append(writes[first:at], rows[first:at])
+                self._compact(write.slot)
+                first = at + 1
+        self._append(writes[first:], rows[first:])
+        if self._left_over:
+            self._remove_one()
 
     def _append(self, writes: Sequence[Write], rows: Sequence[Row]) -> None:
         parts: list[bytes] = []
@@ -260,7 +316,8 @@ class SegmentLog:
         del self._contents[:dropped]
 
     def _remove_one(self) -> None:
-        self._with_space(partial(self._files.remove, self._path(self._left_over[0])))
+        with suppress(FileNotFoundError):
+            self._with_space(partial(self._files.remove, self._path(self._left_over[0])))
         del self._left_over[0]
 
     def _roll(self, record_size: int) -> None:
@@ -294,8 +351,7 @@ class SegmentLog:
                 file.close()
                 raise
         except OSError:
-            with suppress(OSError):  # a partial file would take up the space that becomes free
-                self._files.remove(path + _TEMPORARY)
+            _discard(self._files, path + _TEMPORARY)
             raise
         return file
 
@@ -307,6 +363,9 @@ class SegmentLog:
             except OSError as error:
                 if not is_no_space(error) or not self.wait_for_space():
                     raise
+            # An operator may try to free space by deleting segments.
+            if any(is_lost(self._is_whole, each) for each in self._contents):
+                raise FileNotFoundError(errno.ENOENT, "a segment is lost", self._directory)
 
     def _make_durable(self, tail: Tail) -> None:
         """Writes the tail again, clears what recovery dropped, and completes an interrupted change of segments."""
@@ -319,6 +378,131 @@ class SegmentLog:
         if sequence > tail.start.first_segment:
             with closing(self._files.open(self._path(sequence - 1))) as full:
                 _seal(full, sequence)
+
+    # ---- lost files ------------------------------------------------------------------------------------------
+
+    def lost_files(self) -> list[str]:
+        """Returns the files of the log that another program has deleted, replaced or truncated. Reads a few bytes."""
+        self._contents[-1].end = self._end
+        if not self._lost and self._is_open_in_place():
+            self._lost = [
+                self._path(each.sequence) for each in self._contents if is_lost(self._is_whole, each)
+            ]
+            if self._start != WHOLE and is_lost(self._has_start):
+                self._lost.append(f"{self._directory}/{START_NAME}")
+        return list(self._lost)
+
+    def repair(self, prepare: Callable[[], None] = lambda: None) -> None:
+        """Calls ``prepare()``, then writes the log anew if a file is lost. All writes so far are durable then.
+
+        This process may have the only copy. So a directory that cannot be written is waited for, like a full disk.
+        Raises LogIOError, DirectoryUnusable and DiskFull.
+        """
+        self._check()
+        with self._io("repairing"):
+            for tries in count(1):
+                try:
+                    prepare()
+                    if self.lost_files():
+                        self._rewrite()
+                    break
+                except OSError as error:
+                    if not is_obstacle(error):
+                        raise
+                    if tries >= _QUICK_TRIES:
+                        self.obstacle = f"{error.filename or self._directory}: {error.strerror}"
+                        if not self.wait_for_space():
+                            raise
+        self.obstacle = ""
+
+    def _is_open_in_place(self) -> bool:
+        path = self._path(self._header.sequence)
+        if is_lost(self._open_file().is_at, path, self._header.capacity):
+            self._lost.append(path)
+        return not self._lost
+
+    def _has_start(self) -> bool:
+        return decode_start(self._files.read(f"{self._directory}/{START_NAME}")) == self._start
+
+    def _is_whole(self, content: SegmentContent) -> bool:
+        """Checks the header, the size, and two ends of records, which are never zero.
+
+        An older copy that was written over the open segment lacks the earlier end, even if the log has continued.
+        """
+        with closing(self._files.open(self._path(content.sequence))) as file:
+            header = decode_header(file.pread(HEADER_BYTES, 0))
+            ends = {content.seen_end, content.end} - {RECORDS_START}
+            content.seen_end = content.end
+            return (
+                header is not None
+                and (header.owner, header.sequence) == (self._header.owner, content.sequence)
+                and file.size() >= header.capacity
+                and all(any(file.pread(8, end - 8)) for end in ends)
+            )
+
+    def _rewrite(self) -> None:
+        """Writes the whole log into one new segment. The numbers of segments and records continue.
+
+        1. The segment becomes durable under a temporary name.
+        2. ``start`` names it. After a crash before this step, the directory is as the other program left it.
+        3. The segment gets its name. After a crash, the next start does that.
+        4. The old segment is sealed. If its directory was moved, no server starts there without the later votes.
+        """
+        files, directory = self._files, self._directory
+        old = segment_sequences(files, directory)
+        # Each try needs a new number, because ``start`` may already name the segment of the one before.
+        sequence = self._last_rewritten = max(self._header.sequence, self._last_rewritten, *old) + 1
+        size = sum(record_bytes(len(encode_write(write).payload)) for write, _ in self._kept.replay())
+        header = self._header._replace(
+            sequence=sequence,
+            capacity=max(self._segment_bytes, RECORDS_START + size),
+            first_number=self._next_number,
+            previous_crc=self._previous_crc,
+            version=VERSION,
+        )
+        path, content = self._path(sequence), SegmentContent(sequence, NO_BALLOT)
+        start = LogStart(sequence, self._kept.compacted_through, NO_BALLOT)
+        with ExitStack() as undo:
+            undo.callback(_discard, files, path + _REWRITTEN)
+            file = undo.enter_context(closing(files.create(path + _REWRITTEN, header.capacity)))
+            next_number, crc = self._fill(file, header, content)
+            file.fdatasync()
+            files.sync_directory(directory)
+            write_start(files, directory, start)
+            files.rename(path + _REWRITTEN, path)
+            files.sync_directory(directory)
+            undo.pop_all()
+        with closing(self._open_file()) as replaced, suppress(OSError):  # it is no longer part of the log
+            self._file = file
+            _seal(replaced, sequence)
+        self._header, self._start, self._contents, self._left_over = header, start, [content], old
+        self._promised = self._kept.promised
+        self._next_number, self._previous_crc, self._ends_in_mark = next_number, crc, False
+        self._durable_through = self.durable_record = next_number - 1
+        self._end = self._zeros_end = content.end
+        self._lost = []
+
+    def _fill(self, file: File, header: SegmentHeader, content: SegmentContent) -> tuple[int, int]:
+        """Writes the header and all kept writes. Returns the number of the next record, and the last checksum."""
+        file.pwrite(encode_header(header), 0)
+        number, crc, written = header.first_number, header.previous_crc, RECORDS_START
+        parts: list[bytes] = []
+        for write, is_readable in self._kept.replay():
+            row = encode_write(write)
+            crc = self._format.encode(parts, row, number, number - 1, crc)
+            if not is_readable:
+                parts[-1] = b"\xff" * len(parts[-1])  # its checksum and its end
+            if isinstance(write, WriteAccepted | WriteDecided):
+                content.newest_slot = max(content.newest_slot, write.slot)
+            number += 1
+            content.end += record_bytes(len(row.payload))
+            if content.end - written >= _REWRITE_BYTES:
+                file.pwrite(b"".join(parts), written)
+                parts, written = [], content.end
+        file.pwrite(b"".join(parts), written)
+        return number, crc
+
+    # ---- helpers ---------------------------------------------------------------------------------------------
 
     def _path(self, sequence: int) -> str:
         return f"{self._directory}/{segment_name(sequence)}"
@@ -343,6 +527,23 @@ class SegmentLog:
         except BaseException as error:
             self._failure = LogIOError(f"{what} was cut short: {error!r}")
             raise
+
+
+def _discard(files: FileSystem, path: str) -> None:
+    """Removes an incomplete file, which would take up the space that becomes free."""
+    with suppress(OSError):
+        files.remove(path)
+
+
+def _finish_rewrite(files: FileSystem, directory: str) -> None:
+    """Performs step 3 of :meth:`SegmentLog._rewrite` if a crash came after step 2, and otherwise undoes step 1."""
+    for name in names_in(files, directory):
+        if name.endswith(_REWRITTEN):
+            path, start = f"{directory}/{name}", read_start(files, directory)
+            if start is not None and name == segment_name(start.first_segment) + _REWRITTEN:
+                files.rename(path, path.removesuffix(_REWRITTEN))
+            else:
+                files.remove(path)
 
 
 def _seal(full: File, next_sequence: int) -> None:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from paxos_rsm.errors import DiskFull, InvariantViolation, SnapshotDamaged
 from paxos_rsm.paxos.types import Slot
-from paxos_rsm.storage.files import File, FileSystem, is_no_space, storage_error
+from paxos_rsm.storage.files import File, FileSystem, is_lost, is_no_space, names_in, storage_error
 from paxos_rsm.storage.snapshot_format import (
     SnapshotEncoder,
     SnapshotMeta,
@@ -52,7 +52,10 @@ class SnapshotInfo(NamedTuple):
 
 
 class SnapshotStore:
-    """The snapshots of a data directory. Every method may raise LogIOError and DiskFull."""
+    """The snapshots of a data directory. Every method may raise LogIOError and DiskFull.
+
+    Work on a file that another program deletes meanwhile raises SnapshotDamaged.
+    """
 
     def __init__(self, files: FileSystem, directory: str) -> None:
         self._files = files
@@ -85,8 +88,18 @@ class SnapshotStore:
         """Returns all complete snapshots, oldest first."""
         return list(self._infos)
 
+    def forget_lost(self) -> list[str]:
+        """Forgets the snapshots that another program has deleted, replaced or truncated. Returns their paths."""
+        lost = [info for info in self._infos if is_lost(self._is_whole, info)]
+        for info in lost:
+            self._infos.remove(info)
+            with contextlib.suppress(OSError):  # otherwise the next start sets it aside
+                self._files.rename(info.path, self._path(info.slot, _DAMAGED))
+        return [info.path for info in lost]
+
     def begin(self, meta: SnapshotMeta) -> "SnapshotWriter":
         """Starts a new snapshot."""
+        self._make_directory()
         return SnapshotWriter(self, self._files, self._path(meta.slot, _NEW), meta)
 
     def read(self, slot: Slot) -> tuple[SnapshotMeta, Iterator[bytes]]:
@@ -112,6 +125,7 @@ class SnapshotStore:
     def fetch(self, slot: Slot, size: int) -> "SnapshotFetch":
         """Starts or continues to fetch a snapshot of ``size`` bytes from a peer. Removes parts of other snapshots."""
         path = f"{self._directory}/{slot:019d}-{size}{_PART}"
+        self._make_directory()
         with _io(f"fetching the snapshot {path}"):
             for name in self._files.names(self._directory):
                 other = f"{self._directory}/{name}"
@@ -158,6 +172,17 @@ class SnapshotStore:
         self._prune()
         return info
 
+    def _make_directory(self) -> None:
+        with _io(f"creating {self._directory}"):
+            if not names_in(self._files, self._directory) and self._files.mkdir(self._directory):
+                self._files.sync_directory(os.path.dirname(self._directory))
+
+    def _is_whole(self, info: SnapshotInfo) -> bool:
+        with contextlib.closing(self._files.open(info.path)) as file:
+            head = decode_header(file)
+            is_same = head is not None and head.meta == info.meta and file.size() == info.bytes
+            return is_same and has_end(file, info.bytes)
+
     def _look_at(self, slot: Slot) -> None:
         path = self._path(slot)
         with contextlib.closing(self._files.open(path)) as file:
@@ -176,7 +201,8 @@ class SnapshotStore:
 
     def _prune(self) -> None:
         while len(self._infos) > KEPT:
-            self._files.remove(self._infos[0].path)
+            with contextlib.suppress(FileNotFoundError):
+                self._files.remove(self._infos[0].path)
             del self._infos[0]
 
     def _info(self, slot: Slot) -> SnapshotInfo | None:
@@ -349,6 +375,10 @@ def _valid_bytes(file: File, path: str) -> int:
 def _io(what: str) -> Iterator[None]:
     try:
         yield
+    except FileNotFoundError as error:
+        raise SnapshotDamaged(
+            f"another program has deleted {error.filename} while this server was {what}"
+        ) from error
     except OSError as error:
         if is_no_space(error):
             # No vote depends on it. The server continues, unlike one whose log is out of space.

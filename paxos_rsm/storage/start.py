@@ -1,8 +1,8 @@
 """The start of a log whose first slots were deleted, and the order in which they are deleted.
 
-The file ``start`` in the log's directory exists since the first compaction. It names the first segment that is still
-part of the log, the last compacted slot, and the promise at the end of the deleted segments. If the file is damaged,
-the promise is lost, so the server does not start.
+The file ``start`` in the log's directory exists since the log was first compacted or written anew. It names the first
+segment that is still part of the log, the last compacted slot, and the promise at the end of the deleted segments. If
+the file is damaged, the promise is lost, so the server does not start.
 
 After a crash between two of these steps, the server still has its state and its votes:
 
@@ -50,8 +50,9 @@ def decode_start(data: bytes) -> LogStart | None:
     except DecodeError:
         return None
     start = LogStart(message.first_segment, message.compacted_through, ballot_from_pb(message.promised))
-    numbers = start[:2] if start.promised == NO_BALLOT else (*start[:2], *start.promised)
-    return start if all(0 < number <= NUMBER_MAX for number in numbers) else None
+    numbers = (start.first_segment, *(() if start.promised == NO_BALLOT else start.promised))
+    is_valid = start.compacted_through <= NUMBER_MAX and all(0 < number <= NUMBER_MAX for number in numbers)
+    return start if is_valid and start[:2] != WHOLE[:2] else None
 
 
 def write_start(files: FileSystem, directory: str, start: LogStart) -> None:

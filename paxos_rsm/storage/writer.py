@@ -54,7 +54,9 @@ class StorageThread:
         self._full_bytes = 0
         self._waits_no_more = threading.Event()
         log.wait_for_space = self._wait_for_space
-        self._queue: SimpleQueue[WriteBatch | None] = SimpleQueue()  # None ends the thread
+        self._queue: SimpleQueue[WriteBatch | Callable[[], None] | None] = (
+            SimpleQueue()
+        )  # None ends the thread
         self._is_closed = False
         # A daemon, so that a disk which never answers cannot keep a failed server alive.
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
@@ -84,6 +86,10 @@ class StorageThread:
                 self._waits_no_more.set()
         self._queue.put((batch_number, writes, sync))
 
+    def run(self, work: Callable[[], None]) -> None:
+        """Queues work that uses the log. Never blocks."""
+        self._queue.put(work)
+
     def close(self) -> None:
         """Writes and syncs the queued batches, closes the log, and waits for that. A full disk is an error here."""
         if not self._is_closed:
@@ -107,7 +113,7 @@ class StorageThread:
         batches = [self._queue.get()]
         while batches[-1] is not None and not self._queue.empty():
             batches.append(self._queue.get())
-        group = [batch for batch in batches if batch is not None]
+        group = [batch for batch in batches if isinstance(batch, tuple)]
         if group:
             last_number, writes, must_sync = as_group(group)
             self._log.append(writes)
@@ -116,11 +122,18 @@ class StorageThread:
                 self._log.sync()
                 self._sync_began = 0.0
                 self.syncs.add(time.perf_counter() - began)
-            if self._is_full:
-                self._is_full = False
-                self._on_full(False)
+            self._end_waiting()
             self._on_durable(last_number)
+        if len(group) < len(batches):
+            for work in filter(callable, batches):
+                work()
+            self._end_waiting()
         return batches[-1] is not None
+
+    def _end_waiting(self) -> None:
+        if self._is_full:
+            self._is_full = False
+            self._on_full(False)
 
     def _wait_for_space(self) -> bool:
         """Waits a moment for disk space. Returns whether the log, which calls this, shall try again."""

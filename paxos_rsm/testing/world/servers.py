@@ -58,6 +58,14 @@ class PlayedWriter:
             delay_s = process.machine.sync_s * (0.5 + process.loop.random.random())
             process.loop.call_later(delay_s, self._write_if_space)
 
+    def run(self, work: Callable[[], None]) -> None:
+        if not self._is_closed:
+            try:
+                work()
+            except Exception as error:
+                self._is_closed = True
+                self._on_failure(error)
+
     def close(self) -> None:
         if not self._is_closed:
             self._write()

@@ -32,6 +32,7 @@ from tests.mutants.catalogue.disk import DISK
 from tests.mutants.catalogue.forms import FORMS
 from tests.mutants.catalogue.learning import LEARNING
 from tests.mutants.catalogue.leases import LEASES
+from tests.mutants.catalogue.lost_files import LOST_FILES
 from tests.mutants.catalogue.members import MEMBERS
 from tests.mutants.catalogue.processes import PROCESSES
 from tests.mutants.catalogue.programs import PROGRAMS
@@ -55,6 +56,7 @@ MUTANTS = (
     *LEASES,
     *DISK,
     *COPIES,
+    *LOST_FILES,
     *SNAPSHOTS,
     *STATES,
     *MEMBERS,

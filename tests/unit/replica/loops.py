@@ -41,6 +41,9 @@ class Writer:
         elif not self.stuck:
             self.loop.on_durable(batch_number)
 
+    def run(self, work):
+        work()
+
     def close(self):
         self.closed = True
 
@@ -113,8 +116,9 @@ def build(hub, number, count=3, machine=Journal, files=None, **options):
     blueprint = Blueprint(
         SimpleNamespace(
             identity=Identity(CLUSTER_ID, me.member_id, me.name, number).started(Life(number, 0), 0),
-            log=SimpleNamespace(bytes_on_disk=0, durable_record=0),
+            log=SimpleNamespace(bytes_on_disk=0, durable_record=0, obstacle=""),
             snapshots=store,
+            look=lambda: None,
         ),
         Node(
             number,

@@ -52,6 +52,7 @@ class Stage:
             wake_at=self.wake_at,
             arrived=lambda: ["joined"],
             perform=lambda tasks: self.done.append("snapshots"),
+            saving=0,
             tick=lambda: None,
         )
         self.turns = Turns(

@@ -119,6 +119,7 @@ class FakeReplica:
         self.heir = None
         self.divergent = frozenset()
         self.disk_full = False
+        self.file_watch = SimpleNamespace(repairs=0)
         self.level = LEVEL
         """The protocol level that all members support."""
         self.reports = {}

@@ -169,6 +169,17 @@ def test_a_full_disk_comes_first_and_costs_a_vote():
     assert no_leader.remedy == disk.remedy, "with more space there is a leader again"
 
 
+def test_lost_files_are_a_problem_for_a_day_or_until_they_can_be_written():
+    recent = server(1, file_lost_at_ms=NOW - DAY // 2, lost_file="/d/log/1.log")
+    old = server(2, file_lost_at_ms=NOW - DAY)
+    stuck = server(3, file_lost_at_ms=NOW - 2 * DAY, repair_error="/d: Permission denied")
+    repaired, waiting = problems_of([recent, old, stuck], NOW)
+    assert (repaired.alert, repaired.member, repaired.critical) == ("PaxosFilesLost", "n1", True)
+    assert repaired.text.endswith("such as /d/log/1.log")
+    assert waiting.text.endswith("neither votes nor leads: /d: Permission denied")
+    assert waiting.remedy.startswith("Do not stop the server")
+
+
 def test_a_member_that_needs_a_snapshot_is_waited_for():
     others = [server(1), server(2)]
     for each in others:

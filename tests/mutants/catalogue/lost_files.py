@@ -1,0 +1,75 @@
+"""Files that another program deletes under a running server: rules 4, 5 and 7."""
+
+from functools import partial
+
+from tests.mutants.mutant import Mutant
+
+_Mutant = partial(Mutant, rule="rule 4", world=(("delete", 0.1),))
+
+LOST_FILES = (
+    _Mutant(
+        name="vote-into-a-deleted-segment",
+        at="storage.segments:SegmentLog.append",
+        old="is_watermark or self._is_open_in_place()",
+        new="True",
+        why="a server votes on with its open file until its next look",
+    ),
+    _Mutant(
+        name="deleted-older-segment-not-noticed",
+        at="storage.segments:SegmentLog.lost_files",
+        old="is_lost(self._is_whole, each)",
+        new="False",
+        world=(("delete", 0.3), ("snapshot", 0.0), ("absence", 0.0)),
+        why="only the open segment is looked at",
+    ),
+    _Mutant(
+        name="log-written-anew-without-votes",
+        at="storage.kept_writes:KeptWrites.replay",
+        old="if write.slot > self.compacted_through:",
+        new="if self.compacted_through < write.slot <= self._decided_through:",
+        why="the new log has only the decided entries",
+    ),
+    _Mutant(
+        name="log-written-anew-without-the-promise",
+        at="storage.kept_writes:KeptWrites.replay",
+        old="yield WritePromise(self.promised), True",
+        new="pass",
+        why="the new log has only the promises that its votes imply",
+    ),
+    _Mutant(
+        name="log-written-anew-not-synced",
+        at="storage.segments:SegmentLog._rewrite",
+        old="file.fdatasync()",
+        new="pass",
+        why="the new log is only in the page cache",
+    ),
+    _Mutant(
+        name="record-numbers-begin-again",
+        at="storage.segments:SegmentLog._rewrite",
+        old="first_number=self._next_number,",
+        new="first_number=1,",
+        why="peers would take the server for an old copy of itself",
+    ),
+    _Mutant(
+        name="deleted-identity-not-written",
+        at="storage.directory:DataDirectory._repair",
+        old="write_identity(files, directory, self.identity)",
+        new="pass",
+        why="the log is whole again, but no server starts on it",
+    ),
+    _Mutant(
+        name="deleted-snapshot-not-replaced",
+        at="replica.snapshot_keeper:SnapshotKeeper._look",
+        old="replica.snapshot_lost(newest)",
+        new="pass",
+        why="the compacted slots are only in memory",
+    ),
+    _Mutant(
+        name="vote-before-the-state-is-saved",
+        at="replica.turns:Turns.durable",
+        old="if self.snapshots.saving:",
+        new="if False:",
+        world=(("delete", 0.3), ("snapshot", 0.3), ("wipe", 0.0), ("flip", 0.0)),
+        why="a server votes when its log is whole again, although the state before the log is not",
+    ),
+)
