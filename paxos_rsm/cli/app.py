@@ -33,6 +33,7 @@ COMMANDS = {
     "Custom state machines": {"submit": "machine.submit", "query": "machine.query"},
     "Access control": {"user": "access.user", "role": "access.role", "auth": "access.auth"},
     "Servers": {
+        "setup": "setup.setup",
         "server": "server.server",
         "cluster": "cluster.cluster",
         "status": "status.status",

@@ -58,6 +58,8 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         python, "-c", "import paxos_rsm; print(paxos_rsm.__file__, paxos_rsm.__version__)", cwd=tmp_path
     )
     assert found == f"{packages}/paxos_rsm/__init__.py {__version__}\n"
+    for link in (ROOT / "paxos_rsm/cli/deploy").iterdir():
+        assert (packages / link.relative_to(ROOT)).read_bytes() == link.read_bytes()
     server = [str(command), "server", "--until-stdin-closes"]
     with LocalCluster(1, directory=tmp_path / "data", command=server) as cluster:
         endpoint = cluster["n1"].endpoint

@@ -1,0 +1,65 @@
+#!/bin/sh
+# Installs the folder that `paxos-rsm setup` has written around this script. Needs root. Starts and stops nothing.
+#
+#   sh install.sh [HOST] [WHEEL]
+#
+# With HOST, it installs on that machine, through ssh. With WHEEL, it also installs the program in /opt/paxos-rsm.
+set -eu
+
+fail() { echo "install.sh: $1" >&2; exit 1; }
+
+host='' wheel=''
+for each; do
+    case $each in
+        *.whl)
+            [ -f "$each" ] || fail "there is no wheel $each; make one with: make build"
+            [ -z "$wheel" ] || fail "there are several wheels; name one of them"
+            wheel=$(realpath "$each") ;;
+        -*) fail "usage: sh install.sh [HOST] [WHEEL]" ;;
+        *)
+            [ -z "$host" ] || fail "this folder is for one machine, not for $host and $each"
+            host=$each ;;
+    esac
+done
+cd "$(dirname "$0")"
+
+if [ -n "$host" ]; then
+    set -- ./*
+    [ -z "$wheel" ] || set -- "$@" -C "${wheel%/*}" "${wheel##*/}"
+    tar -cf - "$@" | ssh "$host" 'folder=$(mktemp -d) && cd "$folder" && tar -xof - && sh install.sh $(find . -name "*.whl")
+        code=$?; rm -rf "$folder"; exit $code'
+    exit
+fi
+
+[ "$(id -u)" = 0 ] || fail "only root can install; use sudo, or root@HOST"
+umask 022
+
+if [ -e prometheus.yml ]; then
+    id prometheus >/dev/null 2>&1 || fail "there is no user prometheus; install Prometheus first"
+    install -D -g prometheus -m 640 -t /etc/prometheus/paxos ./*.crt ./*.key alerts.yml targets.json
+    echo "Installed /etc/prometheus/paxos"
+    exit
+fi
+
+if [ -n "$wheel" ]; then
+    [ -x /opt/paxos-rsm/bin/pip ] || python3 -m venv /opt/paxos-rsm
+    /opt/paxos-rsm/bin/pip install --quiet "${wheel}[cli,tls,auth]"
+fi
+[ -x /opt/paxos-rsm/bin/paxos-rsm ] || fail "/opt/paxos-rsm does not have the program; also name its wheel"
+ln -sf /opt/paxos-rsm/bin/paxos-rsm /usr/local/bin/
+
+service=$(basename ./*.service .service)
+settings=/etc/default/$service
+id paxos-rsm >/dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/paxos-rsm --shell /usr/sbin/nologin paxos-rsm
+install -D -g paxos-rsm -m 640 -t /etc/paxos-rsm ./*.crt ./*.key
+install -m 644 "$service.service" /etc/systemd/system/
+if [ -e "$settings" ]; then
+    # Only the marked lines are replaced. The file keeps its mode, because it may contain a password.
+    marked='/^# BEGIN paxos-rsm setup/,/^# END paxos-rsm setup/'
+    merged=$(sed -n "${marked}p" "$service.default"; sed "${marked}d" "$settings")
+    printf '%s\n' "$merged" > "$settings"
+else
+    install -g paxos-rsm -m 640 "$service.default" "$settings"
+fi
+systemctl daemon-reload
+echo "Installed $service.service, $settings and /etc/paxos-rsm on $(uname -n)"

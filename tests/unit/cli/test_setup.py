@@ -1,0 +1,111 @@
+"""What `paxos-rsm setup` makes of its arguments, at the first run and at later ones."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.unit.cli.helpers import refused, run
+
+THREE = "db1=127.0.0.1 db2=127.0.0.2 db3=127.0.0.3"
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def set_up(line=""):
+    result = run("setup", *line.split())
+    assert result.exit_code == 0, result.output
+    return result.stdout
+
+
+def machines():
+    return json.loads(Path("paxos/setup.json").read_text())["machines"]
+
+
+def settings(name):
+    return Path(f"paxos/{name}/paxos-rsm.default").read_text()
+
+
+def certificates():
+    return {file.stem: file.read_bytes() for file in Path("paxos/certs").glob("*.crt")}
+
+
+def test_machines_get_names():
+    said = set_up("127.0.0.1 n1=[::1] db.example far=127.0.0.4,far.example")
+    assert machines() == {
+        "n2": ["127.0.0.1"],
+        "n1": ["::1"],
+        "db.example": ["db.example"],
+        "far": ["127.0.0.4", "far.example"],
+    }
+    assert "sh paxos/far/install.sh root@127.0.0.4 dist/*.whl\n" in said
+    before = machines()
+    assert "member" not in set_up("far 127.0.0.1 ::1")
+    assert machines() == before, "the order does not rename them"
+
+
+@pytest.mark.parametrize("again", ["", THREE])
+def test_a_later_run_renews_all_certificates_and_nothing_else(again):
+    set_up(f"{THREE} --user app --peer-port 7")
+    old, old_settings = certificates(), settings("db2")
+    assert "member" not in set_up(again)
+    new = certificates()
+    assert {name for name in old if old[name] == new[name]} == {"ca"}
+    assert new.keys() == {"ca", "db1", "db2", "db3", "root", "backup", "prometheus", "app"}
+    assert Path("paxos/db2/db2.crt").read_bytes() == new["db2"]
+    assert settings("db2") == old_settings
+
+
+@pytest.mark.parametrize("again", ["db4=127.0.0.4", f"{THREE} db4=127.0.0.4"])
+def test_a_fourth_machine_joins(again):
+    set_up(THREE)
+    assert "STATE=new\n" in settings("db1")
+    assert "  paxos-rsm member add db4 --peer-urls https://127.0.0.4:2380\n" in set_up(again)
+    assert "127.0.0.4:2379" in Path("paxos/prometheus/targets.json").read_text()
+    set_up()
+    assert all("STATE=existing\n" in settings(name) for name in machines())
+    authority = certificates()["ca"]
+    set_up("--new db1=127.0.0.1")
+    assert "STATE=new\n" in settings("db1")
+    assert (list(machines()), certificates()["ca"]) == (["db1"], authority)
+
+
+def test_a_machine_moves_or_gives_way_to_another():
+    set_up(THREE)
+    assert "member update db2 --peer-urls https://127.0.0.7:2380\n" in set_up("db2=127.0.0.7")
+    assert "add --remove db3" in refused("setup", "db4=127.0.0.3", code=1)
+    assert "member remove db3\n  paxos-rsm member add db4 " in set_up("db4=127.0.0.3 --remove db3")
+    assert list(machines()) == ["db1", "db2", "db4"]
+
+
+def test_a_lost_authority_is_not_replaced_in_silence():
+    set_up(THREE)
+    Path("paxos/setup.json").write_text("[")
+    assert "setup.json is damaged" in refused("setup", code=1)
+    Path("paxos/certs/ca.crt").unlink()
+    assert "ca.crt is missing" in refused("setup", code=1)
+
+
+def test_mistakes_write_nothing():
+    for line, code, words in (
+        ("", 128, "give the addresses of the machines"),
+        ("127.0.0.1,127.0.0.2,127.0.0.3", 128, "with spaces between machines"),
+        ("a=127.0.0.1,b=127.0.0.2", 128, "with spaces between machines"),
+        ("a=", 128, "is not one machine"),
+        ("a=127.0.0.1 a=127.0.0.2", 128, "a is given twice"),
+        ("127.0.0.1 127.0.0.1", 1, "both have the address"),
+        ("https://127.0.0.1:2380", 128, "without https:// and port"),
+        ("127.0.0." + "256", 1, "is not an IP address"),
+        ("0.0.0.0", 1, "cannot connect to 0.0.0.0"),
+        ("../a=127.0.0.1", 1, "cannot name a machine"),
+        ("root=127.0.0.1", 1, "that of a user or a folder"),
+        ("app=127.0.0.1 --user app", 1, "that of a user or a folder"),
+        ("127.0.0.1 --user ca", 1, "the authority's files"),
+        ("127.0.0.1 --peer-port 2379", 1, "cannot share the port"),
+        ("127.0.0.1 --remove db9", 1, "no machine 'db9'"),
+    ):
+        assert words in refused("setup", *line.split(), code=code), line
+    assert not list(Path().iterdir())
