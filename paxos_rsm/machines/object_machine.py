@@ -257,12 +257,14 @@ class ObjectMachine:
     def query(self, request: bytes) -> bytes:
         """Executes a query of the object. If it begins with "?", the answer stays empty until the result is true."""
         waits = request.startswith(b"?")
-        name, _, arguments = request[waits:].partition(b"\0")
+        name, _, arguments = (request[1:] if waits else request).partition(b"\0")
         method = self._calls.get(name)
         if method is None or method.is_command:
             return self._unknown(name, "this server does not have the query")
         try:
-            return method.run(self.object, arguments, waits=waits)
+            if not waits:
+                return method.run(self.object, arguments)  # faster without the keyword
+            return method.run(self.object, arguments, waits=True)
         except BaseException as caught:
             if is_plain(caught, method.function):
                 return self._answer(method, caught)
