@@ -9,7 +9,7 @@ Before the strict rules, the caches that commands fill stay, as they did in the 
 
 import sys
 from collections.abc import Callable
-from functools import partial
+from functools import cache, partial
 from inspect import getattr_static, signature
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, TypeAlias
@@ -34,22 +34,20 @@ class Caches:
 
     def __init__(self, replicated: Any, code: UsedCode) -> None:
         """``replicated``: a new object."""
-        used = code.of_all
         members = {
             name: each for cls in reversed(type(replicated).__mro__) for name, each in vars(cls).items()
         }
         cached = {name for name, each in members.items() if _may_cache(each) and not name.startswith("__")}
         self._attributes = frozenset(vars(replicated).keys() - cached)
         """Those of the state. Others are caches."""
-        self._functions = [each for each in used if _is_memoized(each) and not _is_pure(each)]
+        self._functions = _memoized_in(code)
         self._of_values: list[tuple[Any, str]] = []
         """The cached properties of values that commands have filled."""
         self._shadow: tuple[Any, Any] = None, None
         """The object of the last query, and its shadow."""
         self._noted = [cls for cls in code.values if note_fillings(cls)]
         """The classes of values with cached properties."""
-        written = filter(code.is_written, used)
-        self.exist = bool(cached or self._noted or self._functions or any(map(_sets_attributes, written)))
+        self.exist = bool(cached or self._noted or self._functions or _sets_attributes(code))
         """Whether there may be any. If not, calls need nothing of this class."""
 
     def command(self, run: Run) -> Run:
@@ -112,9 +110,16 @@ def _may_cache(member: Any) -> bool:
     return hasattr(type(member), "__get__") and not isinstance(member, NOT_CACHING)
 
 
-def _sets_attributes(function: FunctionType) -> bool:
-    codes = with_inner(function.__code__)
+@cache
+def _sets_attributes(used: UsedCode) -> bool:
+    codes = [code for each in filter(used.is_written, used.of_all) for code in with_inner(each.__code__)]
     return any(BY_HAND.intersection(code.co_names) for code in codes if not code.co_name.startswith("__"))
+
+
+@cache
+def _memoized_in(used: UsedCode) -> list[Any]:
+    """Returns the functions whose caches may change a result."""
+    return [each for each in used.of_all if _is_memoized(each) and not _is_pure(each)]
 
 
 def _is_memoized(each: Any) -> bool:

@@ -17,6 +17,7 @@ from paxos_rsm.objects.annotations import signature_of
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.encodings import Encoding, fields_in, known
 from paxos_rsm.objects.forms import own_form
+from paxos_rsm.objects.function_text import PLAIN
 from paxos_rsm.objects.leasing import END
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.shapes import EventsShape
@@ -24,7 +25,16 @@ from paxos_rsm.objects.source_code import with_inner
 
 INNER = ("__wrapped__", "__func__", "fget", "func")
 """The attributes in which decorators keep a function."""
-WRAPPERS = (MethodType, partial, partialmethod, singledispatchmethod, property, staticmethod, classmethod)
+WRAPPERS = (
+    FunctionType,
+    MethodType,
+    partial,
+    partialmethod,
+    singledispatchmethod,
+    property,
+    staticmethod,
+    classmethod,
+)
 
 
 class UsedCode:
@@ -85,6 +95,8 @@ class UsedCode:
         """Returns what a wrapper, a table of functions or a closure contains, and the classes of an instance."""
         if isinstance(each, type):
             return each.__mro__
+        if type(each) in PLAIN:
+            return ()
         if isinstance(each, dict | list | tuple):
             return [*filter(callable, each.values() if isinstance(each, dict) else each)]
         parts: list[Any] = [type(each)] if self._is_own(type(each)) else []
