@@ -31,7 +31,7 @@ NOT_RUN = {
         "make chaos": "takes minutes",
     },
     "docs/OPERATIONS.md": {
-        "python3 -m venv /opt/paxos-rsm": "needs root and systemd; tests/integration/test_systemd.py tests the unit",
+        "python3 -m venv /opt/paxos-rsm": "needs systemd; tests/integration/test_units.py starts the unit",
         "paxos-rsm cert paxos,": "needs Kubernetes; tests/integration/test_kubernetes.py plays these steps",
         "kubectl exec paxos-0 -- paxos-rsm member add paxos-3": "the same",
         "kubectl exec paxos-0 -- paxos-rsm member remove paxos-3": "the same",

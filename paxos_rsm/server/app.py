@@ -554,6 +554,7 @@ def tune_process() -> None:
     # A server creates few cycles. Collecting the whole heap stops it for a time in proportion to its data, so that must
     # be rare.
     gc.set_threshold(20_000, 10, 100_000)
+    system.try_optional_calls()
     system.raise_descriptor_limit()
     # A write passes through several threads and servers, and each of them waits for a processor after its wake-up.
     system.shorten_time_slices()

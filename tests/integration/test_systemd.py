@@ -1,4 +1,4 @@
-"""Three servers report to a test that takes the place of systemd. The units are checked, but not started."""
+"""Three servers report to a test that takes the place of systemd. test_units.py starts the units."""
 
 import re
 import shutil

@@ -87,6 +87,13 @@ def test_open_descriptors_are_counted(tmp_path):
         assert system.open_descriptors() == before + 1
 
 
+@pytest.fixture
+def no_call_filter(monkeypatch):
+    """The tests may run in a container, which has a filter."""
+    monkeypatch.setattr(system, "_is_survived", lambda _: True)
+
+
+@pytest.mark.usefixtures("no_call_filter")
 def test_linux_says_whether_its_clock_is_kept_right(monkeypatch):
     for platform, state, told in (
         ("linux", 0, True),
@@ -107,6 +114,7 @@ def linux_release():
 @pytest.mark.skipif(
     not os.path.exists("/proc/thread-self/sched"), reason="the kernel does not show time slices"
 )
+@pytest.mark.usefixtures("no_call_filter")
 def test_threads_of_a_server_get_short_time_slices_and_keep_their_priority(monkeypatch):
     def scheduling():
         said = Path("/proc/thread-self/sched").read_text()
