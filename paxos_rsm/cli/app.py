@@ -24,6 +24,7 @@ COMMANDS = {
         "put": "kv.put",
         "get": "kv.get",
         "del": "kv.delete",
+        "undelete": "undelete.undelete",
         "cas": "kv.cas",
         "txn": "txn.txn",
         "watch": "watch.watch",

@@ -280,7 +280,7 @@ def delete(settings: Settings, /, **flags: Any) -> None:
         before = answer.header.revision - 1
         click.echo(
             f"Warning: KEY was empty, so all keys were deleted. `paxos-rsm get --prefix --rev {before}` shows them "
-            "until the next compaction",
+            f"until the next compaction, and `paxos-rsm undelete '' --rev {before}` brings them back",
             err=True,
         )
 

@@ -332,6 +332,7 @@ MEANT = {
     **dict.fromkeys(("save", "dump", "export"), "snapshot save"),
     **dict.fromkeys(("health", "ping"), "endpoint health"),
     **dict.fromkeys(("login", "passwd", "users"), "user"),
+    **dict.fromkeys(("undo", "revert", "rollback"), "undelete"),
     "compact": "compaction",
     "subscribe": "watch",
     "transaction": "txn",

@@ -98,6 +98,8 @@ class Watch:
             return []
         return [first, *(self._events.popleft() for _ in range(min(events_max - 1, len(self._events))))]
 
+    request_progress = blocking(AsyncWatch.request_progress)
+
     def __iter__(self) -> Self:
         return self
 

@@ -106,6 +106,11 @@ class AsyncWatch:
             raise subscription.error
         return events
 
+    async def request_progress(self) -> None:
+        """Asks for an event of kind ``"progress"``, if the watch has ``progress`` and the store has moved on."""
+        await self.start()
+        self._stream.request_progress()
+
     def __aiter__(self) -> Self:
         return self
 

@@ -94,6 +94,10 @@ class WatchStream(ServerStream[pb.WatchResponse]):
             watch.paused = False
             self._create(watch)
 
+    def request_progress(self) -> None:
+        """Asks the server up to which revision the watches have all events."""
+        self._send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())
+
     async def close(self) -> None:
         self._closed = True
         for watch in list(self._watches):
@@ -162,8 +166,7 @@ class WatchStream(ServerStream[pb.WatchResponse]):
             watch.lost()
 
     def _probe(self) -> None:
-        progress = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
-        self._send(progress.SerializeToString())
+        self.request_progress()
 
     # ---- from the server ---------------------------------------------------------------------------------
 

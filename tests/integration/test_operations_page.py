@@ -64,7 +64,8 @@ def test_the_operations_page(terminal, here, tmp_path):
     (
         (doctor,), (bundle,), (top,),
         (regular,), (save,), (status,), trial, (restore,), (bumped,), (verify,),
-        (force,), (force_for_good,), (replace,), (add,), (join,), members, make_authority, trust_both, tokens,
+        (force,), (force_for_good,), (replace,), (add,), (join,), (undelete,),
+        members, make_authority, trust_both, tokens,
     ) = (typed(here(block.text)) for block in blocks("docs/OPERATIONS.md"))  # fmt: skip
 
     (tmp_path / "var/log/paxos").mkdir(parents=True)
@@ -99,6 +100,9 @@ def test_the_operations_page(terminal, here, tmp_path):
     terminal.type(add)
     terminal.start(join)
     eventually(lambda: re.search(r"started *│ n4 .* false", terminal.type(*members)), "n4 as a voter")
+
+    terminal.type("paxos-rsm put app/mode fast", "paxos-rsm del --prefix app/")
+    assert "to bring back: 1" in terminal.type(undelete)
 
     terminal.type("paxos-rsm cert db1", *make_authority, *trust_both)
     *make_keys, serve = tokens
