@@ -31,7 +31,7 @@ MANY_CASES := $(addprefix tests/,fuzz/test_fuzz.py model/test_machine.py sim/tes
     unit/machines/test_object_folder.py unit/machines/kv/test_large_deletion.py campaigns/test_worlds.py)
 # The same for real servers, which never repeat exactly.
 MANY_SERVERS := tests/integration/test_bursts.py tests/integration/test_troubled_servers.py \
-    tests/unit/client/test_interrupted.py
+    tests/integration/test_mixed_versions.py tests/unit/client/test_interrupted.py
 
 # What calls other packages, so that their versions may make a difference.
 PACKAGE_TESTS := $(addprefix tests/,unit/cli unit/client unit/codec unit/server unit/transport unit/wire unit/test_package.py \

@@ -119,12 +119,13 @@ def record_counter(data: Path) -> None:
         servers(data / "counter", machine="examples.counter:Counter") as cluster,
         RawSession(cluster["n1"].endpoint) as session,
     ):
-        (data / "counter" / "session").write_text(f"{session.open().session}")
-        session.submit(1, *ADDED[:2])
-        session.results(1, 2)
+        session.open()
+        (data / "counter" / "session").write_text(f"{session.session}")
+        session.submit(*ADDED[:2])
+        session.results(2)
         printed(cluster, "snapshot", "take")
-        session.submit(3, *ADDED[2:])
-        session.results(3, 1)
+        session.submit(*ADDED)  # only the last one is new
+        session.results(3)
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""Servers of the last release together with this version, under load, and an upgrade server by server.
+"""Servers of a release together with this version, under load, and an upgrade server by server.
 
 The release is taken from the repository's history. The upgrade must not interrupt the cluster, and no command may
 be lost or executed twice.
@@ -14,32 +14,38 @@ from paxos_rsm.client import Client
 from paxos_rsm.local.cluster import server_command
 from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION
 from tests.compatibility.record import unpack_package
+from tests.forms import of_form
 from tests.integration.clients import DEADLINE_S, at_each_server, check_written, writer
 from tests.integration.conftest import ROOT
 from tests.integration.load import Load
 from tests.integration.raw import Calls
 from tests.integration.waiting import eventually, same_state, status_now
 
-RELEASE = "6b8f794"
-"""The commit of the last release. Its servers connect to each other with ``grpc.aio``."""
-RELEASE_VERSION = "the last release"
+RELEASES = of_form(("6b8f794", "69337e1c"), ("6b8f794", "41cd1283", "69337e1c"))
+"""Commits of releases. Servers of the first one connect to each other with ``grpc.aio``."""
+RELEASE_VERSION = "a release"
 """The version that its servers report here."""
 SHORT_LOG = {"snapshot-log-bytes": 256 << 10, "log-segment-bytes": 64 << 10}
 
 
-@pytest.fixture(scope="module")
-def older(tmp_path_factory):
+@pytest.fixture(params=RELEASES)
+def release(request):
+    return request.param
+
+
+@pytest.fixture
+def older(release, tmp_path_factory):
     """A directory with the package of the release."""
     git = ["git", "-C", str(ROOT)]
     if subprocess.run(
-        [*git, "cat-file", "-e", f"{RELEASE}^{{commit}}"], capture_output=True, check=False
+        [*git, "cat-file", "-e", f"{release}^{{commit}}"], capture_output=True, check=False
     ).returncode:
         pytest.skip(
-            f"NO TEST OF MIXED VERSIONS: commit {RELEASE} is not in this clone, or there is no git; fetch the "
+            f"NO TEST OF MIXED VERSIONS: commit {release} is not in this clone, or there is no git; fetch the "
             "whole history (git fetch --unshallow) to run it"
         )
     folder = tmp_path_factory.mktemp("older")
-    unpack_package(RELEASE, folder)
+    unpack_package(release, folder)
     (folder / "paxos_rsm" / "_version.py").write_text(f"__version__ = {RELEASE_VERSION!r}\n")
     return folder
 
@@ -52,7 +58,7 @@ def run_from(server, folder):
 
 
 def is_older(server):
-    """Whether the running process is of the last release."""
+    """Whether the running process is of the release."""
     return status_now(server).version == RELEASE_VERSION
 
 
@@ -62,7 +68,7 @@ def api_version(server):
         return str(calls.ask("Maintenance/Status").version)
 
 
-def test_an_upgrade_server_by_server(new_cluster, older):
+def test_an_upgrade_server_by_server(new_cluster, release, older):
     """On the way, servers of each version lead, and take a snapshot of the other version."""
     cluster = new_cluster(3, options=SHORT_LOG)
     first, second, newer = cluster
@@ -89,7 +95,8 @@ def test_an_upgrade_server_by_server(new_cluster, older):
         load.wait_for(1, *writers)
     assert [is_older(server) for server in cluster] == [True, False, False]
     # Clients that choose their requests by the version ask each server.
-    assert [api_version(server) for server in cluster] == ["3.4.0", ETCD_VERSION, ETCD_VERSION]
+    assert api_version(second) == api_version(newer) == ETCD_VERSION
+    assert release != "6b8f794" or api_version(first) == "3.4.0"
     for server in cluster:
         asyncio.run(check_written(server.endpoint, {name: load.of(name) for name in writers}))
     eventually(lambda: same_state(cluster), "equal states")
