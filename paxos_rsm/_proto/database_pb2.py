@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from paxos_rsm._proto import access_pb2 as paxos__rsm_dot_v1_dot_access__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bpaxos_rsm/v1/database.proto\x12\x0cpaxos_rsm.v1\x1a\x19paxos_rsm/v1/access.proto\"<\n\x0bStoredLease\x12\n\n\x02ID\x18\x01 \x01(\x03\x12\x0b\n\x03TTL\x18\x02 \x01(\x03\x12\x14\n\x0cRemainingTTL\x18\x03 \x01(\x03\"j\n\nStoredUser\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\x10\n\x08password\x18\x02 \x01(\x0c\x12\r\n\x05roles\x18\x03 \x03(\x0c\x12-\n\x07options\x18\x04 \x01(\x0b\x32\x1c.paxos_rsm.v1.UserAddOptions\"K\n\nStoredRole\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12/\n\rkeyPermission\x18\x02 \x03(\x0b\x32\x18.paxos_rsm.v1.Permissionb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1bpaxos_rsm/v1/database.proto\x12\x0cpaxos_rsm.v1\x1a\x19paxos_rsm/v1/access.proto\"<\n\x0bStoredLease\x12\n\n\x02ID\x18\x01 \x01(\x03\x12\x0b\n\x03TTL\x18\x02 \x01(\x03\x12\x14\n\x0cRemainingTTL\x18\x03 \x01(\x03\"j\n\nStoredUser\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\x10\n\x08password\x18\x02 \x01(\x0c\x12\r\n\x05roles\x18\x03 \x03(\t\x12-\n\x07options\x18\x04 \x01(\x0b\x32\x1c.paxos_rsm.v1.UserAddOptions\"_\n\rUncheckedUser\x12\x10\n\x08password\x18\x02 \x01(\x0c\x12\r\n\x05roles\x18\x03 \x03(\x0c\x12-\n\x07options\x18\x04 \x01(\x0b\x32\x1c.paxos_rsm.v1.UserAddOptions\"K\n\nStoredRole\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12/\n\rkeyPermission\x18\x02 \x03(\x0b\x32\x18.paxos_rsm.v1.Permissionb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,6 +36,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_STOREDLEASE']._serialized_end=132
   _globals['_STOREDUSER']._serialized_start=134
   _globals['_STOREDUSER']._serialized_end=240
-  _globals['_STOREDROLE']._serialized_start=242
-  _globals['_STOREDROLE']._serialized_end=317
+  _globals['_UNCHECKEDUSER']._serialized_start=242
+  _globals['_UNCHECKEDUSER']._serialized_end=337
+  _globals['_STOREDROLE']._serialized_start=339
+  _globals['_STOREDROLE']._serialized_end=414
 # @@protoc_insertion_point(module_scope)

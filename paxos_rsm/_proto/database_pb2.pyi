@@ -56,9 +56,7 @@ class StoredUser(_message.Message):
     password: _builtins.bytes
     """bcrypt"""
     @_builtins.property
-    def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """etcd does not check that names are UTF-8"""
-
+    def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def options(self) -> _access_pb2.UserAddOptions: ...
     def __init__(
@@ -66,7 +64,7 @@ class StoredUser(_message.Message):
         *,
         name: _builtins.bytes = ...,
         password: _builtins.bytes = ...,
-        roles: _abc.Iterable[_builtins.bytes] | None = ...,
+        roles: _abc.Iterable[_builtins.str] | None = ...,
         options: _access_pb2.UserAddOptions | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["options", b"options"]  # noqa: Y015
@@ -76,6 +74,35 @@ class StoredUser(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___StoredUser: _TypeAlias = StoredUser  # noqa: Y015
+
+@_typing.final
+class UncheckedUser(_message.Message):
+    """A StoredUser for reading. etcd does not check that the names of roles are UTF-8."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PASSWORD_FIELD_NUMBER: _builtins.int
+    ROLES_FIELD_NUMBER: _builtins.int
+    OPTIONS_FIELD_NUMBER: _builtins.int
+    password: _builtins.bytes
+    @_builtins.property
+    def roles(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
+    @_builtins.property
+    def options(self) -> _access_pb2.UserAddOptions: ...
+    def __init__(
+        self,
+        *,
+        password: _builtins.bytes = ...,
+        roles: _abc.Iterable[_builtins.bytes] | None = ...,
+        options: _access_pb2.UserAddOptions | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["options", b"options"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["options", b"options", "password", b"password", "roles", b"roles"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___UncheckedUser: _TypeAlias = UncheckedUser  # noqa: Y015
 
 @_typing.final
 class StoredRole(_message.Message):

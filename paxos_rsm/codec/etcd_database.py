@@ -167,7 +167,7 @@ def _access(database: Database, warn: Warn) -> AccessControl:
     access, settings = AccessControl(), _small(database, ACCESS)
     access.is_enabled = settings.get(ENABLED) == b"\1"
     for name, value in _named(database, USERS, "user", warn):
-        user = database_pb2.StoredUser.FromString(value)
+        user = database_pb2.UncheckedUser.FromString(value)
         password = None if user.options.no_password else user.password
         access.users[name] = User(password, tuple([role.decode() for role in user.roles if _is_text(role)]))
     for name, value in _named(database, ROLES, "role", warn):
@@ -310,7 +310,7 @@ def _lease(lease: Lease) -> Item:
 
 def _user(name: str, user: User) -> Item:
     message = database_pb2.StoredUser(
-        name=name.encode(), password=user.password_hash or b"", roles=map(str.encode, user.roles)
+        name=name.encode(), password=user.password_hash or b"", roles=user.roles
     )
     message.options.no_password = user.password_hash is None
     return message.name, message.SerializeToString()

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from paxos_rsm._proto.database_pb2 import StoredLease, StoredRole, StoredUser
+from paxos_rsm._proto.database_pb2 import StoredLease, StoredRole, UncheckedUser
 from paxos_rsm._proto.kv_pb2 import KeyValue
 from paxos_rsm.codec.bbolt import Plan, Writer
 from paxos_rsm.codec.etcd_database import COMPACTIONS, REVISION, DatabaseWriter, read_store
@@ -144,7 +144,7 @@ def test_keys_whose_lease_is_gone_stay_without_one():
 
 
 def test_access_control_that_etcd_has_not_checked():
-    user = StoredUser(password=b"hash", roles=[b"r\xf4le", b"staff"]).SerializeToString()
+    user = UncheckedUser(password=b"hash", roles=[b"r\xf4le", b"staff"]).SerializeToString()
     role = StoredRole(keyPermission=[{"permType": -1, "key": b"a"}]).SerializeToString()
     data = written(
         {
