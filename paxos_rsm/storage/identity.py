@@ -73,9 +73,8 @@ class Identity:
     def may_give_way(self, config: ServerConfig) -> bool:
         """Whether it was founded alone, and ``config`` names other members (server/lone_founder.py)."""
         # For earlier releases, the id shows a cluster that was founded without any settings.
-        return len(config.members) > 1 and (
-            self.founded_alone or self.cluster_id == ServerConfig().cluster_id
-        )
+        had_no_settings = self.cluster_id == ServerConfig().cluster_id and not self.joined
+        return len(config.members) > 1 and (self.founded_alone or had_no_settings)
 
     def check(self, directory: str, *, cluster_id: int, member_id: int, name: str) -> None:
         """Raises IdentityMismatch if the flags describe another member. After a join, only ``name`` counts."""

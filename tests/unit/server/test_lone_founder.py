@@ -88,3 +88,9 @@ def test_a_directory_of_an_earlier_release_counts_if_it_had_no_settings_at_all()
     two = ServerConfig(name="n1", initial_cluster="n1=http://h1:1,n2=http://h2:2")
     assert Identity(ServerConfig().cluster_id, 1, "default", 1).may_give_way(two)
     assert not Identity(ServerConfig(name="n1").cluster_id, 1, "n1", 1).may_give_way(two)
+
+
+def test_a_member_that_has_joined_such_a_cluster_keeps_its_directory():
+    """Its log may still lack the entry that added it."""
+    two = ServerConfig(name="n2", initial_cluster="default=http://h1:1,n2=http://h2:2")
+    assert not Identity(ServerConfig().cluster_id, 2, "n2", 2, joined=True).may_give_way(two)
