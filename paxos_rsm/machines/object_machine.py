@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import suppress
 from copy import copy
 from datetime import UTC, datetime, timedelta
+from decimal import getcontext
 from functools import partial
 from hashlib import blake2b
 from itertools import count, repeat
@@ -21,6 +22,7 @@ from paxos_rsm.objects.accidents import CONCERNS_SERVER, fatal_in, is_plain, may
 from paxos_rsm.objects.advice import advice_in
 from paxos_rsm.objects.caches import Caches
 from paxos_rsm.objects.containers import ENCODE
+from paxos_rsm.objects.decimals import with_context
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.forms import Form, own_form
 from paxos_rsm.objects.journal import READ_ONLY, Journal, View
@@ -78,6 +80,7 @@ class ObjectMachine:
         code = used_code(self._definition)
         self._catching = code.catching
         self._caches = Caches(replicated, code)
+        self._decimal_context = getcontext().copy() if code.has_decimals else None
         self._calls = {name: self._guarded(method) for name, method in self._definition.calls.items()}
         self._has_strict_notice = False
         self.version = self._definition.version
@@ -103,6 +106,8 @@ class ObjectMachine:
         made.catches_accidents = method.name in self._catching
         if self._caches.exist:
             made.run = (self._caches.command if method.is_command else self._caches.query)(method.run)
+        if self._decimal_context is not None:
+            made.run = with_context(made.run, self._decimal_context, is_command=method.is_command)
         return made
 
     def _take(self, replicated: Replicated) -> None:

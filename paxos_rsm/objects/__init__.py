@@ -22,7 +22,7 @@ leases, ``folder.py`` many objects of a class, ``packing.py`` smaller snapshots,
 ``encodings.py`` has the types that msgspec does not know. ``determinism.py`` and ``lost_changes.py`` find mistakes in
 the source of a class, ``given.py`` notices others when they happen, and ``advice.py`` marks messages for the logs.
 ``stack.py``, ``nesting.py``, ``accidents.py`` and ``caches.py`` keep the process out of results, with ``used_code.py``
-and ``value_caches.py``. ``outer_variables.py`` warns of the caches that they cannot empty.
+and ``value_caches.py``, and so does ``decimals.py``. ``outer_variables.py`` warns of the caches that they cannot empty.
 """
 
 try:

@@ -93,7 +93,7 @@ def catches_accidents(function: FunctionType) -> bool:
     """Whether a function may catch or avert an accident, so that its caller would not notice it."""
     codes = with_inner(function.__code__)
     names = {name for code in codes for name in code.co_names}
-    if "setrecursionlimit" in names:
+    if "setrecursionlimit" in names or function.__name__ == "__exit__":
         return True
     if "suppress" in names and any(_covers_accident(_named(function, name)) for name in names):
         return True

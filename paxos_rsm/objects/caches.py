@@ -8,12 +8,14 @@ Before the strict rules, the caches that commands fill stay, as they did in the 
 """
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, MutableMapping, MutableSequence, MutableSet
+from copy import deepcopy
 from functools import cache, partial
 from inspect import getattr_static, signature
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, TypeAlias
 
+from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.journal import Journal
 from paxos_rsm.objects.source_code import with_inner
 from paxos_rsm.objects.used_code import UsedCode
@@ -39,15 +41,20 @@ class Caches:
         }
         cached = {name for name, each in members.items() if _may_cache(each) and not name.startswith("__")}
         self._attributes = frozenset(vars(replicated).keys() - cached)
-        """Those of the state. Others are caches."""
-        self._functions = _memoized_in(code)
+        """Those of a new object. Others are caches."""
+        undeclared = self._attributes - definition_of(type(replicated)).shapes.keys() - {"_journal"}
+        self._undeclared = {name: vars(replicated)[name] for name in undeclared}
+        """The first values of the attributes that ``__init__`` has set beside the state."""
+        self._empty = {name: deepcopy(each) for name, each in self._undeclared.items() if _is_empty(each)}
+        """Those that are empty collections. Each command gets new ones."""
+        self._functions = [*_memoized_in(code), *filter(_is_memoized, self._undeclared.values())]
         self._of_values: list[tuple[Any, str]] = []
         """The cached properties of values that commands have filled."""
         self._shadow: tuple[Any, Any] = None, None
         """The object of the last query, and its shadow."""
         self._noted = [cls for cls in code.values if note_fillings(cls)]
         """The classes of values with cached properties."""
-        self.exist = bool(cached or self._noted or self._functions or _sets_attributes(code))
+        self.exist = bool(cached or self._empty or self._noted or self._functions or _sets_attributes(code))
         """Whether there may be any. If not, calls need nothing of this class."""
 
     def command(self, run: Run) -> Run:
@@ -78,6 +85,7 @@ class Caches:
                     self.clear(replicated)  # frees earlier shadows
                 self._shadow = replicated, object.__new__(type(replicated))
                 vars(self._shadow[1]).update({name: state[name] for name in self._attributes & state.keys()})
+                self._reset_undeclared(vars(self._shadow[1]))
             try:
                 if self._noted:
                     return without_filling(partial(run, self._shadow[1], data, waits=waits))
@@ -95,14 +103,24 @@ class Caches:
     def clear(self, replicated: Any) -> None:
         """Empties all caches, but the cached attributes only of this object."""
         state = vars(replicated)
-        if len(state) > len(self._attributes):
+        if self._undeclared or len(state) > len(self._attributes):
             for name in state.keys() - self._attributes:
                 del state[name]
+            self._reset_undeclared(state)
         for function in self._functions:
             function.cache_clear()
         if self._of_values:
             empty(self._of_values)
         self._shadow = None, None
+
+    def _reset_undeclared(self, state: dict[str, Any]) -> None:
+        for name in self._undeclared.keys() & state.keys():  # objects in a folder lack them
+            state[name] = deepcopy(self._empty[name]) if name in self._empty else self._undeclared[name]
+
+
+def _is_empty(value: Any) -> bool:
+    """Whether it is an empty collection that can be filled."""
+    return isinstance(value, MutableMapping | MutableSequence | MutableSet) and not value
 
 
 def _may_cache(member: Any) -> bool:

@@ -8,10 +8,11 @@ import inspect
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
-from types import FunctionType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from paxos_rsm.objects.definition import Definition, definition_of
+from paxos_rsm.objects.encodings import fields_of
 from paxos_rsm.objects.source_code import is_ignored, node_of, with_inner
 from paxos_rsm.objects.used_code import used_code
 
@@ -33,13 +34,29 @@ def outer_variables(cls: type) -> Iterator[str]:
         for key, _, is_change in _uses(function, definition)
         if not is_change
     }
+    fields = {name for each in code.values for name in fields_of(each)}
     for function in filter(code.is_written, code.of_all):
+        yield from _changed_fields(function, fields)
         for key, node, is_change in _uses(function, definition):
             if is_change and key in read and not is_ignored(function, node):
                 yield (
                     f"{function.__qualname__} changes `{ast.unparse(node)}`, which a command uses and which may differ "
                     f"between servers: {REMEDY} ({function.__code__.co_filename}:{node.lineno})"
                 )
+
+
+def _changed_fields(function: FunctionType, fields: set[str]) -> Iterator[str]:
+    """Yields a sentence for each line that sets a field of a frozen value after its construction."""
+    if function.__name__.startswith("__") or "__setattr__" not in function.__code__.co_names:
+        return
+    for node in ast.walk(node_of(function) or ast.Pass()):
+        match node:
+            case ast.Call(ast.Attribute(attr="__setattr__"), [ast.Name("self"), ast.Constant(str(name)), _]):
+                if name in fields and not is_ignored(function, node):
+                    yield (
+                        f"{function.__qualname__} changes `self.{name}` of a frozen value, which may differ between "
+                        f"servers: use functools.cached_property ({function.__code__.co_filename}:{node.lineno})"
+                    )
 
 
 def _uses(function: FunctionType, definition: Definition) -> Iterator[tuple[object, ast.expr, bool]]:
@@ -53,6 +70,11 @@ def _uses(function: FunctionType, definition: Definition) -> Iterator[tuple[obje
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
         with suppress(ValueError):  # not assigned yet
             names[name] = cell.cell_contents
+    defaults = zip(
+        reversed(code.co_varnames[: code.co_argcount]), reversed(function.__defaults__ or ()), strict=False
+    )
+    given = dict(defaults) | (function.__kwdefaults__ or {})
+    names |= {name: value for name, value in given.items() if isinstance(value, COLLECTIONS)}
     for parent in ast.walk(tree):
         for node in ast.iter_child_nodes(parent):
             if not isinstance(node, ast.Name | ast.Attribute):
@@ -64,11 +86,19 @@ def _uses(function: FunctionType, definition: Definition) -> Iterator[tuple[obje
                     yield id(found), node, True
                 if not is_set and method not in ADDING:
                     yield id(found), node, False
-            elif isinstance(node, ast.Name) and node.id in names:
-                yield (function.__module__, node.id), node, _is_stored(node)
+            elif isinstance(found, Iterator) and ast.unparse(parent).startswith("next("):
+                yield from ((id(found), node, True), (id(found), node, False))
+            if isinstance(node, ast.Name):
+                if node.id in names and node.id not in local:
+                    yield (function.__module__, node.id), node, _is_stored(node)
+            elif isinstance(owner := _value(node.value, names, definition), ModuleType):
+                yield (owner.__name__, node.attr), node, _is_stored(node)
+            elif isinstance(owner, type | FunctionType) and node.attr not in definition.shapes:
+                # By its name only, because subclasses share it. A store in `self` does not reach the class.
+                yield node.attr, node, _is_stored(node) and ast.unparse(node.value) != "self"
 
 
-def _is_stored(node: ast.Name | ast.Subscript) -> bool:
+def _is_stored(node: ast.Name | ast.Attribute | ast.Subscript) -> bool:
     return isinstance(node.ctx, ast.Store)
 
 
@@ -77,6 +107,8 @@ def _value(node: ast.expr, names: dict[str, Any], definition: Definition) -> Any
     match node:
         case ast.Name(id=name):
             return definition.cls if name in ("self", "cls") else names.get(name)
+        case ast.Call(ast.Name("type"), [ast.Name("self")]) | ast.Attribute(ast.Name("self"), "__class__"):
+            return definition.cls
         case ast.Attribute(value=owner, attr=name) if name not in definition.shapes:
             return inspect.getattr_static(_value(owner, names, definition), name, None)
     return None

@@ -4,6 +4,7 @@ It follows the names in compiled code, so it needs no source. It may find more t
 unknown object stands for all members with this name.
 """
 
+import decimal
 import inspect
 import sys
 from collections.abc import Iterable, Iterator
@@ -11,6 +12,8 @@ from contextlib import suppress
 from functools import cache, partial, partialmethod, singledispatchmethod
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, TypeGuard
+
+from msgspec.inspect import DecimalType
 
 from paxos_rsm.objects.accidents import catches_accidents
 from paxos_rsm.objects.annotations import signature_of
@@ -38,16 +41,18 @@ WRAPPERS = (
 
 
 class UsedCode:
-    """The code of a class of replicated objects, of its values, and of the helpers in its package."""
+    """The code of a class of replicated objects, of its values, and of their helpers."""
 
     def __init__(self, definition: Definition) -> None:
         self._definition = definition
-        self._is_own = own_form(definition).is_own
+        self._is_in_package = own_form(definition).is_own
         self.values = list(dict.fromkeys(_classes_in(definition)))
         """The classes in the types of the state and of arguments, with their bases."""
         classes = [*filter(self._is_own, definition.cls.__mro__), *self.values]
         self.of_all = self.of(*(member for cls in classes for _, member in _members(cls)))
         """What any method may use, also a helper."""
+        self.has_decimals = any(each is decimal or each is decimal.Decimal for each in self.of_all)
+        """Whether a method may calculate with the context of ``decimal``."""
         catching = {id(each) for each in self.of_all if self.is_written(each) and catches_accidents(each)}
         self.catching = {
             name
@@ -57,6 +62,12 @@ class UsedCode:
         """The methods that may catch an accident."""
         if self.catching:
             self.catching.add(END)  # calls any command
+
+    def _is_own(self, each: Any) -> bool:
+        """Whether it is in the package of the class, or in a module without a package, such as ``helpers.py``."""
+        name = each.__name__ if isinstance(each, ModuleType) else str(getattr(each, "__module__", None))
+        is_single = "." not in name and name in sys.modules and not hasattr(sys.modules[name], "__path__")
+        return self._is_in_package(each) or (is_single and name not in sys.stdlib_module_names)
 
     def is_written(self, each: Any) -> TypeGuard[FunctionType]:
         """Whether it is a function of the package, or wraps one. Python's and our own wrappers are harmless."""
@@ -130,7 +141,7 @@ def _classes_in(definition: Definition) -> Iterator[type]:
         annotations += [returned, *(each.annotation for each in parameters)]
     for annotation in annotations:
         for kind, _ in fields_in(known(annotation)):
-            cls: Any = getattr(kind, "cls", None)
+            cls: Any = decimal.Decimal if isinstance(kind, DecimalType) else getattr(kind, "cls", None)
             if isinstance(cls, type) and issubclass(cls, Encoding):
                 cls = cls.cls
             yield from getattr(getattr(cls, "__origin__", cls), "__mro__", ())

@@ -27,6 +27,9 @@ class Raffle(Replicated):
     guests: list[str]
     winners: list[str]
 
+    def __init__(self):
+        vars(self).update(known={}, lazy=None)
+
     def _first(self):
         return min(self.guests, default="nobody")
 
@@ -43,6 +46,11 @@ class Raffle(Replicated):
                 return first_of(self)
             case "by hand":
                 return vars(self).setdefault("by_hand", self._first())
+            case "in a dict":
+                return self.known.setdefault("first", self._first())
+            case "instead of None":
+                object.__setattr__(self, "lazy", self.lazy or self._first())
+                return self.lazy
         return getattr(self, way)
 
     @command
@@ -59,7 +67,9 @@ class Raffle(Replicated):
         return self._by(way)
 
 
-WAYS = pytest.mark.parametrize("way", ["kept", "foreign", "recent", "stacked", "function", "by hand"])
+WAYS = pytest.mark.parametrize(
+    "way", ["kept", "foreign", "recent", "stacked", "function", "by hand", "in a dict", "instead of None"]
+)
 
 
 @WAYS

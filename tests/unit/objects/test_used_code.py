@@ -1,7 +1,9 @@
 """Which code the methods of a class may run."""
 
+import sys
 from dataclasses import dataclass
 from functools import wraps
+from types import ModuleType
 
 import paxos_rsm.recipes
 from paxos_rsm.machines.object_machine import ObjectMachine
@@ -35,6 +37,13 @@ PARSERS = {"number": parsed}
 class Parser:
     def parse(self, text):
         return parsed(text)
+
+
+class Quiet:
+    def __enter__(self): ...
+
+    def __exit__(self, *_):
+        return True
 
 
 @dataclass(frozen=True)
@@ -74,6 +83,11 @@ class Reader(Replicated):
         return Parser().parse("1")
 
     @command
+    def by_context_manager(self) -> None:
+        with Quiet():
+            int("1")
+
+    @command
     def by_command(self) -> int:
         return self.by_table()
 
@@ -85,6 +99,19 @@ class Reader(Replicated):
 def test_a_handler_is_found_however_a_command_reaches_it():
     definition = definition_of(Reader)
     assert used_code(definition).catching == definition.methods.keys() - {"harmless"} | {END}
+
+
+def test_helpers_in_a_module_beside_that_of_the_class_count(monkeypatch):
+    helpers = ModuleType("shop_helpers")
+    monkeypatch.setitem(sys.modules, helpers.__name__, helpers)
+    exec("def safely(f):\n    try: return f()\n    except Exception: pass", vars(helpers))
+
+    class Shop(Replicated):
+        @command
+        def buy(self) -> None:
+            helpers.safely(int)
+
+    assert "buy" in used_code(definition_of(Shop)).catching
 
 
 def test_the_commands_of_the_recipes_run_in_place_and_unwrapped():

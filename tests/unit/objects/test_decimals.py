@@ -1,0 +1,57 @@
+"""The precision of a command does not depend on other calls or on the application."""
+
+from decimal import Decimal, getcontext, localcontext
+
+import pytest
+
+from paxos_rsm.objects import Replicated, command, query
+from tests.unit.objects.places import call, lenient, strict
+
+
+@pytest.fixture(autouse=True)
+def five_digits():
+    """The setting of a module that has the class."""
+    with localcontext(prec=5):
+        yield
+
+
+class Account(Replicated):
+    balance: Decimal = Decimal(1)
+
+    @command
+    def third(self) -> str:
+        return str(self.balance / 3)
+
+    @command
+    def round_more(self) -> None:
+        getcontext().prec = 2
+
+    @query
+    def show(self) -> str:
+        getcontext().prec = 2
+        return str(self.balance / 3)
+
+
+@pytest.mark.parametrize("machine_of", [strict, lenient])
+def test_a_query_changes_it_only_for_itself(machine_of):
+    machine = machine_of(Account)
+    assert call(machine, "show") == "0.33"
+    assert call(machine, "third") == "0.33333"
+
+
+@pytest.mark.parametrize(("machine_of", "third"), [(strict, "0.33333"), (lenient, "0.33")])
+def test_a_command_changes_it_for_others_only_in_the_log_of_an_earlier_release(machine_of, third):
+    machine = machine_of(Account)
+    call(machine, "round_more")
+    assert call(machine, "third") == third
+
+
+def test_the_application_cannot_change_it_for_a_class_that_only_has_such_values():
+    class Share(Replicated):
+        @command
+        def third(self, amount: Decimal) -> str:
+            return str(amount / 3)
+
+    machine = strict(Share)
+    getcontext().prec = 2
+    assert call(machine, "third", Decimal(1)) == "0.33333"
