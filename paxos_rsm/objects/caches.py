@@ -142,8 +142,10 @@ def _memoized_in(used: UsedCode) -> list[Any]:
 
 def _is_memoized(each: Any) -> bool:
     """Whether it is a function with the interface of ``lru_cache``, and not one of the standard library."""
-    if isinstance(each, type) or getattr_static(each, "cache_clear", None) is None:
+    if isinstance(each, type) or not callable(each) or getattr_static(each, "cache_clear", None) is None:
         return False
+    if isinstance(each.cache_clear, FunctionType) and each.cache_clear.__code__.co_argcount:
+        return False  # It needs an object, which has the cache in an attribute.
     return str(each.__module__).partition(".")[0] not in sys.stdlib_module_names
 
 

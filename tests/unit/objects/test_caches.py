@@ -161,3 +161,26 @@ def test_a_query_does_not_keep_the_time():
     assert call(machine, "time") == 0
     machine.time_out([Timeout(CLOCK, 7_000)], AT)
     assert call(machine, "time") == 7
+
+
+def cached_method(function):
+    """Has the interface of ``cachetools.cachedmethod``, whose ``cache_clear`` needs the object."""
+
+    def run(self):
+        return self.known.setdefault("first", function(self))
+
+    run.cache_clear = lambda self: self.known.clear()
+    return run
+
+
+def test_a_cache_that_is_emptied_in_another_way_stops_no_server():
+    class Tombola(Raffle):
+        first = cached_method(Raffle._first)
+
+        def _by(self, _way):
+            return self.first()
+
+    machine = strict(Tombola)
+    assert call(machine, "draw", "") == "nobody"
+    call(machine, "enter", "Ann")
+    assert call(machine, "draw", "") == "Ann"
