@@ -16,6 +16,7 @@ from paxos_rsm.sim.world import ELECTION_TICKS
 LOG = f"{DIRECTORY}/log"
 HARMS = (
     "segments",
+    "oldest segment",
     "open segment",
     "truncation",
     "log",
@@ -79,6 +80,7 @@ class Deletions(Losses):
         segments = [path for path in files.paths(LOG) if path.endswith(".log")]
         paths = {
             "segments": segments,
+            "oldest segment": segments[:1],
             "open segment": segments[-1:],
             "truncation": segments[-1:] + files.paths(SNAPSHOTS),
             "log": [LOG],
@@ -87,7 +89,7 @@ class Deletions(Losses):
             "directory": [DIRECTORY],
             "one file": [self._random.choice([path for path in files.paths(DIRECTORY) if path != spared])],
         }[harm]
-        exposure.stops_votes = not {segments[-1], LOG, DIRECTORY}.isdisjoint(paths)
+        exposure.stops_votes = harm != "truncation" and not {segments[-1], LOG, DIRECTORY}.isdisjoint(paths)
         for path in paths:
             (files.truncate if harm == "truncation" else files.delete)(path)
         self._stage.tell(f"n{server.number} loses {harm}: {', '.join(paths)}")

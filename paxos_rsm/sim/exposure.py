@@ -24,7 +24,7 @@ class Exposure:
         self._directory = directory
         self._model = model
         self.stops_votes = False
-        """Whether the open segment is lost, which the server must notice before its next vote."""
+        """Whether the open segment is deleted, which the server must notice before its next vote."""
         self.needs_state = True
         """Whether the server has a state to save, and space for it."""
         self._first_vote = 0

@@ -71,6 +71,9 @@ class FileSystem(Protocol):
     def read(self, path: str) -> bytes:
         """Reads a whole file. Raises FileNotFoundError."""
 
+    def exists(self, path: str) -> bool:
+        """Whether a file of this name can be found. Cheaper than :meth:`File.is_at`."""
+
     def rename(self, old: str, new: str) -> None:
         """Renames a file within its file system, atomically. Replaces a file of the new name."""
 
@@ -199,6 +202,10 @@ class RealFiles:
     def read(self, path: str) -> bytes:
         with open(path, "rb") as file:
             return file.read()
+
+    def exists(self, path: str) -> bool:
+        # Not stat(): after that, Linux 6.13 and newer update the file's times at the next write, which is slow.
+        return os.access(path, os.F_OK)
 
     def rename(self, old: str, new: str) -> None:
         os.rename(old, new)

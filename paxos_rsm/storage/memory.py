@@ -108,6 +108,9 @@ class MemoryFiles:
         self.step("read")
         return bytes(self._file(path).cached)
 
+    def exists(self, path: str) -> bool:
+        return path in self._names
+
     def rename(self, old: str, new: str) -> None:
         self.step("rename")
         self._change(_parent(new), ((old, None), (new, self._file(old))))

@@ -14,7 +14,7 @@ The log is a directory of segment files (headers.py) with records (log_records.p
   one of a sync of records, is final, because the system reports a failed sync only once (files.py).
 - *Old segments are removed* in the order of start.py, one between two groups, because that takes some 20 ms.
 - *Lost files are written anew* from memory (kept_writes.py), if another program deletes, replaces or truncates them.
-  The log checks its open segment before each group with a vote or a promise. See :meth:`SegmentLog._rewrite`.
+  Before each group with a vote, the log checks that its open segment exists. See :meth:`SegmentLog._rewrite`.
 """
 
 import errno
@@ -180,7 +180,11 @@ class SegmentLog:
             self._kept.add(writes)
             # A lone watermark is no vote, and follows most commands. It needs no check.
             is_watermark = len(writes) == 1 and type(writes[0]) is WriteDecidedThrough
-            if is_watermark or self._is_open_in_place():
+            if (
+                is_watermark
+                or self._files.exists(self._path(self._header.sequence))
+                or self._is_open_in_place()
+            ):
                 try:
                     self._append_group(writes, rows)
                     return

@@ -7,7 +7,7 @@ is final: ``on_failure`` is called, and no further batch is reported as durable.
 If the disk is full, the log tries again every :data:`SPACE_LOOK_S` seconds, and ``on_full`` reports when this begins
 and ends. It becomes an error if entries of more than :data:`FULL_BYTES_MAX` wait.
 
-The thread needs the interpreter lock three times for each group. Getting it from a busy event loop takes up to
+The thread needs the interpreter lock four times for each group. Getting it from a busy event loop takes up to
 ``sys.getswitchinterval()``, so servers set that to less than the default of 5 ms.
 """
 

@@ -10,7 +10,7 @@ LOST_FILES = (
     _Mutant(
         name="vote-into-a-deleted-segment",
         at="storage.segments:SegmentLog.append",
-        old="is_watermark or self._is_open_in_place()",
+        old="self._files.exists(self._path(self._header.sequence))",
         new="True",
         why="a server votes on with its open file until its next look",
     ),
@@ -19,7 +19,7 @@ LOST_FILES = (
         at="storage.segments:SegmentLog.lost_files",
         old="is_lost(self._is_whole, each)",
         new="False",
-        world=(("delete", 0.3), ("snapshot", 0.0), ("absence", 0.0)),
+        world=(("delete", 0.02), ("segment_bytes", 16 << 10), ("clients", 5), ("client_units", 100)),
         why="only the open segment is looked at",
     ),
     _Mutant(

@@ -8,7 +8,7 @@ def test_a_vote_into_a_deleted_file_is_found():
     simulation, server = busy_follower()
     server.expose().stops_votes = True
     server.files.delete(f"{DIRECTORY}/log")
-    server.files.is_named = lambda inode, path: True
+    server.files.exists = lambda path: True
     with broken("4", "votes after its files were deleted"):
         answered(simulation, simulation.clients[0], 20)
 

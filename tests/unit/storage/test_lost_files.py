@@ -96,7 +96,7 @@ def test_a_look_writes_everything_anew_and_the_numbers_of_records_go_on(harm, wr
     assert not lost
 
 
-@pytest.mark.parametrize("harm", ["open segment", "log", "directory", "open segment truncated"])
+@pytest.mark.parametrize("harm", ["open segment", "log", "directory"])
 def test_the_next_vote_does_not_wait_for_a_look(harm):
     files, directory, _ = running()
     HARMS[harm](files)
@@ -129,6 +129,16 @@ def test_its_own_compaction_is_no_loss_even_if_another_program_helps():
         directory.log.append([NEXT])
         directory.look()
     assert lost + directory.snapshots.forget_lost() == []
+
+
+@pytest.mark.parametrize("harm", ["open segment truncated", "open segment replaced by its copy"])
+def test_votes_between_a_loss_and_the_next_look_are_saved_too(harm):
+    files, directory, _ = running()
+    HARMS[harm](files)
+    directory.log.append([NEXT])
+    directory.log.sync()
+    directory.look()
+    assert after_power_failure(files).recovered == replayed([*COMPACTED, NEXT])
 
 
 def test_an_older_copy_written_over_the_open_segment_is_noticed_although_the_log_has_gone_on():
