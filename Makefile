@@ -70,9 +70,11 @@ demo: $(STAMP) ## three servers, a killed leader, a restart: shows that no ackno
 	$(BIN)/paxos-rsm demo
 
 test: $(STAMP) ## every test (PYTEST_WORKERS=1: one after the other; PYTEST_ARGS='-k lease -x' goes to pytest)
+	@echo "running the tests: about five minutes on two cores, less on more"
 	@# On the first run, pytest compiles every test file. Two processes do so here, instead of each one for itself.
-	@test -d tests/__pycache__ || find tests -name 'test_*.py' | sort | \
-	    xargs -n 90 -P 2 $(BIN)/pytest -q --collect-only >/dev/null 2>&1 || true
+	@test -d tests/__pycache__ || { echo "compiling the tests: once, up to two minutes without output"; \
+	    find tests -name 'test_*.py' | sort | xargs -n 90 -P 2 $(BIN)/pytest -q --collect-only >/dev/null 2>&1; } || true
+	@echo "collecting the tests: up to a minute until the first dot, and then one for each test"
 	$(PYTEST) $(TESTS) $(NOT_FOREIGN)
 
 test-unit: $(STAMP) ## the tests that start no server processes
