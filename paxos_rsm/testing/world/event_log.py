@@ -9,6 +9,7 @@ from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.paxos.types import Ballot, NodeId
 from paxos_rsm.structs import frozen
+from paxos_rsm.testing.world.machines import EPOCH_S
 from paxos_rsm.testing.world.network import Network
 from paxos_rsm.testing.world.played_loop import CURRENT
 
@@ -81,6 +82,26 @@ class Timeline(logging.Handler):
             f"{event.at_s:9.3f} s  {', '.join(sorted(event.who)):<12} {self.readable(event.what)}"
             for event in self._events
         ]
+
+    @property
+    def wrong_clocks(self) -> list[str]:
+        """Lines about the clocks that are wrong now. Most are so from their start, so no event shows it."""
+        now = self._network.loop.now
+        machines = sorted(self._network.machines.values(), key=lambda each: each.name)
+        errors_s = {each: each.wall(now) - EPOCH_S - now for each in machines}
+        lines = []
+        for machine, error_s in errors_s.items():
+            drift = machine.clock_rate - 1
+            wrong = [f"is {abs(error_s):.1f} s {'ahead' if error_s > 0 else 'behind'}"] * (
+                abs(error_s) >= 0.05
+            )
+            wrong += [f"runs {abs(drift):.1%} too {'fast' if drift > 0 else 'slow'}"] * bool(drift)
+            if wrong:
+                lines.append(f"  {machine.name:<12} {' and '.join(wrong)}")
+        if not lines:
+            return []
+        apart_s = max(errors_s.values()) - min(errors_s.values())
+        return [f"the clocks of the machines differ by up to {apart_s:.1f} s at the failure:", *lines]
 
     def readable(self, text: str) -> str:
         """Replaces addresses and incarnations in a text by the names of machines."""

@@ -24,7 +24,7 @@ class Machine:
         """The machines of all servers of its cluster. None if it has no server."""
         self.wall_offset_s = 0.0
         """Error of the wall clock in seconds."""
-        self._clock_rate = 1.0
+        self.clock_rate = 1.0
         self._true, self._shown = 0.0, 0.0
         """True time and reading of the steady clock when it got its present speed."""
         self._earlier: list[tuple[float, float, float]] = []
@@ -32,16 +32,16 @@ class Machine:
 
     def set_clock_rate(self, rate: float, now: float) -> None:
         """Changes the speed of the clocks at the true time ``now``. See SimulatedLoop.set_clock_rate."""
-        self._earlier.append((self._true, self._shown, self._clock_rate))
-        self._true, self._shown, self._clock_rate = now, self.monotonic(now), rate
+        self._earlier.append((self._true, self._shown, self.clock_rate))
+        self._true, self._shown, self.clock_rate = now, self.monotonic(now), rate
 
     def monotonic(self, now: float) -> float:
         """Returns the reading of the steady clock at the true time ``now``."""
-        return self._shown + (now - self._true) * self._clock_rate
+        return self._shown + (now - self._true) * self.clock_rate
 
     def true_time(self, monotonic: float) -> float:
         """Returns the true time at which the steady clock reads ``monotonic``."""
-        true, shown, rate = self._true, self._shown, self._clock_rate
+        true, shown, rate = self._true, self._shown, self.clock_rate
         for earlier in reversed(self._earlier):
             if monotonic >= shown:
                 break

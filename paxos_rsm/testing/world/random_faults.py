@@ -199,9 +199,10 @@ class Faults:
     def _wrong_clocks(self, victim: Supervised) -> None:
         """Makes the wall clock jump. The steady clock never jumps."""
         machine = victim.machine
+        before_s = machine.wall_offset_s
         offset_s = machine.wall_offset_s = self._scene.random.uniform(-WALL_OFFSET_S, WALL_OFFSET_S)
-        way = "ahead" if offset_s > 0 else "behind"
-        self._scene.note(victim.name, f"has a wall clock that is {abs(offset_s):.0f} s {way}")
+        way, jump = "ahead" if offset_s > 0 else "behind", f"a jump of {offset_s - before_s:+.0f} s"
+        self._scene.note(victim.name, f"has a wall clock that is {abs(offset_s):.0f} s {way}, after {jump}")
 
     def _drift(self, victim: Supervised) -> None:
         drift = self._scene.random.uniform(-DRIFT, DRIFT)

@@ -1,6 +1,8 @@
 """The message of a failure."""
 
 import asyncio
+import re
+import time
 from contextlib import closing
 from math import inf
 from random import Random
@@ -40,6 +42,24 @@ def test_the_call_repeats_all_that_happened():
     call = first[1].removeprefix("repeat it: ")
     assert "seeds=[5], faults=['" in call
     assert eval(call, {"simulate_program": told, "program": None}) == first[:-1]
+
+
+async def trust_the_clocks(world):
+    async def now():
+        return time.time()
+
+    first, second = await asyncio.gather(world.process(now), world.process(now))
+    assert abs(first - second) < 1, f"{abs(first - second):.1f} s"
+
+
+def test_clocks_that_are_wrong_from_the_start_are_named():
+    told = failure_of(trust_the_clocks, seeds=[1], faults=["clocks"], minimize_s=0)
+    apart_s = float(re.search(r"AssertionError: ([\d.]+) s", told)[1])
+    assert "the clocks of the machines differ by up to " in told
+    shown = re.findall(r"  now-[12] +is ([\d.]+) s (ahead|behind)\n", told)
+    first, second = (float(seconds) * (1 if way == "ahead" else -1) for seconds, way in shown)
+    assert abs(first - second) == pytest.approx(apart_s, abs=0.2)
+    assert "clocks of the machines" not in failure_of(fail_late, seeds=[1], faults=[], minimize_s=0)
 
 
 def test_the_smallest_failure_is_told():
