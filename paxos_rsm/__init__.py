@@ -139,7 +139,12 @@ def __getattr__(name: str) -> "Any":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from importlib import import_module
 
-    home = import_module(_HOMES.get(name, "paxos_rsm.client"))
+    try:
+        home = import_module(_HOMES.get(name, "paxos_rsm.client"))
+    except ModuleNotFoundError as error:
+        from paxos_rsm.missing_packages import explained
+
+        raise explained(error) from None
     value = globals()[name] = getattr(home, name)
     return value
 

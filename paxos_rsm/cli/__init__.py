@@ -26,9 +26,11 @@ def main() -> None:
         import click  # noqa: F401
         import rich  # noqa: F401
     except ImportError as error:
+        from paxos_rsm.missing_packages import remedy
+
         missing = error.name or "a module"
         print(
-            f"Error: the command line needs {missing}, which is not installed: pip install 'paxos-rsm[cli]'",
+            f"Error: the command line needs {missing}, which is not installed: {remedy('cli')}",
             file=sys.stderr,
         )
         sys.exit(1)

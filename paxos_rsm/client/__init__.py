@@ -83,7 +83,12 @@ def __getattr__(name: str) -> Any:
     home = next((module for module, names in _MODULES.items() if name in names), None)
     if home is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = globals()[name] = getattr(import_module(f".{home}", __name__), name)
+    try:
+        value = globals()[name] = getattr(import_module(f".{home}", __name__), name)
+    except ModuleNotFoundError as error:
+        from paxos_rsm.missing_packages import explained
+
+        raise explained(error) from None
     return value
 
 

@@ -36,8 +36,10 @@ try:
 except ModuleNotFoundError as error:
     if error.name != "msgspec":
         raise
+    from paxos_rsm.missing_packages import remedy
+
     raise ModuleNotFoundError(
-        "replicated objects need the package `msgspec`: pip install 'paxos-rsm[objects]'", name=error.name
+        f"replicated objects need the package `msgspec`: {remedy('objects')}", name=error.name
     ) from None
 
 __all__ = [

@@ -10,6 +10,7 @@ Use them directly, or derive a class that sets the type of the content or a limi
 ``paxos-rsm cluster --object jobs=app:Jobs,printers=app:Printers`` serves both beside the key-value store.
 """
 
+import paxos_rsm.objects  # noqa: F401  # first, because it says what to do if msgspec is missing
 from paxos_rsm.recipes.coordination import Barrier, RateLimiter, Schedule, Semaphore
 from paxos_rsm.recipes.data import Counter, Map, Ranking, Unique
 from paxos_rsm.recipes.queue import Queue, Taken

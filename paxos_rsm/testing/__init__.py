@@ -10,6 +10,8 @@ Each name is imported on first use, because pytest imports this package in every
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from paxos_rsm.missing_packages import explained
+
 if TYPE_CHECKING:
     from paxos_rsm.local.cluster import LocalCluster, LocalServer
     from paxos_rsm.local.errors import FaultUnavailable, LocalClusterError
@@ -54,7 +56,10 @@ _NAMES = {
 def __getattr__(name: str) -> Any:
     for module, names in _NAMES.items():
         if name in names:
-            return getattr(import_module(module), name)
+            try:
+                return getattr(import_module(module), name)
+            except ModuleNotFoundError as error:
+                raise explained(error) from None
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
