@@ -1,4 +1,4 @@
-"""The stock of a shop, kept by all servers: ``paxos-rsm cluster --machine examples.inventory:Inventory``."""
+"""The stock of a shop, kept by all servers: ``paxos-rsm cluster --object shop=examples.inventory:Inventory``."""
 
 from typing import Annotated
 

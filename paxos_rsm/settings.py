@@ -464,7 +464,9 @@ class ServerConfig:
         "new", OneOf("new", "existing"), "kind of cluster: new, or existing to join a running one"
     )
     machine: str | None = setting(
-        None, check_machine, "state machine, package.module:Class; default: the key-value store"
+        None,
+        check_machine,
+        "state machine that replaces the key-value store, package.module:Class; --object keeps the store",
     )
     log_level: str = setting(
         "info",

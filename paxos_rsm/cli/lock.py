@@ -33,7 +33,8 @@ if TYPE_CHECKING:
 def lock(ctx: click.Context, settings: Settings, name: str, command: tuple[str, ...], ttl: int) -> None:
     """Hold the lock NAME while COMMAND runs, or until Ctrl-C.
 
-    Waits until the lock is free.
+    Waits until the lock is free, so every caller runs COMMAND in turn. For only one run in each interval, see
+    `Schedule` in README.md.
 
     Examples:
       paxos-rsm lock nightly-report ./report.sh       exits with the exit code of report.sh

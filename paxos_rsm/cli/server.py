@@ -123,7 +123,7 @@ def server(
       paxos-rsm server --name n1 --data-dir d1 \\
           --listen-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380 \\
           --initial-cluster n1=http://127.0.0.1:2380,n2=http://127.0.0.1:2382,n3=http://127.0.0.1:2384
-      paxos-rsm server --machine mypackage.counter:Counter
+      paxos-rsm server --object shop=shop:Inventory   your object beside the store
       PAXOS_RSM_NAME=n1 paxos-rsm server --config-file n1.toml
       paxos-rsm server --config-file n1.toml --force-new-cluster    shows what would be lost; add --yes to do it
 

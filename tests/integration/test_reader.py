@@ -18,11 +18,11 @@ from tests.integration.terminal import Terminal, typed
 from tests.integration.waiting import eventually
 from tests.manual import blocks
 
-ENDLESS = re.compile("python examples/worker.py|etcdctl .* watch ")
+ENDLESS = re.compile("python examples/worker.py")
 ELSEWHERE = {"make": "", "etcdctl": "etcdctl", "curl": "curl"}
 """Commands that need other programs, or the whole repository."""
 OWN_CLASS = re.compile(r"class (\w+)\(Replicated\)")
-USED_CLASS = re.compile(r"client\.object\((\w+)\)")
+USED_CLASS = re.compile(r"client\.object\((\w+), \"(\w+)\"\)")
 OUTPUT = re.compile(r"^ *print\(.*\) +# (.*)$", re.MULTILINE)
 
 
@@ -39,7 +39,7 @@ class Reader(Terminal):
         self.classes = {}
         """The modules in which the reader has saved classes of the page, by class."""
         self.served = ""
-        """The class that the servers run, if it is one of these."""
+        """The command that has started the servers."""
         self.printed = ""
         self.names = {"__name__": "page", "print": self.print, "input": lambda _: "yes"}
         self.runner = asyncio.Runner()
@@ -55,14 +55,10 @@ class Reader(Terminal):
 
     def start_cluster(self, line):
         self.stop_cluster()
+        self.served = line
         self.cluster, output = self.start(f"exec {line.partition(' #')[0]} --base-port {self.port}")
         eventually(lambda: "leader: n" in output.read_text() or self.cluster.poll() is not None, "leader")
         assert self.cluster.poll() is None, f"{line}:\n{output.read_text()}"
-
-    def serve(self, name):
-        """Starts a cluster with a class that the reader has saved."""
-        self.start_cluster(f"paxos-rsm cluster --machine {self.classes[name]}:{name}")
-        self.served = name
 
     def stop_cluster(self):
         self.served = ""
@@ -93,8 +89,8 @@ class Reader(Terminal):
     def python(self, block):
         """Runs the block as ``python -m asyncio`` does. It prints what its comments say."""
         used = USED_CLASS.search(block)
-        if used and used[1] in self.classes and used[1] != self.served:
-            self.serve(used[1])
+        if used and used[1] in self.classes and f"{used[2]}=" not in self.served:
+            self.start_cluster(f"paxos-rsm cluster --object {used[2]}={self.classes[used[1]]}:{used[1]}")
         for name in OWN_CLASS.findall(block):
             self.classes[name] = f"own_{name.lower()}"
             (self.folder / f"{self.classes[name]}.py").write_text(block)
@@ -120,7 +116,7 @@ class Reader(Terminal):
         before, found, after = path.read_text().partition("    @command(raises=OutOfStock)\n")
         assert found
         path.write_text(f"{before}{methods}\n{after[after.index('    @query') :]}")
-        self.start_cluster("paxos-rsm cluster --machine examples.inventory:Inventory")
+        self.start_cluster("paxos-rsm cluster --object shop=examples.inventory:Inventory")
 
     def read(self, page):
         for file, language, block in blocks(page):

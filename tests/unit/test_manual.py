@@ -19,8 +19,7 @@ def test_the_shop():
 def test_the_same_shop_with_pysyncobj():
     program = (ROOT / "benchmarks" / "pysyncobj_inventory.py").read_text(encoding="utf-8")
     theirs = program[program.index("class Inventory") :]
-    sources = [theirs, inspect.getsource(Inventory)]
-    assert programs("PYSYNCOBJ.md") == [without_docstrings(source) for source in sources]
+    assert programs("PYSYNCOBJ.md") == [without_docstrings(theirs)]
 
 
 def test_a_smaller_snapshot():
