@@ -11,7 +11,7 @@ import signal
 
 import pytest
 
-from paxos_rsm import AsyncClient
+from paxos_rsm import AsyncClient, Client
 from paxos_rsm.testing import PortHolder
 from tests.integration.conftest import ROOT
 from tests.integration.terminal import Terminal, typed
@@ -41,6 +41,8 @@ class Reader(Terminal):
         self.served = ""
         """The command that has started the servers."""
         self.printed = ""
+        self.clients = []
+        """Clients that the pages leave open. Their threads would outlive the test."""
         self.names = {"__name__": "page", "print": self.print, "input": lambda _: "yes"}
         self.runner = asyncio.Runner()
 
@@ -107,6 +109,8 @@ class Reader(Terminal):
             exec(self.here(block), dict(self.names))
         else:
             self.runner.run(run())
+        if isinstance(self.names.get("client"), Client):
+            self.clients.append(self.names["client"])
         for line in OUTPUT.findall(block):
             assert line in self.printed, f"{line}:\n{self.printed}"
 
@@ -130,6 +134,8 @@ class Reader(Terminal):
                 self.shell(block)
 
     def close(self):
+        for client in self.clients:
+            client.close()
         self.stop_cluster()
         self.runner.close()
         super().close()
