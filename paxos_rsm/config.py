@@ -1,11 +1,12 @@
 """Loads the settings of a server. Later sources win::
 
-    defaults  <  TOML file (--config-file)  <  environment (PAXOS_RSM_*)  <  flags
+    defaults  <  file (--config-file)  <  environment (PAXOS_RSM_*)  <  flags
 
 ``paxos_rsm.settings`` defines the settings. Programs import them from here.
 """
 
 import os
+import re
 import tomllib
 from collections.abc import Mapping
 from pathlib import Path
@@ -53,6 +54,12 @@ CONFIG_FILE_VARIABLE = "PAXOS_RSM_CONFIG_FILE"
 FILE_PREFIX = ENVIRONMENT_PREFIX.lower().replace("_", "-")
 """Before a key in a file that has the name of the variable."""
 
+SERVICE_SETTINGS = Path("/etc/default/paxos-rsm")
+"""The file from which systemd takes the variables of the service."""
+SERVICE_VARIABLES = {"PAXOS_RSM_DATA_DIR": "/var/lib/paxos-rsm"}
+"""The variables that its unit sets before."""
+ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Z_][A-Z0-9_]*)[ \t]*=(.*)$", re.MULTILINE)
+
 KINDS = {bool: "neither on nor off", int: "not a whole number", str: "not a text"}
 """What is wrong with a value of another type."""
 
@@ -68,18 +75,15 @@ def load_config(
     """Loads the configuration of a server from all sources and validates it.
 
     ``flags`` has the names of fields as keys. None, () and an empty text mean that a setting is not given. ``environ``
-    is ``os.environ`` by default. ``file`` is a TOML file, which PAXOS_RSM_CONFIG_FILE may name too. Raises ConfigError,
-    which names the source of an invalid value.
+    is ``os.environ`` by default. ``file`` has TOML or variables, and PAXOS_RSM_CONFIG_FILE may name it too. Raises
+    ConfigError, which names the source of an invalid value.
     """
     if environ is None:
         environ = os.environ
     if file is None and (named := unquoted(environ.get(CONFIG_FILE_VARIABLE, ""))):
         file = Path(named)
     values: dict[str, Any] = {} if file is None else _from_file(file.expanduser())
-    for option in OPTIONS:
-        given = environ.get(option.env, "")
-        if not _is_unset(given):
-            values[option.field] = _checked(option, given, f"environment variable {option.env}")
+    values |= _from_variables(environ, "")
     for name, value in (flags or {}).items():
         if name not in _BY_FIELD:
             raise ConfigError(f"there is no setting {name!r}")
@@ -92,14 +96,52 @@ def load_config(
     return config
 
 
-def _from_file(file: Path) -> dict[str, Any]:
+def _from_variables(variables: Mapping[str, str], where: str) -> dict[str, Any]:
+    return {
+        option.field: _checked(option, given, f"environment variable {option.env}{where}")
+        for option in OPTIONS
+        if not _is_unset(given := variables.get(option.env, ""))
+    }
+
+
+def variables_in(file: Path) -> dict[str, str]:
+    """Reads lines such as ``NAME=value``. Like systemd, it ignores other lines. Raises ConfigError."""
+    return {name: unquoted(value) for name, value in ASSIGNMENT.findall(_text_of(file).replace("\\\n", ""))}
+
+
+def _text_of(file: Path) -> str:
     try:
         with open_text(file) as text:
-            table = tomllib.loads(text.read())
+            return text.read()
     except OSError as error:
         raise ConfigError(f"cannot read the configuration file {file}: {error.strerror}") from None
     except UnicodeDecodeError as error:
         raise ConfigError(f"{file} is not a TOML file, which is in UTF-8: {error}") from None
+
+
+def _from_file(file: Path) -> dict[str, Any]:
+    variables = variables_in(file)
+    has_variables = any(name.startswith(ENVIRONMENT_PREFIX) for name in variables)
+    if os.path.realpath(file) == os.path.realpath(SERVICE_SETTINGS) and (
+        has_variables or not _has_toml(file)
+    ):
+        variables = SERVICE_VARIABLES | variables
+    elif not has_variables or _has_toml(file):
+        return _from_toml(file)
+    named = variables.get(CONFIG_FILE_VARIABLE)
+    return (_from_toml(Path(named).expanduser()) if named else {}) | _from_variables(variables, f" in {file}")
+
+
+def _has_toml(file: Path) -> bool:
+    try:
+        return bool(tomllib.loads(_text_of(file)))
+    except (ValueError, RecursionError):
+        return False
+
+
+def _from_toml(file: Path) -> dict[str, Any]:
+    try:
+        table = tomllib.loads(_text_of(file))
     except (ValueError, RecursionError) as error:  # bad TOML, a number with thousands of digits
         raise ConfigError(f'{file} is not a TOML file: {error}. Write settings as name = "n1"') from None
     values: dict[str, Any] = {}

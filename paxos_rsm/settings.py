@@ -8,6 +8,7 @@ they were restored from. A member id follows from the token, the member's name a
 running cluster (``--initial-cluster-state existing``) gets its ids from there and stores them in its data directory.
 """
 
+import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
@@ -674,7 +675,7 @@ class ServerConfig:
         Earlier releases kept quotes around the value, so their data is in a folder with quotes in its name.
         """
         path = Path(self.data_dir or f"{self.name}.paxos").expanduser()
-        if not self.data_dir or (path / IDENTITY).exists():
+        if not self.data_dir or os.path.exists(path / IDENTITY):
             return path
         quoted = (Path(f"{quote}{self.data_dir}{quote}") for quote in "'\"")
         return next((each for each in quoted if (each / IDENTITY).exists()), path)

@@ -5,15 +5,17 @@ import os
 import struct
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import cache
 from typing import Any
 
 try:
     import fcntl
+    import pwd
     import resource
 except ImportError:  # Windows, where only clients run
-    fcntl = resource = None  # type: ignore[assignment]
+    fcntl = pwd = resource = None  # type: ignore[assignment]
 
 SERVES = hasattr(os, "pwrite")
 """Whether a server can run here."""
@@ -33,6 +35,11 @@ TIME_SLICE_NS = 100_000
 
 PR_SET_DUMPABLE = 4
 """Operation of prctl(2) that says whether a killed process leaves a core dump."""
+
+CAPABILITIES_VERSION = 0x20080522
+"""_LINUX_CAPABILITY_VERSION_3 of capget(2)."""
+KEPT_CAPABILITIES = 1 << 2 | 1 << 10
+"""CAP_DAC_READ_SEARCH and CAP_NET_BIND_SERVICE."""
 
 
 def sync(fd: int) -> None:
@@ -73,9 +80,51 @@ def allocate(fd: int, size: int) -> bool:
     return True
 
 
-def lock_file(fd: int) -> None:
+def lock_file(fd: int, *, shared: bool = False) -> None:
     """Locks an open file until its descriptor is closed. Raises BlockingIOError if another process has the lock."""
-    fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    fcntl.flock(fd, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+
+
+def is_root() -> bool:
+    return hasattr(os, "geteuid") and os.geteuid() == 0
+
+
+def user_name(user: int) -> str:
+    """Returns the name of a user, or the number if there is none."""
+    try:
+        return pwd.getpwuid(user).pw_name
+    except KeyError:
+        return str(user)
+
+
+@contextmanager
+def as_user(user: int, group: int) -> Iterator[None]:
+    """Makes root act as another user in this block. ``group`` is for a user without an account. Raises OSError.
+
+    On Linux, this thread and those that it starts may still read every file and listen on every port. So keys, backups
+    and the program itself need not be readable by that user.
+    """
+    try:
+        account = pwd.getpwuid(user)
+        group, groups = account.pw_gid, os.getgrouplist(account.pw_name, account.pw_gid)
+    except KeyError:
+        groups = [group]
+    import ctypes  # takes some milliseconds, which clients save. The other user may be unable to read it
+
+    with ExitStack() as back:
+        before = os.getgroups(), os.getegid()
+        os.setgroups(groups)
+        back.callback(os.setgroups, before[0])
+        os.setegid(group)
+        back.callback(os.setegid, before[1])
+        os.seteuid(user)
+        back.callback(os.seteuid, 0)
+        header = (ctypes.c_uint32 * 2)(CAPABILITIES_VERSION, 0)
+        sets = (ctypes.c_uint32 * 6)()  # effective, permitted and inheritable: low words, then high words
+        if sys.platform == "linux" and _libc().capget(header, sets) == 0:
+            sets[0] = sets[1] & KEPT_CAPABILITIES
+            _libc().capset(header, sets)
+        yield
 
 
 def memory_bytes() -> int:

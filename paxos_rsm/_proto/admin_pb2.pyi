@@ -7,6 +7,7 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from paxos_rsm._proto import paxos_pb2 as _paxos_pb2
 import builtins as _builtins
 import sys
@@ -415,6 +416,7 @@ class ServerOverview(_message.Message):
     FILE_LOST_AT_MS_FIELD_NUMBER: _builtins.int
     LOST_FILE_FIELD_NUMBER: _builtins.int
     REPAIR_ERROR_FIELD_NUMBER: _builtins.int
+    REFUSED_FIELD_NUMBER: _builtins.int
     error: _builtins.str
     """why it does not answer"""
     at_ms: _builtins.int
@@ -486,6 +488,10 @@ class ServerOverview(_message.Message):
     def lease_clients(self) -> _containers.RepeatedCompositeFieldContainer[Global___LeaseClient]:
         """for the server that asks; answers to clients have them in `queues`"""
 
+    @_builtins.property
+    def refused(self) -> _containers.RepeatedCompositeFieldContainer[Global___RefusedServer]:
+        """at most one for each member, until it accepts a server of that member again"""
+
     def __init__(
         self,
         *,
@@ -523,14 +529,69 @@ class ServerOverview(_message.Message):
         file_lost_at_ms: _builtins.int = ...,
         lost_file: _builtins.str = ...,
         repair_error: _builtins.str = ...,
+        refused: _abc.Iterable[Global___RefusedServer] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["samples", b"samples", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "error", b"error", "file_lost_at_ms", b"file_lost_at_ms", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quota_bytes", b"quota_bytes", "repair_error", b"repair_error", "revision", b"revision", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "error", b"error", "file_lost_at_ms", b"file_lost_at_ms", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quota_bytes", b"quota_bytes", "refused", b"refused", "repair_error", b"repair_error", "revision", b"revision", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ServerOverview: _TypeAlias = ServerOverview  # noqa: Y015
+
+@_typing.final
+class RefusedServer(_message.Message):
+    """A server that has connected as a member, and was refused because of its data directory."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    class _Cause:
+        ValueType = _typing.NewType("ValueType", _builtins.int)
+        V: _TypeAlias = ValueType  # noqa: Y015
+
+    class _CauseEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[RefusedServer._Cause.ValueType], _builtins.type):
+        DESCRIPTOR: _descriptor.EnumDescriptor
+        CAUSE_UNSPECIFIED: RefusedServer._Cause.ValueType  # 0
+        CAUSE_COPY: RefusedServer._Cause.ValueType  # 1
+        """a copy of the member's directory"""
+        CAUSE_UNKNOWN_DIRECTORY: RefusedServer._Cause.ValueType  # 2
+        """the directory was wiped or replaced"""
+        CAUSE_IN_USE: RefusedServer._Cause.ValueType  # 3
+        """another process of the member is still connected"""
+
+    class Cause(_Cause, metaclass=_CauseEnumTypeWrapper): ...
+    CAUSE_UNSPECIFIED: RefusedServer.Cause.ValueType  # 0
+    CAUSE_COPY: RefusedServer.Cause.ValueType  # 1
+    """a copy of the member's directory"""
+    CAUSE_UNKNOWN_DIRECTORY: RefusedServer.Cause.ValueType  # 2
+    """the directory was wiped or replaced"""
+    CAUSE_IN_USE: RefusedServer.Cause.ValueType  # 3
+    """another process of the member is still connected"""
+
+    MEMBER_ID_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
+    BOOT_COUNT_FIELD_NUMBER: _builtins.int
+    AGE_MS_FIELD_NUMBER: _builtins.int
+    member_id: _builtins.int
+    cause: Global___RefusedServer.Cause.ValueType
+    boot_count: _builtins.int
+    """of the refused server"""
+    age_ms: _builtins.int
+    def __init__(
+        self,
+        *,
+        member_id: _builtins.int = ...,
+        cause: Global___RefusedServer.Cause.ValueType = ...,
+        boot_count: _builtins.int = ...,
+        age_ms: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["age_ms", b"age_ms", "boot_count", b"boot_count", "cause", b"cause", "member_id", b"member_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RefusedServer: _TypeAlias = RefusedServer  # noqa: Y015
 
 @_typing.final
 class Samples(_message.Message):

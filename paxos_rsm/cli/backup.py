@@ -21,6 +21,7 @@ import click
 from paxos_rsm.cli.answers import print_values
 from paxos_rsm.cli.failures import Failure, describe
 from paxos_rsm.cli.options import DURATION, Settings, UserPath, WholeRange, option, subcommand
+from paxos_rsm.cli.service import as_owner
 from paxos_rsm.cli.snapshot import restore_to, save_from_any
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import PaxosRsmError
@@ -28,6 +29,7 @@ from paxos_rsm.units import human_bytes
 
 NAME = re.compile(r"paxos-(\d{8}T\d{6}Z)-r\d+\.db")
 TIME = "%Y%m%dT%H%M%SZ"
+LOCK_NAME = "LOCK"
 RETRY_S = 60.0
 """Seconds between a failed backup and the next attempt."""
 
@@ -61,7 +63,7 @@ def backup(settings: Settings, directory: Path, every_s: float | None, keep: int
     With --every, a failure is reported on stderr, and the next attempt follows after a minute.
     """
     if every_s is None:
-        _save_and_test(settings, directory, keep)
+        _save_as_owner(settings, directory, keep)
         return
     click.echo(f"saving a backup every {every_s:g} s, until Ctrl-C", err=True)
     with suppress(KeyboardInterrupt):
@@ -69,7 +71,7 @@ def backup(settings: Settings, directory: Path, every_s: float | None, keep: int
             time.sleep(_pause_s(directory, every_s))
             try:
                 settings.prepare_endpoints()  # logs in again, and reads new certificates
-                _save_and_test(settings, directory, keep)
+                _save_as_owner(settings, directory, keep)
             except (PaxosRsmError, click.ClickException, OSError) as error:
                 click.echo(f"Error: {describe(error)}", err=True)
                 time.sleep(min(every_s, RETRY_S))
@@ -87,6 +89,14 @@ def _pause_s(directory: Path, every_s: float) -> float:
 
 def _backups(directory: Path) -> list[Path]:
     return [path for path in directory.glob("paxos-*.db") if NAME.fullmatch(path.name)]
+
+
+def _save_as_owner(settings: Settings, directory: Path, keep: int | None) -> None:
+    from paxos_rsm.storage.owners import check_owners
+
+    with as_owner(directory, LOCK_NAME):
+        check_owners(directory, what="directory for backups")
+        _save_and_test(settings, directory, keep)
 
 
 def _save_and_test(settings: Settings, directory: Path, keep: int | None) -> None:
@@ -117,7 +127,7 @@ def _alone_in(directory: Path) -> Iterator[Path]:
 
     unfinished = directory / "unfinished"
     try:
-        lock = RealFiles().lock(str(directory / "LOCK"), b"%d\n" % os.getpid())
+        lock = RealFiles().lock(str(directory / LOCK_NAME), b"%d\n" % os.getpid())
     except BlockingIOError:
         raise Failure(f"another backup into {directory} is in progress; nothing was changed") from None
     with contextlib.closing(lock):

@@ -18,7 +18,7 @@ from paxos_rsm.cli.failures import describe
 from paxos_rsm.client.endpoints import Endpoint
 from paxos_rsm.client.members import status_of
 from paxos_rsm.errors import ClientError, Unavailable
-from paxos_rsm.server.problems import CLOCKS_S, REMEDIES, differences, problems_of
+from paxos_rsm.server.problems import CLOCKS_S, OUT_OF_DATE, REMEDIES, RENEW, differences, problems_of
 
 
 class ClusterReport(NamedTuple):
@@ -36,18 +36,20 @@ async def ask_cluster(endpoints: Sequence[str], timeout_s: float) -> ClusterRepo
     answered = [endpoint for endpoint in answers if endpoint not in errors]
     overviews: list[pb.OverviewResponse] = [answers[endpoint] for endpoint in answered]
     if not overviews:
-        return await _ask_without_user(endpoints, errors, timeout_s)
-    # A server that is cut off from others knows less than they do.
-    overview = max(overviews, key=lambda each: len(_answering(each.servers)))
+        return await ask_without_user(endpoints, errors, timeout_s)
+    mixed = list(
+        _different_clusters(
+            (endpoint, server.status)
+            for endpoint, each in zip(answered, overviews, strict=True)
+            for server in _answering(each.servers)
+            if server.status.name == each.asked
+        )
+    )
+    overview = _merged(overviews)
     return ClusterReport(
         overview,
         [
-            *_different_clusters(
-                (endpoint, server.status)
-                for endpoint, each in zip(answered, overviews, strict=True)
-                for server in _answering(each.servers)
-                if server.status.name == each.asked
-            ),
+            *mixed,
             *overview.problems,
             # Servers of older versions do not compare the members.
             *(each for each in differences(overview.servers) if each not in overview.problems),
@@ -76,18 +78,45 @@ def _different_clusters(statuses: Iterable[tuple[str, pb.StatusResponse]]) -> It
         yield pb.Problem(critical=True, text=text, remedy=DIFFERENT_CLUSTERS_REMEDY)
 
 
+def _merged(overviews: Sequence[pb.OverviewResponse]) -> pb.OverviewResponse:
+    """Returns the overview with most answers, completed by the reports of members that its server cannot reach."""
+    best = max(overviews, key=lambda each: len(_answering(each.servers)))
+    reports = {
+        (server.status.cluster_id, server.status.member_id): server
+        for each in overviews
+        for server in _answering(each.servers)
+    }
+    cluster_id = max((server.status.cluster_id for server in best.servers), default=0)
+    # A link that fails at a certificate says more than the report of its other end.
+    cut_off = [
+        server
+        for server in best.servers
+        if server.error
+        and (cluster_id, server.status.member_id) in reports
+        and not OUT_OF_DATE.search(server.error)
+    ]
+    for server in cut_off:
+        server.CopyFrom(reports[cluster_id, server.status.member_id])
+    if cut_off:
+        best.ClearField("problems")
+        best.problems.extend(problems_of(best.servers))
+    return best
+
+
 def _own_clock(overview: pb.OverviewResponse, asked_ms: int) -> Iterator[pb.Problem]:
-    for server in overview.servers:
-        if server.status.name == overview.asked:
-            # It answered at some time between the question and now.
-            differs_ms = max(asked_ms - server.at_ms, server.at_ms - _now_ms())
-            if differs_ms > 1000 * CLOCKS_S:
-                yield pb.Problem(
-                    alert="PaxosClocksDiffer",
-                    text=f"the clock of this machine differs by {differs_ms / 1000:.0f} s from that of "
-                    f"{overview.asked}",
-                    remedy=REMEDIES["PaxosClocksDiffer"],
-                )
+    """Yields a problem if this machine's clock agrees with that of no server."""
+    # They answered at some time between the question and now.
+    differences_ms = {
+        server.status.name: max(asked_ms - server.at_ms, server.at_ms - _now_ms())
+        for server in _answering(overview.servers)
+    }
+    name = overview.asked
+    if name in differences_ms and min(differences_ms.values()) > 1000 * CLOCKS_S:
+        yield pb.Problem(
+            alert="PaxosClocksDiffer",
+            text=f"the clock of this machine differs by {differences_ms[name] / 1000:.0f} s from that of {name}",
+            remedy=REMEDIES["PaxosClocksDiffer"],
+        )
 
 
 def _unreachable(
@@ -107,14 +136,16 @@ def _unreachable(
         if endpoint.removeprefix("https://") not in addresses:
             yield pb.Problem(
                 text=f"{endpoint} does not answer this machine: {_reason(endpoint, error)}",
-                remedy="Check the address, and the network between this machine and the server",
+                remedy=RENEW
+                if OUT_OF_DATE.search(str(error))
+                else "Check the address, and the network between this machine and the server",
             )
 
 
 # ---- without an overview ---------------------------------------------------------------------------------
 
 
-async def _ask_without_user(
+async def ask_without_user(
     endpoints: Sequence[str], refusals: Mapping[str, ClientError], timeout_s: float
 ) -> ClusterReport:
     """Asks for the status, which needs no user: without a leader, no user can log in."""
@@ -130,6 +161,8 @@ async def _ask_without_user(
             text=f"no server answers ({reasons})",
             remedy="Start a server there, remove the cause, or give other --endpoints",
         )
+        if OUT_OF_DATE.search(reasons):
+            nothing.text, nothing.remedy = f"this machine cannot connect to any server ({reasons})", RENEW
         return ClusterReport(pb.OverviewResponse(), [nothing])
     now_ms = _now_ms()
     servers = [
@@ -151,7 +184,8 @@ async def _ask_without_user(
                 remedy="Log in with --user to check the rest",
             )
         )
-    return ClusterReport(pb.OverviewResponse(servers=servers), problems)
+    asked = _answering(servers)[0].status.name
+    return ClusterReport(pb.OverviewResponse(asked=asked, servers=servers, problems=problems), problems)
 
 
 def _errors(answers: Mapping[str, Message | ClientError]) -> dict[str, ClientError]:

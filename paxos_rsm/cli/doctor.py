@@ -1,7 +1,10 @@
 """``paxos-rsm doctor``: says what is wrong with a cluster, a data directory or a machine, and what to do."""
 
 import asyncio
+import re
+import shlex
 from collections.abc import Sequence
+from copy import copy
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,6 +19,8 @@ from paxos_rsm.cli.output import print_json, print_table
 if TYPE_CHECKING:
     from paxos_rsm._proto import admin_pb2 as pb
     from paxos_rsm.cli.cluster_check import ClusterReport
+
+CLIENT_COMMAND = re.compile(r"(?<=`)paxos-rsm (status|member|compaction|backup)\b[^`]*(?=`)")
 
 
 @subcommand("doctor")
@@ -103,7 +108,7 @@ def doctor(
     urgency = {alert: number for number, alert in enumerate(REMEDIES)}
     # A newer server may know further alerts.
     problems.sort(key=lambda each: (not each.critical, urgency.get(each.alert, len(urgency))))
-    _show(settings, problems, checked, sound)
+    _show(settings, [_as_typed(each, ctx) for each in problems], checked, sound)
     if bundle is not None:
         from paxos_rsm.cli.support_bundle import of_logs, of_machine, write_bundle
 
@@ -131,6 +136,28 @@ def _has_endpoints(ctx: click.Context) -> bool:
     """Whether the user has given ``--endpoints`` or its variable."""
     sources = {each.get_parameter_source("endpoints") for each in (ctx, ctx.find_root())}
     return not sources <= {None, ParameterSource.DEFAULT}
+
+
+def _as_typed(problem: "pb.Problem", ctx: click.Context) -> "pb.Problem":
+    """Adds the options with which the user has reached the cluster to the commands in the remedy, except a password."""
+    settings = ctx.ensure_object(Settings)
+    values = {
+        "endpoints": ("--endpoints", ",".join(settings.urls)),
+        "ca_file": ("--cacert", settings.ca_file),
+        "cert_file": ("--cert", settings.cert_file),
+        "key_file": ("--key", settings.key_file),
+        "user": ("--user", settings.user),
+    }
+    words = [
+        word
+        for name, option in values.items()
+        if ParameterSource.COMMANDLINE in {each.get_parameter_source(name) for each in (ctx, ctx.find_root())}
+        for word in option
+    ]
+    completed = copy(problem)
+    if words:
+        completed.remedy = CLIENT_COMMAND.sub(lambda found: f"{found[0]} {shlex.join(words)}", problem.remedy)
+    return completed
 
 
 def _show(

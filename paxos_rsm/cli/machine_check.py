@@ -13,9 +13,11 @@ from paxos_rsm import system
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.certificates import end_of
 from paxos_rsm.cli.failures import BadInput, describe
+from paxos_rsm.cli.service import as_owner
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError
 from paxos_rsm.server.problems import REMEDIES, problems_of
-from paxos_rsm.storage.files import RealFiles
+from paxos_rsm.storage.dry_files import DryFiles
+from paxos_rsm.storage.owners import check_owners, chown_command, foreign_files
 from paxos_rsm.storage.verify import Verdict, verify
 
 SYNCS = 100
@@ -27,9 +29,10 @@ DESCRIPTORS_MIN = 4096
 
 def check_directory(directory: Path) -> list[pb.Problem]:
     """Checks the files of a data directory, and the space on its disk. Changes nothing. Raises BadInput."""
-    problems = _space(directory) if directory.is_dir() else []
+    problems = _owners(directory) + _space(directory) if directory.is_dir() else []
     try:
-        report = verify(RealFiles(), directory)
+        check_owners(directory, os.R_OK)
+        report = verify(DryFiles(), directory)
     except DirectoryUnusable as error:
         raise BadInput(describe(error)) from None
     except DirectoryLocked:
@@ -47,13 +50,17 @@ def check_directory(directory: Path) -> list[pb.Problem]:
             name = report.identity.name if report.identity is not None else "NAME"
             remedy = f"Replace the member (`paxos-rsm member replace {name}`), and start its server again"
         text = f"{directory} is damaged{where}: {'; '.join(report.meaning)}"
+        if report.identity is not None and report.identity.refusal:
+            text = f"the cluster has refused {directory} as a copy, so no server starts on it"
+            remedy += ". If the cluster has no leader, start the old leader first"
         problems.append(pb.Problem(critical=is_refused, text=text, remedy=remedy))
     return problems
 
 
 def check_machine(directory: Path) -> list[pb.Problem]:
     """Checks whether a server would run well here, with its data in ``directory``. Raises OSError."""
-    problems = _judged(str(directory), sync_p99_us=sync_p99_us(directory)) + _space(directory)
+    with as_owner(directory):
+        problems = _judged(str(directory), sync_p99_us=sync_p99_us(directory)) + _space(directory)
     system.raise_descriptor_limit()  # as a server does
     limit = system.descriptor_limit()
     if limit < DESCRIPTORS_MIN:
@@ -84,6 +91,20 @@ def sync_p99_us(directory: Path) -> int:
             system.sync_data(file.fileno())
             took.append((time.perf_counter_ns() - began) // 1000)
     return sorted(took)[len(took) * 99 // 100]
+
+
+def _owners(directory: Path) -> list[pb.Problem]:
+    """Finds files that the owner of the directory cannot use. Root could read them, and would not notice."""
+    user = directory.stat().st_uid if system.is_root() else 0
+    for path, owner in foreign_files(directory, user) if user else ():
+        name = system.user_name(user)
+        text = f"{path} belongs to the user {system.user_name(owner)}, and {directory} to {name}"
+        return [
+            pb.Problem(
+                text=text, remedy=f"If the service's user is {name}, run {chown_command(directory, user)}"
+            )
+        ]
+    return []
 
 
 def _space(directory: Path) -> list[pb.Problem]:

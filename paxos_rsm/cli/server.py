@@ -15,8 +15,9 @@ import click
 
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import SectionOption, UserPath, option, subcommand
+from paxos_rsm.cli.service import as_owner, repair_config
 from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
-from paxos_rsm.errors import ConfigError
+from paxos_rsm.errors import ConfigError, DirectoryLocked
 from paxos_rsm.settings import IDENTITY
 
 TUNING_SECTION = "Tuning (the same on every member)"
@@ -91,11 +92,16 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
 
 @subcommand("server", connects=False)
 @server_options(lambda option: True, environment=False)
-@option("--config-file", "TOML file with any of these settings.", UserPath(), allow_from_autoenv=False)
+@option(
+    "--config-file",
+    "File with any of these settings: TOML, or variables as in /etc/default/paxos-rsm.",
+    UserPath(),
+    allow_from_autoenv=False,
+)
 @option(
     "--force-new-cluster",
     "If a majority of the members is lost for good: continue as a cluster of one with this server's data. "
-    "Without --yes, only shows what would be lost.",
+    "Without --yes, only shows what would be lost. Without other settings, uses those of the service.",
     allow_from_autoenv=False,
 )
 @option("--yes", "Confirm --force-new-cluster.", allow_from_autoenv=False)
@@ -128,7 +134,8 @@ def server(
       paxos-rsm server --config-file n1.toml --force-new-cluster    shows what would be lost; add --yes to do it
 
     Every option can also be set in a TOML file (by its name without the leading dashes) and as an environment variable
-    (PAXOS_RSM_DATA_DIR). Options override the environment, and the environment overrides the file.
+    (PAXOS_RSM_DATA_DIR). Options override the environment, and the environment overrides the file. Started by root,
+    the server acts as the owner of its data directory.
     """
     if until_stdin_closes:
         threading.Thread(target=_end_with_stdin, name="stdin", daemon=True).start()
@@ -137,7 +144,25 @@ def server(
     for each in OPTIONS:
         if flags.get(each.field) == "":  # the variable of a script may be unset
             click.echo(f"Warning: --{each.flag} is empty and has no effect", err=True)
-    config = load_config(flags, os.environ, config_file)
+    if force_new_cluster:
+        config = repair_config(flags, config_file, needs_data=True)
+    else:
+        config = load_config(flags, os.environ, config_file)
+    # Imported here because help and usage errors do not need the server.
+    from paxos_rsm.server.app import run_server
+    from paxos_rsm.storage.owners import check_owners
+
+    with as_owner(config.directory):
+        check_owners(config.directory)
+        _check_first_start(config, require_initial_cluster)
+        if force_new_cluster:
+            _force(config, yes)
+        code = run_server(config)
+    if code:
+        raise click.exceptions.Exit(code)
+
+
+def _check_first_start(config: ServerConfig, require_initial_cluster: bool) -> None:
     directory = config.directory
     inside = [] if (directory / IDENTITY).exists() else sorted(directory.glob(f"*/{IDENTITY}"))
     if inside:
@@ -150,30 +175,31 @@ def server(
             "PAXOS_RSM_INITIAL_CLUSTER (under systemd in /etc/default/paxos-rsm). For a cluster of one, name only this "
             f"server: {config.name}={config.peer_url}"
         )
-    # Imported here because help and usage errors do not need the server.
-    from paxos_rsm.server.app import run_server
-
-    if force_new_cluster:
-        _force(config, yes)
-    code = run_server(config)
-    if code:
-        raise click.exceptions.Exit(code)
 
 
 def _force(config: ServerConfig, yes: bool) -> None:
     """Makes the server the only member of a new cluster. Without ``yes``, changes nothing and raises Failure."""
     from paxos_rsm.server.app import choose_machine
     from paxos_rsm.server.forcing import Survivor
+    from paxos_rsm.storage.dry_files import DryFiles
     from paxos_rsm.storage.files import RealFiles
+    from paxos_rsm.storage.identity import NEXT_IDENTITY_NAME
 
-    with Survivor(config, RealFiles(), secrets.randbits) as survivor:
+    is_decided = yes or (config.directory / NEXT_IDENTITY_NAME).exists()  # by a command that was interrupted
+    try:
+        survivor = Survivor(config, RealFiles() if is_decided else DryFiles(), secrets.randbits)
+    except DirectoryLocked as error:
+        raise Failure(
+            f"{str(error).rpartition('. ')[0]}. Stop that server, then repeat this command"
+        ) from None
+    with survivor:
         if survivor.is_alone:
             # Not an error, so that a supervisor can restart the server with the same flags.
             click.echo(
                 f"{survivor.path} is already a cluster of one: --force-new-cluster changes nothing", err=True
             )
             return
-        for sentence in survivor.loss.describe(survivor.path):
+        for sentence in (*survivor.warnings(), *survivor.loss.describe(survivor.path)):
             click.echo(sentence, err=True)
         if not yes:
             raise Failure(
@@ -181,7 +207,11 @@ def _force(config: ServerConfig, yes: bool) -> None:
                 "add --yes"
             )
         identity = survivor.force(choose_machine(config))
-    click.echo(f"done: {survivor.path} now belongs to the new cluster {identity.cluster_id:x}", err=True)
+    click.echo(
+        f"done: {survivor.path} now belongs to the new cluster {identity.cluster_id:x}. This process is its server. "
+        "To let the service take over, press Ctrl-C and start the service",
+        err=True,
+    )
 
 
 def _end_with_stdin() -> None:

@@ -28,7 +28,8 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import Settings, UserPath, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.server import server_options
-from paxos_rsm.config import ServerConfig, load_config
+from paxos_rsm.cli.service import as_owner, repair_config
+from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ClientError, Unavailable
 from paxos_rsm.units import human_bytes
 
@@ -284,7 +285,7 @@ def _show_status(
 @server_options(lambda option: option.field in MEMBER_OPTIONS, environment=False)
 @option(
     "--config-file",
-    "TOML file of the server. Only the settings above are used.",
+    "Settings of the server, such as /etc/default/paxos-rsm. Only those above are used.",
     UserPath(),
     allow_from_autoenv=False,
 )
@@ -310,7 +311,8 @@ def restore(
 
     The member belongs to a new cluster, which starts with the state in FILE. Needs no running server. The directory
     must be empty or must not exist. If FILE is damaged, nothing is changed. Run this command for every member of
-    --initial-cluster, with the same FILE and options, before you start any of them.
+    --initial-cluster, with the same FILE and options, before you start any of them. Run by root, it writes as the
+    owner of the directory.
 
     FILE may also be a backup of etcd 3.4 to 3.6, or the database of a stopped member, member/snap/db.
 
@@ -327,7 +329,7 @@ def restore(
         raise click.UsageError(
             "--bump-revision and --mark-compacted must be used together: the skipped revisions do not exist"
         )
-    config = load_config(flags, os.environ, config_file)
+    config = repair_config(flags, config_file, needs_data=False)
     _show_restored(settings, config, file, *restore_to(config, file, bump_revision or 0))
 
 
@@ -335,9 +337,12 @@ def restore_to(config: ServerConfig, file: Path, bump: int = 0) -> tuple[int, in
     """Creates the data directory. Returns the IDs of cluster and member, and the initial state."""
     from paxos_rsm.storage.etcd_backup import is_etcd_backup
     from paxos_rsm.storage.files import RealFiles
+    from paxos_rsm.storage.owners import check_owners
     from paxos_rsm.storage.restore import restore_directory
 
-    with opened(file) as source:
+    # The backup is opened first, because the directory's owner may not be allowed to.
+    with opened(file) as source, as_owner(config.directory):
+        check_owners(config.directory)
         identity, initial = restore_directory(
             RealFiles(),
             config.directory,

@@ -8,9 +8,10 @@ import os
 import signal
 import sys
 from base64 import b64encode
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
+from functools import partial
 from io import TextIOWrapper
 from typing import TYPE_CHECKING
 
@@ -56,7 +57,7 @@ def top(settings: Settings, once: bool, interval_s: float) -> None:
     if not console.is_terminal:
         console.width = TABLE_WIDTH_PIPED
     if settings.write_out == "json" or once or not console.is_terminal or console.is_dumb_terminal:
-        overview = run(settings, lambda client: client.overview())
+        overview = run(settings, lambda client: _overview(settings, client))
         if settings.write_out == "json":
             print_json(_plain(asdict(overview)))
         else:
@@ -64,6 +65,22 @@ def top(settings: Settings, once: bool, interval_s: float) -> None:
         return
     with suppress(KeyboardInterrupt):
         asyncio.run(_show(settings, console, interval_s))
+
+
+async def _overview(settings: Settings, client: "AsyncClient") -> "Overview":
+    """Asks for the overview. A login needs a leader, so without one it returns what servers tell everybody."""
+    try:
+        return await client.overview()
+    except (Unavailable, DeadlineExceeded):
+        if not settings.user:
+            raise
+        from paxos_rsm.cli.cluster_check import ask_without_user
+        from paxos_rsm.client.overview import overview_of
+
+        report = await ask_without_user(settings.endpoints, {}, settings.dial_timeout_s)
+        if not report.overview.servers:
+            raise
+        return overview_of(report.overview, settings.endpoints)
 
 
 def _plain(value: object) -> object:
@@ -80,9 +97,9 @@ def _plain(value: object) -> object:
 
 async def _show(settings: Settings, console: Console, interval_s: float) -> None:
     async with connected(settings) as client:
-        screen = _Screen(console, await client.overview())
+        screen = _Screen(console, await _overview(settings, client))
         with _pressed_keys(screen.press), Live(console=console, screen=True, auto_refresh=False) as live:
-            polling = asyncio.create_task(screen.poll(client, interval_s))
+            polling = asyncio.create_task(screen.poll(partial(_overview, settings, client), interval_s))
             polling.add_done_callback(lambda _: screen.changed.set())
             try:
                 while not (screen.has_ended or polling.done()):
@@ -128,12 +145,12 @@ class _Screen:
             self._slowest_first = not self._slowest_first
         self.changed.set()
 
-    async def poll(self, client: "AsyncClient", interval_s: float) -> None:
+    async def poll(self, ask: "Callable[[], Awaitable[Overview]]", interval_s: float) -> None:
         """Updates the overview until it is cancelled. Raises ClientError if a server refuses it."""
         while True:
             await asyncio.sleep(interval_s)
             try:
-                self._overview = await client.overview()
+                self._overview = await ask()
                 self._trouble = ""
             except (Unavailable, DeadlineExceeded) as error:
                 self._trouble = f"this overview is old: {describe(error)}"

@@ -1,5 +1,6 @@
 """``paxos-rsm verify DIR``: checks a data directory without a server, with `paxos_rsm.storage.verify`."""
 
+import os
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -35,12 +36,14 @@ def verify(ctx: click.Context, settings: Settings, directory: Path) -> None:
     Exits with 0 if everything the server needs is intact, with 1 if any of it is damaged, and with 3 if there is no
     data directory or a server is using it.
     """
-    from paxos_rsm.storage.files import RealFiles
+    from paxos_rsm.storage.dry_files import DryFiles
+    from paxos_rsm.storage.owners import check_owners
     from paxos_rsm.storage.verify import Verdict
     from paxos_rsm.storage.verify import verify as verify_directory
 
     try:
-        report = verify_directory(RealFiles(), directory)
+        check_owners(directory, os.R_OK)
+        report = verify_directory(DryFiles(), directory)
     except (DirectoryUnusable, DirectoryLocked) as error:
         raise BadInput(describe(error)) from None
     if settings.write_out == "json":

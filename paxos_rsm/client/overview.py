@@ -3,6 +3,7 @@
 Any server can answer, because it asks the others. The classes have the fields of the messages in admin.proto.
 """
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
@@ -225,19 +226,29 @@ async def ask_overview(core: Core, timeout_s: float) -> Overview:
         core.calls.ring.failed()
         with suppress(Unavailable):
             answer = max(answer, await _ask(core, timeout_s), key=_answering)
-    members = {
+    members = _members(answer)
+    if members:
+        core.use_members(members.values())
+    return overview_of(answer, core.given)
+
+
+def _members(answer: pb.OverviewResponse) -> dict[int, Member]:
+    return {
         each.member_id: Member(
             each.member_id, each.name, (each.peer_url,), tuple(each.client_urls), each.learner
         )
         for server in answer.servers
         for each in server.status.members
     }
-    if members:
-        core.use_members(members.values())
+
+
+def overview_of(answer: pb.OverviewResponse, given: Sequence[str]) -> Overview:
+    """Converts the answer of one of the ``given`` endpoints."""
+    members = _members(answer)
 
     def made_server(server: pb.ServerOverview) -> ServerOverview:
         member = members.get(server.status.member_id)
-        usable = advertised(member.client_urls, core.given) if member is not None else ()
+        usable = advertised(member.client_urls, given) if member is not None else ()
         return made_of(
             ServerOverview,
             server,

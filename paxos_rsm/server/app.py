@@ -19,6 +19,7 @@ import gc
 import logging
 import os
 import secrets
+import shlex
 import signal
 import sys
 from collections.abc import Callable, Mapping
@@ -43,7 +44,7 @@ from paxos_rsm.server.health import HealthService
 from paxos_rsm.server.http_server import HttpServer
 from paxos_rsm.server.joining import publish_addresses
 from paxos_rsm.server.listening import client_server, require_free, watch_descriptors
-from paxos_rsm.server.logging import configure_logging
+from paxos_rsm.server.logging import configure_logging, waiting_for
 from paxos_rsm.server.lone_founder import give_way, must_give_way
 from paxos_rsm.server.machine_code import MachineCode, users_machines
 from paxos_rsm.server.machine_loading import check_machine, check_source, load_machine, load_store
@@ -178,7 +179,8 @@ class Server:
         if self._code is not None:
             await asyncio.to_thread(self._code.write, stopped=False)
             self._replica.file_watch.after_repair = partial(self._code.write, stopped=False)
-        await self._replica.start()
+        with waiting_for("the state to be loaded, and the log after it to be executed"):
+            await self._replica.start()
         self._etcd.start()
         await self._grpc.start()
         await self._http.listen(config.listen_http_urls, http_tls)
@@ -212,7 +214,8 @@ class Server:
         self.config = await prepared(config, self._host.files)
         opening = asyncio.ensure_future(asyncio.to_thread(self._open_directory))
         try:
-            self._directory = await asyncio.shield(opening)
+            with waiting_for(f"the log in {config.directory} to be read"):
+                self._directory = await asyncio.shield(opening)
         except asyncio.CancelledError:
             # The thread cannot be stopped, and the directory that it opens must be closed.
             self._directory = await opening
@@ -271,7 +274,9 @@ class Server:
         described = [session_service.SERVICE, admin_service.SERVICE, health.SERVICE, *ours]
         admin = AdminService(replica, machine, config, identity, etcd.identities)
         samples = self._samples = Samples(replica, config.directory, etcd.methods)
-        overview = Overview(admin, replica, etcd, samples, self._certificate_ends, slow.latest)
+        overview = Overview(
+            admin, replica, etcd, samples, self._certificate_ends, slow.latest, replica.network.turned_away
+        )
         methods = {
             **self._sessions.methods(),
             **etcd.methods,
@@ -461,7 +466,7 @@ def run_server(
     except Exception as error:
         if not isinstance(error, PaxosRsmError | MemoryError):
             log.error("stopped by a bug", exc_info=error)
-        _say_error(error)
+        _say_error(error, config.name)
         return 1
     return 0
 
@@ -517,7 +522,7 @@ async def _serve(config: ServerConfig, files: FileSystem, tell: Callable[[bool],
     except TimeoutError:
         log.error("the server did not stop in time; ending the process")
         if failure is not None:
-            _say_error(failure)
+            _say_error(failure, config.name)
         sys.stderr.flush()
         # A thread that waits for a disk cannot be ended, and the interpreter would wait for it.
         os._exit(1)
@@ -534,8 +539,11 @@ def _end(loop: asyncio.AbstractEventLoop, ending: asyncio.Event, number: signal.
     ending.set()
 
 
-def _say_error(error: BaseException) -> None:
-    text = " ".join(str(error).split())
+def _say_error(error: BaseException, name: str) -> None:
+    # The storage does not know the name of its member.
+    text = " ".join(str(error).split()).replace(
+        "member replace NAME`", f"member replace {shlex.quote(name)}`"
+    )
     if isinstance(error, MemoryError):  # too little was left to describe it
         text = "out of memory"
     elif not isinstance(error, PaxosRsmError):

@@ -20,6 +20,7 @@ from paxos_rsm.replica.founding import recovered_node
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.replica_settings import ReplicaSettings
 from paxos_rsm.server.joining import check_founder, first_members
+from paxos_rsm.server.logging import waiting_for
 from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.steady_clock import HAS_STEADY_CLOCK
 from paxos_rsm.storage.base import LogWriter
@@ -127,7 +128,8 @@ async def _make_node(tuning: Tuning, directory: DataDirectory, machine: StateMac
             "platform does not have; set it to 0"
         )
     chance = random.Random(secrets.randbits(64))
-    node = await asyncio.to_thread(recovered_node, directory, machine, settings, chance)
+    with waiting_for(f"the snapshots in {directory.path} to be checked"):
+        node = await asyncio.to_thread(recovered_node, directory, machine, settings, chance)
     _check_unreadable(node, directory)
     return node
 

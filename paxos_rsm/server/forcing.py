@@ -80,7 +80,7 @@ class Survivor:
     """The data directory of the remaining server. Use it in a ``with`` block, which holds the directory's lock."""
 
     def __init__(self, config: ServerConfig, files: FileSystem, draw_bits: DrawBits) -> None:
-        """Opens the directory and changes nothing.
+        """Opens the directory as a server does, which counts as a start. ``DryFiles`` prevent that.
 
         Raises DirectoryUnusable, SnapshotDamaged, or another StorageError of :meth:`DataDirectory.open`.
         """
@@ -175,6 +175,21 @@ class Survivor:
                 if m.incarnation != me.incarnation and m.member_id != me.member_id
             ),
         )
+
+    def warnings(self) -> Iterator[str]:
+        """Yields the signs that this is the wrong server, or that it has the wrong settings."""
+        identity, config = self._directory.identity, self._config
+        if identity.refusal:
+            yield (
+                "Warning: the cluster has refused this directory as a copy, so another member had newer data. "
+                "Continue with that member if its disk can be read."
+            )
+        me = self.configuration.by_member_id(identity.member_id)
+        if me is not None and me.peer_url != config.peer_url:
+            yield (
+                f"Warning: the peer URL of this member changes from {me.peer_url} to {config.peer_url}. To keep it, "
+                "give the server's usual settings."
+            )
 
     def force(self, machine: StateMachine) -> Identity:
         """Starts a new cluster in the directory. Raises MachineFailed, LogIOError or DiskFull."""

@@ -15,10 +15,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.errors import MembershipRefused, Unavailable
+from paxos_rsm.errors import IdentityMismatch, MembershipRefused, Unavailable
 from paxos_rsm.paxos.configuration_changes import UpdateMember
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.replica.loop import ReplicaLoop
+from paxos_rsm.server.logging import waiting_for
 from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.files import FileSystem, storage_error
@@ -102,7 +103,10 @@ async def _describe(
     def open_channel(url: str) -> Channel:
         return tls.open_channel(url, urls[url], TransportOptions())
 
-    return await describe(list(urls), check=check, open_channel=open_channel)
+    with waiting_for(
+        f"a running member at {', '.join(urls)}, because this server joins a cluster that exists"
+    ):
+        return await describe(list(urls), check=check, open_channel=open_channel)
 
 
 def check_founder(
@@ -110,7 +114,15 @@ def check_founder(
 ) -> None:
     """Raises IdentityMismatch if the cluster has not formed and its description has changed since the last start."""
     check_name(config.name, directory, configuration)
-    if config.joined_ids is None or config.joins or directory.identity.joined:
+    if config.joined_ids is None or directory.identity.joined:
+        return
+    if config.joins and directory.identity.restored_from and configuration is None:
+        raise IdentityMismatch(
+            f"{directory.path} was restored for another cluster than --initial-cluster ({config.initial_cluster}), "
+            "--initial-cluster-token and --name describe, perhaps because they are from an earlier `member add`. Start "
+            "this server with the values that `paxos-rsm snapshot restore` was given, which are the same on all members"
+        )
+    if config.joins:
         return
     if configuration is not None:
         log.info("--initial-cluster or its token differ from those of the first start, and are ignored")

@@ -17,6 +17,7 @@ import json
 import logging
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any, TextIO
 
@@ -26,6 +27,8 @@ log = logging.getLogger(__name__)
 
 PACKAGE = "paxos_rsm"
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+QUIET_START_S = 1.0
+"""Seconds that a step of the start may take before the log names it."""
 
 # Attributes of every record. The others came from `extra`.
 STANDARD = frozenset(vars(logging.LogRecord("", 0, "", 0, "", None, None))) | {
@@ -107,3 +110,15 @@ def _quoted(text: str) -> str:
     if text and text.isprintable() and not any(each in ' "=\\' for each in text):
         return text
     return json.dumps(text, ensure_ascii=not text.isprintable())
+
+
+@contextmanager
+def waiting_for(what: str) -> Iterator[None]:
+    """Logs what a starting server waits for, if the block takes long. Needs a running event loop."""
+    timer = asyncio.get_running_loop().call_later(
+        QUIET_START_S, log.info, "not serving yet: waiting for %s", what
+    )
+    try:
+        yield
+    finally:
+        timer.cancel()

@@ -32,6 +32,8 @@ from paxos_rsm.server.problems import problems_of
 from paxos_rsm.server.rpc import parse
 from paxos_rsm.server.samples import Samples
 from paxos_rsm.structs import mutable
+from paxos_rsm.transport.handshake import Reason
+from paxos_rsm.transport.transport import TurnedAway
 from paxos_rsm.wire.inner_channel import OpenChannel
 from paxos_rsm.wire.server_call import ServerCall
 
@@ -39,6 +41,11 @@ PEER_TIMEOUT_S = 0.7
 """Seconds for another member to answer. Clients change to another server after one second of silence."""
 WATCHERS_SHOWN = 5
 """Maximum number of clients that a server reports for their watches."""
+CAUSES = {
+    Reason.ROLLED_BACK: pb.RefusedServer.CAUSE_COPY,
+    Reason.UNKNOWN_INCARNATION: pb.RefusedServer.CAUSE_UNKNOWN_DIRECTORY,
+    Reason.IN_USE: pb.RefusedServer.CAUSE_IN_USE,
+}
 
 
 @mutable
@@ -51,6 +58,7 @@ class Overview:
     """The expiry time of each certificate, by its file."""
     slow_requests: Callable[[], Iterable[pb.SlowRequest]]
     """Returns the latest slow requests of this server."""
+    turned_away: Mapping[int, TurnedAway] = field(default_factory=dict)
     _started_at_ms: int = field(default_factory=lambda: _now_ms())
     _queues: QueueList | None = None
 
@@ -103,11 +111,25 @@ class Overview:
             leader_changes=samples.leader_changes,
             oldest_write_ms=int(self._replica.replica.local.oldest_wait_s() * 1000),
             revision=0 if store is None else store.revision,
+            refused=self._refused(),
             slow_requests=self.slow_requests(),
             busy_keys=etcd.calls.busiest.busy_keys(),
             busy_clients=etcd.calls.busiest.busy_clients(etcd.most_watches(WATCHERS_SHOWN)),
             lease_clients=() if store is None else etcd.lease_clients.find(leases),
         )
+
+    def _refused(self) -> list[pb.RefusedServer]:
+        now = asyncio.get_running_loop().time()
+        return [
+            pb.RefusedServer(
+                member_id=member_id,
+                cause=CAUSES[each.reason],
+                boot_count=each.boot_count,
+                age_ms=int(1000 * (now - each.at)),
+            )
+            for member_id, each in self.turned_away.items()
+            if each.reason in CAUSES
+        ]
 
     async def Overview(self, request: pb.OverviewRequest, call: ServerCall) -> pb.OverviewResponse:
         caller = self._etcd.identities.caller(call)
@@ -145,7 +167,8 @@ class Overview:
         reports = await self._replica.network.reports(request, PEER_TIMEOUT_S)
         servers = [own]
         for member in own.status.members:
-            if member.member_id != own.status.member_id:
+            # A substitute that catches up still lists the member that it has replaced, which has its name.
+            if member.member_id != own.status.member_id and member.name != own.status.name:
                 why = "there is no connection to it yet" if member.joined else "it has not started yet"
                 report = parse_report(reports.get(member.member_id, why) if member.joined else why)
                 # A server that is silent or just joins does not say who it is.
@@ -176,7 +199,9 @@ def _name_clients(queues: Iterable[pb.Queue], servers: Iterable[pb.ServerOvervie
 def parse_report(report: bytes | str) -> pb.ServerOverview:
     """Parses the report of a member, or the text that says why there is none."""
     if isinstance(report, str):
-        return pb.ServerOverview(error=report)
+        return pb.ServerOverview(error=report or "the connection to it has ended")
+    if not report:
+        return pb.ServerOverview(error="it is starting")
     try:
         return pb.ServerOverview.FromString(report)
     except DecodeError:

@@ -4,8 +4,10 @@ The problems are those of the alerts for Prometheus (``deploy/prometheus/alerts.
 remedies. An alert waits some minutes before it fires; a problem is shown at once.
 """
 
+import re
+import shlex
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.units import human_bytes
@@ -36,10 +38,19 @@ REMEDIES = {
     "PaxosBackupOld": "Run `paxos-rsm backup --to DIR`, and find out why the regular backup has stopped",
 }
 """What to do, by alert, the worst first."""
-WITHOUT_A_LEADER = (
-    "Start its server, or restart it if it hangs. If the disks of a majority are lost, no member can be replaced: stop "
-    "one of the remaining servers and start it with `--force-new-cluster`, or restore a backup"
+START = "Start its server, or restart it if it hangs, and look at its log"
+WITHOUT_A_MAJORITY = (
+    f"{START}: then nothing is lost. Only if the disks of a majority are lost for good, restore a backup, or stop a "
+    "remaining server and run `paxos-rsm server --force-new-cluster` there. That shows what would be lost, and needs "
+    "the server's flags unless systemd runs it"
 )
+REPAIR_LINKS = "Check the network and the firewalls between the servers"
+RENEW = (
+    "Check the clocks. If they are right, issue new certificates where the authority is, and install them. "
+    "`paxos-rsm setup` renews those that it has made, and prints how to install them. No server needs a restart"
+)
+OUT_OF_DATE = re.compile(r"certificate (has expired|is not valid yet)")
+"""In the reason why a connection has failed (wire/handshake.py)."""
 CRITICAL = frozenset(
     {
         "PaxosNoLeader",
@@ -69,25 +80,37 @@ LOST_FILES_MS = DAY_MS
 """Milliseconds for which lost files are a problem. A job that runs at night is still seen on the next day."""
 CERTIFICATE_DAYS = 14
 BACKUP_DAYS = 2
+TWIN_MS = 600_000
+"""Milliseconds for which a refused second server of a running member is a problem."""
 
 
 def problems_of(servers: Sequence[pb.ServerOverview], now_ms: int | None = None) -> list[pb.Problem]:
     """Returns the problems, the worst first. ``now_ms`` is the time in milliseconds since 1970."""
-    now_ms = time.time_ns() // 1_000_000 if now_ms is None else now_ms
+    if now_ms is None:  # the clock of this machine may be the wrong one
+        clocks = (server.at_ms for server in servers if server.at_ms)
+        now_ms = _common_time_ms(clocks) or time.time_ns() // 1_000_000
     members = {member.member_id: member for server in servers for member in server.status.members}
     has_leader = any(server.status.leader for server in servers)
     found = [_problem(*each) for each in _of_cluster(servers, now_ms)]
+    refusals = _refusals(servers)
     unasked: list[pb.Problem] = []
     for server in sorted(servers, key=lambda server: not server.disk_full):
-        member = members.get(server.status.member_id)
+        name, member = server.status.name, members.get(server.status.member_id)
+        refusal = refusals.get(server.status.member_id)
         if not server.error:
             found += [_problem(*each) for each in _of_server(server, now_ms)]
+            unasked += [_twin(name)] if refusal is not None and refusal.age_ms < TWIN_MS else []
         elif member is not None and not member.joined:
             found.append(_never_started(member))
         elif hearing := _hearing(server, servers):
             unasked.append(_cut_off(server, hearing))
+        elif refusal is not None:
+            found.append(_refused(name, refusal, has_leader=has_leader))
+        elif not has_leader:
+            found.append(_down(server, _without_a_leader(servers, refusals)))
         else:
-            found.append(_down(server, member, has_leader=has_leader))
+            command = "" if member is None else f": `paxos-rsm member replace {shlex.quote(name)}`"
+            found.append(_down(server, REMEDIES["PaxosMemberDown"] + command))
     order = list(REMEDIES)
     found.sort(key=lambda each: order.index(each.alert))
     return [*found, *unasked, *differences(servers)]
@@ -148,8 +171,9 @@ def _cut_off(server: pb.ServerOverview, hearing: Sequence[str]) -> pb.Problem:
     return pb.Problem(
         member=server.status.name,
         text=f"{server.status.name} cannot be asked, although {_listed(hearing)} can hear it: {server.error}",
-        remedy="Check the network and the firewalls between the servers. `paxos-rsm doctor` with all `--endpoints` "
-        "tells which link is cut",
+        remedy=RENEW
+        if OUT_OF_DATE.search(server.error)
+        else f"{REPAIR_LINKS}. With all --endpoints, the doctor tells which link is cut",
     )
 
 
@@ -168,13 +192,64 @@ def _never_started(member: pb.MemberStatus) -> pb.Problem:
     return _problem("PaxosMemberDown", member.name, f"{name} has never started at {member.peer_url}", remedy)
 
 
-def _down(server: pb.ServerOverview, member: pb.MemberStatus | None, *, has_leader: bool) -> pb.Problem:
-    """Describes a member that no server hears. It can only be replaced while there is a leader."""
-    name, remedy = server.status.name, "" if has_leader else WITHOUT_A_LEADER
-    if has_leader and member is not None:
-        remedy = f"{REMEDIES['PaxosMemberDown']}: `paxos-rsm member replace {name}`"
+def _refusals(servers: Sequence[pb.ServerOverview]) -> dict[int, pb.RefusedServer]:
+    """Returns the latest refusal of each member, unless a server has accepted that member since."""
+    refusals = [each for server in servers for each in server.refused]
+    latest = {each.member_id: each for each in sorted(refusals, key=lambda each: -each.age_ms)}
+    for server in servers:
+        refusal = latest.get(server.status.member_id)
+        if refusal is None or refusal.cause != pb.RefusedServer.CAUSE_IN_USE:
+            continue
+        # After a restart, the streams of the earlier process stay open for some seconds.
+        if server.error or server.status.boot_count == refusal.boot_count:
+            del latest[refusal.member_id]
+    return latest
+
+
+def _refused(name: str, refusal: pb.RefusedServer, *, has_leader: bool) -> pb.Problem:
+    """Describes a member that is missing because the others have refused its server."""
+    is_copy = refusal.cause == pb.RefusedServer.CAUSE_COPY
+    why = "an old copy of its data directory" if is_copy else "a data directory that was wiped or replaced"
+    first = "" if has_leader else "First start the other missing members, above all the old leader. "
+    remedy = (
+        f"{first}If the latest directory of {name} still exists, start its server on that. Otherwise run "
+        f"`paxos-rsm member replace {shlex.quote(name)}`, and start its server again"
+    )
+    return _problem("PaxosMemberDown", name, f"{name} was refused, because it was started on {why}", remedy)
+
+
+def _twin(name: str) -> pb.Problem:
+    return pb.Problem(
+        member=name,
+        text=f"a second server was started as {name}, and was refused; the member itself runs",
+        remedy=f"Find the machine that is a copy of {name}'s, and disable the server there. Do not replace the member",
+    )
+
+
+def _down(server: pb.ServerOverview, remedy: str) -> pb.Problem:
+    """Describes a member that no server hears."""
+    name = server.status.name
     text = f"{name or f'{server.status.member_id:x}'} does not answer: {server.error}"
+    if OUT_OF_DATE.search(server.error):  # so it runs
+        return _problem(
+            "PaxosMemberDown", name, text.replace("does not answer", "has no connection", 1), RENEW
+        )
     return _problem("PaxosMemberDown", name, text, remedy)
+
+
+def _without_a_leader(servers: Sequence[pb.ServerOverview], refused: Container[int]) -> str:
+    """Returns the remedy for a member that is down while there is no leader, so that it cannot be replaced."""
+    voters = [server for server in servers if not server.status.learner]
+    running = sum(not each.error or bool(OUT_OF_DATE.search(each.error)) for each in voters)
+    if 2 * running > len(voters):
+        return START
+    if any(each.error and each.status.member_id in refused for each in voters):
+        # A copy has lost writes that only the silent members may have.
+        return (
+            f"{START}. It may have writes that no other server has. If its disk is lost, too, see "
+            '"A majority is lost for good" in the manual'
+        )
+    return WITHOUT_A_MAJORITY
 
 
 def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[tuple[str, ...]]:
@@ -184,7 +259,10 @@ def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[t
     leaderless = [server.status.name for server in answering if not server.status.leader]
     if leaderless and len(leaderless) == len(answering):
         silent = [server.status.name for server in servers if server.error]
-        remedy = REMEDIES["PaxosDiskFillsUp"] if full else ""
+        is_out_of_date = any(OUT_OF_DATE.search(server.error) for server in servers)
+        remedy = REMEDIES["PaxosDiskFillsUp"] if full else RENEW if is_out_of_date else ""
+        if not remedy and not silent and any(_is_cut(server) for server in answering):
+            remedy = REPAIR_LINKS
         if 2 * len(silent) < len(servers):
             yield "PaxosNoLeader", "", "there is no leader, so nothing can be written", remedy
         else:  # the silent ones may have a leader
@@ -194,11 +272,14 @@ def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[t
             yield "PaxosNoLeader", leaderless[0], text, remedy or cut
     else:
         for name in leaderless:
-            yield "PaxosNoLeader", name, f"{name} has no leader, so it serves no writes"
+            remedy = f"The other members have one. Look at the log of {name}, and at the network between it and them"
+            yield "PaxosNoLeader", name, f"{name} has no leader, so it serves no writes", remedy
         # The server that sees most members is right: the others may be cut off. It also counts those with a full disk.
         spare = max((server.spare_voters for server in answering), default=1) - full
         if spare < 1 and max((server.voters for server in answering), default=0) > 2:
-            yield "PaxosNoSpareVoter", "", "the next failure of a member stops the cluster"
+            is_missing = len(answering) < len(servers)
+            remedy = "" if is_missing else REMEDIES["PaxosDiskFillsUp"] if full else REPAIR_LINKS
+            yield "PaxosNoSpareVoter", "", "the next failure of a member stops the cluster", remedy
     yield from _of_progress(answering)
     yield from _of_clocks(answering)
     names = {server.status.member_id: server.status.name for server in servers}
@@ -206,9 +287,9 @@ def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[t
         name = names.get(member_id) or f"{member_id:x}"
         yield "PaxosReplicasDiffer", name, f"the state of {name} differs from that of a majority"
     yield from _of_quota(answering)
-    backup_at = max((server.backup_at_ms or server.started_at_ms for server in answering), default=now_ms)
-    if now_ms - backup_at > BACKUP_DAYS * DAY_MS:
-        yield "PaxosBackupOld", "", f"no backup was taken for {(now_ms - backup_at) // DAY_MS} days"
+    ages_ms = ((each.at_ms or now_ms) - (each.backup_at_ms or each.started_at_ms) for each in answering)
+    if (age_ms := min(ages_ms, default=0)) > BACKUP_DAYS * DAY_MS:
+        yield "PaxosBackupOld", "", f"no backup was taken for {age_ms // DAY_MS} days"
     decided = max((server.status.decided_slot for server in answering), default=0)
     for server in answering:
         name, applied = server.status.name, server.status.applied_slot
@@ -219,6 +300,10 @@ def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[t
             yield "PaxosMemberBehind", name, text, "Wait for it before you stop another server"
         elif behind > BEHIND_SLOTS:
             yield "PaxosMemberBehind", name, f"{name} is {behind:,} slots behind"
+
+
+def _is_cut(server: pb.ServerOverview) -> bool:
+    return any(member.joined and not member.connected for member in server.status.members)
 
 
 def _of_progress(answering: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, ...]]:
@@ -249,6 +334,7 @@ def _slow_disks(servers: Sequence[pb.ServerOverview]) -> str:
 
 def _of_clocks(answering: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, ...]]:
     """Names the wrong clocks, if NTP or a majority says which are right."""
+    answering = [server for server in answering if server.at_ms]
     clocks = [server.at_ms for server in answering]
     apart_ms = max(clocks, default=0) - min(clocks, default=0)
     if apart_ms <= 1000 * CLOCKS_S:

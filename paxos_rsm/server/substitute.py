@@ -18,6 +18,7 @@ from paxos_rsm.errors import LogDamaged, RefusedByCluster
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import NO_BALLOT
 from paxos_rsm.server.joining import renamed, stored_identity
+from paxos_rsm.server.logging import waiting_for
 from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.storage.files import FileSystem
 from paxos_rsm.storage.identity import Identity
@@ -46,7 +47,10 @@ async def as_substitute(config: ServerConfig, files: FileSystem) -> ServerConfig
     if not urls:
         return None
     tls = peer_tls(config, accepts=False)
-    told = await newest_description([tls.open_channel(url, urls[url], TransportOptions()) for url in urls])
+    with waiting_for(f"an answer from {', '.join(urls)}, to learn whether this member was replaced"):
+        told = await newest_description(
+            [tls.open_channel(url, urls[url], TransportOptions()) for url in urls]
+        )
     if told is None or told.configuration is None:
         return None
     if not any(each.is_substitute and each.name == config.name for each in told.configuration.members):

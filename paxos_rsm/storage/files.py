@@ -254,6 +254,17 @@ def held_lock(fd: int, note: bytes) -> Lock:
     return _RealFile(fd)  # the kernel releases the lock when the file is closed or the process ends
 
 
+def shared_lock(path: str) -> Lock:
+    """Locks an existing file without changing it. Raises BlockingIOError if :meth:`FileSystem.lock` has locked it."""
+    fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        system.lock_file(fd, shared=True)
+    except BaseException:
+        os.close(fd)
+        raise
+    return _RealFile(fd)
+
+
 def open_read_only(path: str) -> File:
     """Opens an existing file for reading only. Writing to it raises OSError."""
     return _RealFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))

@@ -46,7 +46,7 @@ from paxos_rsm.structs import mutable
 LOG_NAME = "log"
 """Name of the log's directory in a data directory."""
 WHAT_TO_DO = (
-    "Votes of this server may be lost, so it does not start. Restore the disk to its earlier state, or "
+    "Votes of this server may be lost, so it does not start. Restore the disk as it was at the last stop, or "
     f"{REPLACE_MEMBER}; do not edit or delete the file"
 )
 

@@ -145,6 +145,8 @@ class _Verifier:
             )
             self._note(IDENTITY_NAME, 0, "", "it is missing")
             return None
+        if identity.refusal:
+            self._refusals.append(f"the cluster has refused this directory: {identity.refusal}")
         content = (
             f"member {identity.name} ({identity.member_id:x}) of cluster {identity.cluster_id:x}, incarnation "
             f"{identity.incarnation:x}, started {identity.boot_count} times, format {identity.format_version}"

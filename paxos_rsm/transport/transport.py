@@ -32,7 +32,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Envelope, Message
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.structs import mutable
+from paxos_rsm.structs import frozen, mutable
 from paxos_rsm.transport.describe import Description, encode_description
 from paxos_rsm.transport.handshake import (
     LEVEL,
@@ -71,6 +71,16 @@ REPORT_METHOD = f"/{SERVICE}/Report"
 logger = logging.getLogger(__name__)
 
 
+@frozen
+class TurnedAway:
+    """The last server that was refused as a member."""
+
+    reason: Reason
+    boot_count: int
+    at: float
+    """Time of the event loop."""
+
+
 @mutable
 class _Met:
     """A peer with which at least one stream is open."""
@@ -107,6 +117,8 @@ class Transport:
     """Returns the URL at which to connect to a member."""
     tls: PeerTls = field(default_factory=PeerTls)
     options: TransportOptions = field(default_factory=TransportOptions)
+    turned_away: dict[int, TurnedAway] = field(init=False, default_factory=dict)
+    """By member id, until a server of that member is accepted."""
     _configuration: Configuration | None = None
     _members: dict[int, Member] = field(init=False)
     """Those of the configuration or, before there is one, the first ones."""
@@ -439,8 +451,13 @@ class Transport:
     def _check(self, theirs: Hello) -> Refusal | None:
         mine = self.hello()
         refusal = check_hello(mine, theirs, self._book, is_connected=theirs.member.incarnation in self._met)
+        member_id = theirs.member.member_id
         if refusal is not None:
+            if self._book.named(member_id) is not None:
+                now = asyncio.get_running_loop().time()
+                self.turned_away[member_id] = TurnedAway(refusal.reason, theirs.boot_count, now)
             return refusal
+        self.turned_away.pop(member_id, None)
         own = check_own_log(mine, theirs)
         if own is not None:
             self._refused(own)

@@ -116,7 +116,9 @@ TARGETS = (
         check=_check_cluster,
         **_OF_SETTINGS,
     ),
-    _setting("setting-file", ("config:_from_file",), _make_file, _parse_file, (ConfigError,)),
+    _setting(
+        "setting-file", ("config:_from_toml", "config:_has_toml"), _make_file, _parse_file, (ConfigError,)
+    ),
     _setting(
         "setting-environment",
         ("config:load_config", "units:parse_size", "units:parse_switch"),

@@ -7,6 +7,7 @@ import pytest
 from tests.forms import long_only
 from tests.integration.clients import client_at
 from tests.integration.command_line import ask, restore, running
+from tests.integration.processes import ended_server
 from tests.integration.waiting import eventually, same_state
 
 KEYS = 50
@@ -120,3 +121,13 @@ def test_a_restored_state_that_is_lost_comes_from_the_others(new_cluster, backup
     eventually(lambda: same_state(cluster), "state that all have")
     assert "waits for a snapshot of another member" in server.log()
     assert "installed a snapshot" in server.log()
+
+
+def test_a_restored_member_with_the_settings_of_member_add_says_which_are_wrong(new_cluster, backup):
+    cluster = new_cluster(3)
+    server = cluster["n2"]
+    restore(cluster, server, backup)
+    members = ",".join(f"{each.name}={each.peer_url}" for each in cluster if each.name != "n3")
+    server.flags += ["--initial-cluster", members, "--initial-cluster-state", "existing"]
+    server.start()
+    assert "was restored for another cluster than --initial-cluster" in ended_server(server).sentence

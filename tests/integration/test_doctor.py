@@ -119,3 +119,18 @@ def test_a_support_bundle_has_no_secrets(new_cluster, tmp_path):
     assert b"slow request" in files["case/logs/1-n1.log"]
     secret_line = private_key.read_bytes().splitlines()[1]
     assert [name for name, data in files.items() if SECRET.encode() in data or secret_line in data] == []
+
+
+def test_without_a_leader_a_password_is_no_obstacle(new_cluster):
+    cluster = new_cluster(3)
+    cluster.start()
+    for call in ("user add root:secret", "user grant-role root root", "auth enable"):
+        assert ask(cluster, *call.split(), "--command-timeout", f"{TIMEOUT_S}s").returncode == 0
+    cluster["n2"].kill()
+    cluster["n3"].kill()
+    for command in ("top", "doctor"):
+        call = command, "--user", "root:secret", "--command-timeout", "1s"
+        eventually(
+            lambda call=call: b"n1 has no leader" in ask(cluster, *call).stdout, f"answer of {command}"
+        )
+    assert b"n1" in ask(cluster, "status", "--user", "root:secret").stdout

@@ -134,3 +134,24 @@ async def test_no_server_at_all():
     assert not report.overview.servers
     assert texts(report.problems) == [f"no server answers ({NOBODY}: connection refused)"]
     assert report.problems[0].critical
+
+
+async def test_a_member_that_only_the_doctor_reaches_is_cut_off_and_not_down():
+    deaf = {("n1", "n3"), ("n2", "n3"), ("n3", "n1"), ("n3", "n2")}
+    first, second, third = recorded(server(1), server(2), server(3, leader=""), deaf=deaf)
+    silent = pb.ServerOverview(status=pb.StatusResponse(name="n3", member_id=3), error="no response")
+    many, alone = Server(1), Server(3)
+    many.overview = pb.OverviewResponse(servers=[first, second, silent])
+    alone.overview = pb.OverviewResponse(servers=[third])
+    found = (await asked(many, alone)).problems
+    assert found[0].text == "n3 has no leader, so it serves no writes"
+    assert all("network" in each.remedy for each in found)
+
+
+async def test_a_silent_member_with_the_name_of_the_asked_one_has_no_clock():
+    substitute = Server(2)
+    replaced = pb.ServerOverview(status=pb.StatusResponse(name="n2", member_id=9), error="no connection")
+    starting = server(2, at_ms=time.time_ns() // 1_000_000 + 60_000)
+    substitute.overview = pb.OverviewResponse(asked="n2", servers=[starting, replaced])
+    clocks = [int(each.text.split()[7]) for each in (await asked(substitute)).problems]
+    assert all(seconds < 3_600 for seconds in clocks), "only the substitute's own clock counts"

@@ -1,12 +1,13 @@
 """Log lines: one for each event, whatever its values; levels; and logs of other libraries."""
 
+import asyncio
 import io
 import json
 import logging
 
 import pytest
 
-from paxos_rsm.server.logging import LEVELS, configure_logging
+from paxos_rsm.server.logging import LEVELS, configure_logging, waiting_for
 
 
 @pytest.fixture
@@ -78,3 +79,14 @@ def test_our_messages_are_heard_from_a_level_on_and_warnings_of_others(stream):
         *ours, others = map(json.loads, stream.getvalue().splitlines())
         assert [each["level"] for each in ours] == levels[number:]
         assert others["logger"] == "asyncio"
+
+
+async def test_a_slow_step_of_the_start_says_what_it_waits_for(caplog, monkeypatch):
+    monkeypatch.setattr("paxos_rsm.server.logging.QUIET_START_S", 0)
+    caplog.set_level(logging.INFO, "paxos_rsm.server.logging")
+    with waiting_for("something quick"):
+        pass
+    with waiting_for("a member"):
+        while not caplog.messages:  # noqa: ASYNC110
+            await asyncio.sleep(0)
+    assert caplog.messages == ["not serving yet: waiting for a member"]

@@ -245,3 +245,50 @@ def test_alerts_and_manual_have_the_same_names_limits_and_remedies():
     rows = dict(re.findall(r"^\| `(Paxos\w+)` \| (.*) \|$", unlinked, re.MULTILINE))
     assert set(rows) == set(REMEDIES)
     assert [name for name, remedy in REMEDIES.items() if not rows[name].startswith(remedy)] == []
+
+
+def refusing(cause, member_id=3, **more):
+    """Returns the report of n1, which has refused a server."""
+    refused = pb.RefusedServer(member_id=member_id, cause=cause, boot_count=2, age_ms=more.pop("age_ms", 0))
+    return server(1, refused=[refused], **more)
+
+
+def test_a_refused_member_is_replaced_and_not_just_started():
+    for cause, words in (("CAUSE_COPY", "an old copy"), ("CAUSE_UNKNOWN_DIRECTORY", "wiped")):
+        [problem] = problems_of([refusing(cause), server(2), silent(3)], NOW)
+        assert re.match(f"n3 was refused, because it was started on .*{words}", problem.text)
+        assert "`paxos-rsm member replace n3`" in problem.remedy
+    [(_, text)] = told(refusing("CAUSE_IN_USE"), server(2), silent(3))
+    assert text.startswith("n3 does not answer"), "it may only have restarted"
+
+
+def test_a_clone_is_reported_for_a_while_and_a_restart_is_not():
+    [problem] = problems_of([refusing("CAUSE_IN_USE"), server(2), server(3)], NOW)
+    assert problem.text.startswith("a second server was started as n3")
+    assert told(refusing("CAUSE_COPY", age_ms=problems.TWIN_MS), server(2), server(3)) == []
+    restarted = server(3)
+    restarted.status.boot_count = 2
+    assert told(refusing("CAUSE_IN_USE"), server(2), restarted) == []
+
+
+def test_force_is_not_advised_where_something_else_saves_the_data():
+    expired = silent(2), silent(3)
+    for each in expired:
+        each.error = "TLS failed: its certificate has expired, or that of its authority"
+    for servers, first_step in (
+        ([refusing("CAUSE_COPY", leader=""), silent(2), silent(3)], "Start its server"),
+        ([server(1, leader=""), server(2, leader=""), silent(3)], "Start its server"),
+        ([server(1, leader=""), *expired], "Check the clocks"),
+    ):
+        found = problems_of(servers, NOW)
+        assert found[1].remedy.startswith(first_step)
+        assert not any("--force" in each.remedy for each in found)
+
+
+def test_a_report_without_a_time_has_no_wrong_clock():
+    assert told(server(1), server(2), server(3, at_ms=0)) == []
+
+
+def test_a_wrong_clock_makes_no_backup_old():
+    early = server(2, at_ms=NOW + 400 * DAY)
+    assert [each.alert for each in problems_of([server(1), early, server(3)])] == ["PaxosClocksDiffer"]

@@ -1,0 +1,94 @@
+"""Lets a command that is typed into a shell act as the service would: as its user, and with its settings."""
+
+import errno
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import click
+
+from paxos_rsm import system
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.config import (
+    CONFIG_FILE_VARIABLE,
+    SERVICE_SETTINGS,
+    ServerConfig,
+    load_config,
+    variables_in,
+)
+from paxos_rsm.settings import IDENTITY
+
+
+@contextmanager
+def as_owner(directory: Path, file_name: str = IDENTITY) -> Iterator[None]:
+    """Makes root write as the owner of ``directory`` in this block. Changes nothing for other users.
+
+    Files of root would lock the owner out, and a later ``chown`` would follow the owner's links. If the directory has
+    ``file_name``, the owner of that file counts, because root may have used the directory all along. If the directory
+    is missing, the nearest one above it counts.
+    """
+    owner = _owner_of(directory, file_name) if system.is_root() else None
+    with ExitStack() as stack:
+        if owner is not None and owner.st_uid:
+            name = system.user_name(owner.st_uid)
+            try:
+                stack.enter_context(system.as_user(owner.st_uid, owner.st_gid))
+            except OSError as error:
+                if error.errno != errno.EINVAL:  # the owner does not exist in this container
+                    click.echo(
+                        f"Warning: cannot act as {name}, so new files in {directory} belong to root", err=True
+                    )
+            _require_program(name, directory)
+        yield
+
+
+def _owner_of(directory: Path, file_name: str) -> os.stat_result | None:
+    with suppress(OSError):
+        return (directory / file_name).lstat()
+    directory = Path(os.path.realpath(directory))
+    for path in (directory, *directory.parents):
+        with suppress(OSError):
+            return path.stat()
+    return None
+
+
+def _require_program(user: str, directory: Path) -> None:
+    """Raises Failure if later imports would fail."""
+    for file in (os.__file__, click.__file__, __file__):
+        try:
+            os.listdir(os.path.dirname(file))
+        except PermissionError:
+            raise Failure(
+                f"{directory} belongs to the user {user}, who may not read this program ({file}). Nothing was "
+                f"changed. Use an installation that {user} may read, such as that of the service"
+            ) from None
+
+
+def repair_config(flags: Mapping[str, Any], file: Path | None, *, needs_data: bool) -> ServerConfig:
+    """Loads the settings for a command that repairs a data directory. Raises ConfigError.
+
+    A shell lacks the settings of the service. They are added if no member is described, and the directory is the
+    service's. With ``needs_data`` they are also added if no directory is given, and the default one has no data.
+    """
+    config = load_config(flags, os.environ, file)
+    is_described = config.initial_cluster or config.name != ServerConfig().name
+    if (
+        file is None
+        and not is_described
+        and not os.environ.get(CONFIG_FILE_VARIABLE)
+        and SERVICE_SETTINGS.exists()
+    ):
+        if config.data_dir and os.access(SERVICE_SETTINGS, os.R_OK):
+            is_meant = config.directory.resolve() == load_config({}, {}, SERVICE_SETTINGS).directory.resolve()
+        else:
+            is_meant = needs_data and not config.data_dir and not os.path.exists(config.directory / IDENTITY)
+        if is_meant:
+            click.echo(f"using the settings of the service in {SERVICE_SETTINGS}", err=True)
+            file = SERVICE_SETTINGS
+            config = load_config(flags, os.environ, file)
+    if file == SERVICE_SETTINGS:  # for the modules of --machine and --object
+        sys.path += filter(None, variables_in(file).get("PYTHONPATH", "").split(os.pathsep))
+    return config

@@ -1,0 +1,112 @@
+"""Commands that are typed into a shell act as the service: with its settings, and as the owner of its files."""
+
+import os
+
+import pytest
+
+from paxos_rsm import config
+from paxos_rsm.cli import service
+from paxos_rsm.cli.service import as_owner, repair_config
+from paxos_rsm.config import ServerConfig, load_config
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.storage.files import RealFiles
+from tests.unit.cli.fake_servers import Member, serving
+from tests.unit.cli.helpers import run
+from tests.unit.storage.helpers import backup_bytes
+from tests.unit.storage.test_owners import OWNER, directory_of_owner
+
+BACKUP = backup_bytes([b"state"])
+SETTINGS = """\ufeff# comment\r
+Member 8e9e added to cluster 17\r
+PAXOS_RSM_NAME=n1\r
+export PAXOS_RSM_INITIAL_CLUSTER="n1=http://h1:1,\\\r
+n2=http://h2:1"\r
+PYTHONUNBUFFERED=1\r
+PAXOS_RSM_NAME='n2'\r
+"""
+
+
+@pytest.fixture
+def settings(tmp_path, monkeypatch):
+    """The settings of the service."""
+    file = tmp_path / "paxos-rsm"
+    file.write_bytes(SETTINGS.encode())
+    for module in (config, service):
+        monkeypatch.setattr(module, "SERVICE_SETTINGS", file)
+    monkeypatch.chdir(tmp_path)
+    return file
+
+
+def test_a_file_of_variables_is_read_as_systemd_reads_it(tmp_path):
+    file = tmp_path / "n2.env"
+    file.write_bytes(SETTINGS.encode())
+    found = load_config({}, {}, file)
+    assert (found.name, list(found.members), found.data_dir) == ("n2", ["n1", "n2"], "")
+    (tmp_path / "more.toml").write_text('name = "n3"\ndata-dir = "/d"')
+    file.write_text(f"PAXOS_RSM_CONFIG_FILE={tmp_path}/more.toml\nPAXOS_RSM_NAME=n4")
+    found = load_config({}, {}, file)
+    assert (found.name, found.data_dir) == ("n4", "/d")
+    file.write_text("PAXOS_RSM_LOG_LEVEL=loud")
+    with pytest.raises(ConfigError, match=f"PAXOS_RSM_LOG_LEVEL in {file}"):
+        load_config({}, {}, file)
+
+
+@pytest.mark.parametrize(
+    ("flags", "needs_data", "name", "directory"),
+    [
+        ({}, True, "n2", "/var/lib/paxos-rsm"),
+        ({}, False, "default", "default.paxos"),
+        ({"data_dir": "/var/lib/paxos-rsm/"}, False, "n2", "/var/lib/paxos-rsm"),
+        ({"data_dir": "trial"}, True, "default", "trial"),
+        ({"name": "n7"}, True, "n7", "n7.paxos"),
+    ],
+)
+def test_a_repair_has_the_settings_of_the_service_unless_it_is_for_another_server(
+    settings, flags, needs_data, name, directory
+):
+    found = repair_config(flags, None, needs_data=needs_data)
+    assert (found.name, str(found.directory)) == (name, directory)
+
+
+# ---- as root ---------------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def theirs():
+    yield from directory_of_owner()
+
+
+def owners(directory):
+    return {each.lstat().st_uid for each in directory.rglob("*")}
+
+
+def test_a_backup_of_root_is_restored_for_the_owner_of_the_folder_above(theirs, tmp_path):
+    backup = tmp_path / "backup.db"
+    backup.write_bytes(BACKUP)
+    backup.chmod(0o600)
+    assert run("snapshot", "restore", str(backup), "--data-dir", str(theirs / "new/n1")).exit_code == 0
+    assert owners(theirs) == {OWNER}
+    assert (os.geteuid(), os.getegid()) == (0, os.getgid())
+
+
+def test_a_backup_by_root_does_not_lock_the_service_out(theirs):
+    member = Member(1)
+    member.blobs = [BACKUP[:-32]]
+    with serving(member):
+        assert run("backup", "--to", str(theirs), "--endpoints", member.endpoint).exit_code == 0
+    assert owners(theirs) == {OWNER}
+
+
+def test_root_writes_through_no_link_of_the_owner(theirs, tmp_path):
+    secret = tmp_path / "secret"
+    secret.write_text("kept")
+    (theirs / "LOCK").symlink_to(secret)
+    with as_owner(theirs), pytest.raises(PermissionError):
+        RealFiles().lock(str(theirs / "LOCK"), b"1")
+    assert secret.read_text() == "kept"
+
+
+def test_a_server_that_root_has_always_run_stays_with_root(theirs):
+    (theirs / "identity").touch()
+    with as_owner(ServerConfig(data_dir=str(theirs)).directory):
+        assert os.geteuid() == 0
