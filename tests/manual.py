@@ -19,6 +19,7 @@ RUN_BY = {
     "docs/OPERATIONS.md": "integration/test_operations_page.py",
     "docs/PATRONI.md": "interop/test_patroni_page.py",
     "docs/SECURITY.md": "integration/test_security_page.py",
+    "docs/THREE_MACHINES.md": "interop/test_three_machines_page.py",
 }
 """The test of each page."""
 
@@ -31,7 +32,6 @@ NOT_RUN = {
         "make chaos": "takes minutes",
     },
     "docs/OPERATIONS.md": {
-        "python3 -m venv /opt/paxos-rsm": "needs systemd; tests/integration/test_units.py starts the unit",
         "paxos-rsm cert paxos,": "needs Kubernetes; tests/integration/test_kubernetes.py plays these steps",
         "kubectl exec paxos-0 -- paxos-rsm member add paxos-3": "the same",
         "kubectl exec paxos-0 -- paxos-rsm member remove paxos-3": "the same",
@@ -41,7 +41,6 @@ NOT_RUN = {
         '{"time"': "output",
         "level=warning": "output",
         "paxos-rsm server ... --enable-distributed-tracing": "needs a collector; test_traces.py has one",
-        "rule_files:": "needs Prometheus; tests/integration/test_prometheus.py has one",
     },
     "docs/PATRONI.md": {
         "apt-get install": "needs root and systemd; tests/interop/programs.py installs the same packages",

@@ -7,7 +7,7 @@ import json
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from itertools import count
 from pathlib import Path
 
@@ -41,6 +41,7 @@ PORT = WholeRange(1, 65_535)
     "--remove NAME", "Forget this machine. May be given several times.", str, name="removed", multiple=True
 )
 @option("--new", "Forget all machines of earlier runs, and found a new cluster. The authority stays.")
+@option("--existing", "Let servers with an empty disk join the cluster, as after --force-new-cluster.")
 @option("--client-port PORT", "Port for clients. [default: 2379]", PORT)
 @option("--peer-port PORT", "Port for the other servers. [default: 2380]", PORT)
 @option("--days N", "Days until the certificates expire.", WholeRange(1), default=825)
@@ -50,6 +51,7 @@ def setup(
     directory: Path,
     removed: tuple[str, ...],
     new: bool,
+    existing: bool,
     client_port: int | None,
     peer_port: int | None,
     days: int,
@@ -75,13 +77,13 @@ def setup(
     wanted = staying | _named(machines, before.machines)
     if not wanted:
         raise click.UsageError("give the addresses of the machines, or --to the directory of an earlier run")
-    plan = replace(
-        before,
+    has_grown = bool(before.machines and wanted.keys() - before.machines)
+    plan = Plan(
         machines=wanted,
         users=sorted({*before.users, *users} - set(CLIENTS)),
         client_port=client_port or before.client_port,
         peer_port=peer_port or before.peer_port,
-        has_new_members=before.has_new_members or bool(before.machines and wanted.keys() - before.machines),
+        is_existing=existing or before.is_existing or has_grown,
     )
     _check(plan)
     write_folders(directory, plan, days)
@@ -154,8 +156,8 @@ def _check(plan: Plan) -> None:
 
 def _next_steps(directory: Path, before: Plan, plan: Plan) -> Iterator[str]:
     folder = shlex.quote(str(directory))
-    yield f"Wrote {directory}, with certificates of {'the same' if before.machines else 'its'} authority."
-    yield "Keep it secret, and keep a copy. Install its folders as root:\n"
+    yield f"Wrote {directory}, with new certificates. Keep it secret, and keep a copy."
+    yield "Install its folders as root:\n"
     for name, hosts in plan.machines.items():
         wheel = "" if before.machines.get(name, [""])[0] == hosts[0] else " dist/*.whl"
         yield f"  sh {folder}/{name}/install.sh root@{hosts[0]}{wheel}"

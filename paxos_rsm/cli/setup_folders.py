@@ -43,8 +43,8 @@ class Plan:
     users: list[str] = field(default_factory=list)
     client_port: int = 2379
     peer_port: int = 2380
-    has_new_members: bool = False
-    """Whether a later run has added a machine. The cluster exists then, and no server may found another one."""
+    is_existing: bool = False
+    """Whether the cluster differs from the one that was founded. A server with an empty disk must then join it."""
 
     def client_url(self, name: str) -> str:
         return _url(self.machines[name][0], self.client_port)
@@ -98,7 +98,7 @@ def _server(plan: Plan, name: str) -> dict[str, str]:
         "NAME": name,
         "DATA_DIR": "/var/lib/paxos-rsm",
         "INITIAL_CLUSTER": ",".join(f"{each}={plan.peer_url(each)}" for each in plan.machines),
-        "INITIAL_CLUSTER_STATE": "existing" if plan.has_new_members else "new",
+        "INITIAL_CLUSTER_STATE": "existing" if plan.is_existing else "new",
         "LISTEN_PEER_URLS": _url(listen, plan.peer_port),
         "LISTEN_CLIENT_URLS": _url(listen, plan.client_port),
         "ADVERTISE_CLIENT_URLS": plan.client_url(name),

@@ -85,6 +85,9 @@ class Network:
         self._write_hosts()
         return machine
 
+    def address_of(self, name):
+        return self._addresses[name]
+
     def remove(self, name):
         if name in self._machines:
             self._machines.pop(name).close()

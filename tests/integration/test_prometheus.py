@@ -23,14 +23,16 @@ ETCD_JOB = '{job=~".*etcd.*"}'
 
 
 class Prometheus:
-    """A running Prometheus with the settings of the manual. Its process ends with ``close``."""
+    """A running Prometheus with our alerts. Its process ends with ``close``."""
 
     def __init__(self, path, folder, targets):
         rules = (ROOT / "deploy/prometheus/alerts.yml").read_text()
-        (folder / "alerts.yml").write_text(re.sub(r"\b(\d+)m\b", r"\1s", rules))
-        manual = (ROOT / "docs/OPERATIONS.md").read_text()
-        settings = yaml.safe_load(re.search(r"```yaml\n(rule_files:.+?)```", manual, re.DOTALL)[1])
-        settings["scrape_configs"][0]["static_configs"] = [{"targets": targets}]
+        (folder / "paxos").mkdir()
+        (folder / "paxos/alerts.yml").write_text(re.sub(r"\b(\d+)m\b", r"\1s", rules))
+        shipped = yaml.safe_load((ROOT / "deploy/prometheus/prometheus.yml").read_text())
+        # tests/interop/test_three_machines_page.py scrapes with TLS.
+        job = {"job_name": shipped["scrape_configs"][0]["job_name"], "static_configs": [{"targets": targets}]}
+        settings = {"rule_files": shipped["rule_files"], "scrape_configs": [job]}
         settings["global"] = {
             "scrape_interval": "1s",
             "scrape_timeout": "1s",

@@ -30,6 +30,7 @@ from tests.interop.programs import patroni, postgresql
 from tests.manual import Block, blocks
 
 PAGE = "docs/PATRONI.md"
+THREE_MACHINES = "docs/THREE_MACHINES.md"
 NETWORK = "10.0.0."
 SETTINGS = "/etc/patroni/patroni.yml"
 DATABASES = "/var/lib/postgresql"
@@ -55,6 +56,7 @@ class Machine:
         self.name = f"db{number}"
         self.host = f"127.0.0.{number}"
         self.port = ports[5432]
+        self.port_options = f"--client-port {ports[2379]} --peer-port {ports[2380]}"
         self.root = folder / self.name
         self._ports = ports
         self._logs = logs
@@ -109,8 +111,7 @@ class Machine:
 
     def start_server(self) -> None:
         lines = self.file("/etc/default/paxos-rsm").read_text().splitlines()
-        settings = dict(line.split("=", 1) for line in lines if not line.startswith("#"))
-        settings["PAXOS_RSM_DATA_DIR"] = str(self.file("/var/lib/paxos-rsm"))
+        settings = dict(line.split("=", 1) for line in lines if line.startswith("PAXOS_RSM_"))
         command = [sys.executable, "-m", "paxos_rsm.cli", "server"]
         with (self._logs / f"{self.name}-server.log").open("ab") as log:
             self._server = subprocess.Popen(
@@ -221,24 +222,33 @@ def three_machines(logs: Path) -> Iterator[list[Machine]]:
 
 
 def _set_up(machines: Sequence[Machine], terminal: Terminal) -> None:
-    make_certificates, install, add_user, *_ = commands()
+    add_user, install, *_ = commands()
     postgres = user() or getpass.getuser()
     shutil.chown(terminal.folder, postgres)
-    terminal.type(*typed(machines[0].here(make_certificates)))
+    first = machines[0]
+    _, write, _, _, add_users, *_ = (typed(first.here(block.text)) for block in blocks(THREE_MACHINES))
+    terminal.type(f"{write[0]} {first.port_options}")
     for machine in machines:
-        lines = machine.here(install).replace("-o paxos-rsm ", "").replace("-o postgres", f"-o {postgres}")
-        terminal.type(*typed(lines))
-        for block in blocks(PAGE):
-            if block.file:
-                machine.save(block)
+        # In place of install.sh, which needs root.
+        written = terminal.folder / "paxos" / machine.name
+        shutil.copytree(written, machine.file("/etc/paxos-rsm"))
+        settings = (written / "paxos-rsm.default").read_text()
+        machine.file("/etc/default").mkdir()
+        machine.file("/etc/default/paxos-rsm").write_text(settings.replace("=/", f"={machine.root}/"))
         databases = machine.file(DATABASES)
         databases.mkdir(parents=True)
         shutil.chown(databases, postgres)
         machine.start_server()
-    # Without a terminal, the password stands behind the name.
-    setting, *lines = typed(machines[0].here(add_user).replace("user add root", f"user add root:{PASSWORD}"))
-    eventually(lambda: not terminal.run(setting, "paxos-rsm endpoint health --cluster")[0], "healthy servers")
-    terminal.type(setting, *lines)
+    eventually(
+        lambda: not terminal.run(write[1], "paxos-rsm endpoint health --cluster")[0], "healthy servers"
+    )
+    terminal.type(write[1], *add_users, *typed(add_user), "cp paxos/certs/patroni.* .")
+    for machine in machines:
+        terminal.type(*typed(machine.here(install).replace("-o postgres", f"-o {postgres}")))
+        for block in blocks(PAGE):
+            if block.file:
+                machine.save(block)
+    setting = f"{write[1]}; export PAXOS_RSM_CERT=patroni.crt PAXOS_RSM_KEY=patroni.key"
     terminal.type(setting, "paxos-rsm put /service/trial 1", "paxos-rsm del /service/trial")
     assert "permission denied" in terminal.run(setting, "paxos-rsm put other 1")[1]
 

@@ -28,6 +28,7 @@ __all__ = [
     "postgresql",
     "released_suite",
     "web_python",
+    "wheels",
 ]
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -49,10 +50,12 @@ DEBIAN_PACKAGES = {
     "h2load": "nghttp2-client",
     "haproxy": "haproxy",
     "nghttp": "nghttp2-client",
+    "nft": "nftables",
     "nginx": "nginx",
     "node": "nodejs",
     "npm": "npm",
     "pg_ctl": "postgresql",
+    "prometheus": "prometheus",
 }
 
 
@@ -146,6 +149,19 @@ def released_suite(package: str, version: str, *needed: str) -> tuple[str, Path]
         _run(["tar", "-xzf", *map(str, folder.glob("*.tar.gz")), "-C", str(folder)])
     (settings,) = folder.glob("*/setup.cfg")
     return python, settings.parent
+
+
+def wheels(*extras: str) -> Path:
+    """Returns a folder with the wheels that our package needs under Debian's Python. Raises Unavailable."""
+    python, folder = "/usr/bin/python3", KEPT / "wheels"
+    if subprocess.run([python, "-c", "import ensurepip"], capture_output=True, check=False).returncode:
+        _debian_install("python3-venv")
+    needed, ready = _requirements(*extras), folder / "ready"
+    if not ready.exists() or ready.read_text() != str(needed):
+        _run([python, "-m", "venv", "--clear", str(folder)])
+        _run([str(folder / "bin" / "pip"), "download", "-q", "--dest", str(folder), *needed])
+        ready.write_text(str(needed))
+    return folder
 
 
 def _requirements(*extras: str) -> list[str]:

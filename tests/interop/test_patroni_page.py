@@ -25,7 +25,7 @@ def agreed(machines: list[Machine]) -> Machine:
 
 @pytest.mark.timeout(3 * TIMEOUT_S)
 def test_a_replica_replaces_the_primary(machines: list[Machine], tmp_path: Path) -> None:
-    _, _, _, show, connect, *_ = commands()
+    _, _, show, connect, *_ = commands()
     for machine in machines:
         machine.start()
     first = agreed(machines)
@@ -35,9 +35,9 @@ def test_a_replica_replaces_the_primary(machines: list[Machine], tmp_path: Path)
 
         def ask(statement: str) -> str:
             (line,) = typed(machines[0].here(connect))
-            return terminal.type(f'{line} -At -c "{statement}"')
+            return terminal.run(f'{line} -At -c "{statement}"')[1]
 
-        ask("CREATE TABLE kept AS SELECT 7 AS number")
+        assert ask("CREATE TABLE kept AS SELECT 7 AS number") == "SELECT 1\n"
         first.kill()
         others = [machine for machine in machines if machine is not first]
         eventually(
@@ -48,7 +48,8 @@ def test_a_replica_replaces_the_primary(machines: list[Machine], tmp_path: Path)
             "new primary",
             TIMEOUT_S,
         )
-        assert ask("SELECT number FROM kept") == "7\n"
+        # Patroni calls a replica the leader before PostgreSQL accepts writes.
+        eventually(lambda: ask("SELECT number FROM kept") == "7\n", "the table at the new primary")
         first.start()
         assert agreed(machines) is not first
 
@@ -57,7 +58,7 @@ def test_a_replica_replaces_the_primary(machines: list[Machine], tmp_path: Path)
 def test_a_cluster_in_raft_mode_moves_without_a_restart_of_postgresql(
     machines: list[Machine], tmp_path: Path
 ) -> None:
-    _, _, _, show, _, pause, resume = commands()
+    _, _, show, _, pause, resume = commands()
     settings = {machine: machine.file(SETTINGS).read_text() for machine in machines}
     for machine in machines:
         machine.use_raft()

@@ -71,6 +71,8 @@ def test_a_fourth_machine_joins(again):
     set_up("--new db1=127.0.0.1")
     assert "STATE=new\n" in settings("db1")
     assert (list(machines()), certificates()["ca"]) == (["db1"], authority)
+    set_up("--existing")
+    assert "STATE=existing\n" in settings("db1")
 
 
 def test_a_machine_moves_or_gives_way_to_another():

@@ -1,0 +1,178 @@
+"""docs/THREE_MACHINES.md, as written, on four machines. Only the addresses differ."""
+
+import re
+import subprocess
+import sys
+import time
+from contextlib import closing
+
+import pytest
+
+from paxos_rsm.local.errors import FaultUnavailable
+from tests.integration.units import skip_without_units
+from tests.integration.waiting import eventually
+from tests.interop.computers import HOME, Computers
+from tests.interop.programs import Unavailable, command, wheels
+from tests.manual import ROOT, blocks
+
+PAGE = "docs/THREE_MACHINES.md"
+SERVERS = "db1", "db2", "db3"
+VOTERS = "paxos-rsm member list | grep -c ', started, .*false$'"
+FIREWALL = """nft -f - <<END
+table inet page {{
+    chain input {{
+        type filter hook input priority 0; policy drop;
+        iif lo accept
+        ct state established,related accept
+        tcp dport 2379 accept
+        tcp dport 2380 ip saddr != {fourth} accept
+    }}
+}}
+END"""
+"""Step 3."""
+
+
+class Reader:
+    """Sits at the fourth machine."""
+
+    def __init__(self, computers):
+        self.computers = computers
+        self.fourth = computers.install("fourth")
+        for name in SERVERS:
+            self.buy(name)
+
+    def buy(self, name):
+        self.computers.install(name).type(FIREWALL.format(fourth=self.computers.addresses["fourth"]))
+
+    def type(self, lines, code=0):
+        lines = re.sub(r"(db\d)=10[\d.]+", lambda at: f"{at[1]}={self.computers.addresses[at[1]]}", lines)
+        return self.fourth.type(f"[ ! -e paxos/admin.env ] || . paxos/admin.env\n{lines}", code)
+
+    def follow(self, said, pattern):
+        """Types the one line of an output that begins like this."""
+        (line,) = re.findall(rf"^ *({pattern}.*)$", said, re.MULTILINE)
+        return self.type(line)
+
+    def wait_for(self, line, words):
+        said = []
+        try:
+            eventually(lambda: said.append(self.type(line, None)) or words in said[-1], words, 120)
+        except AssertionError as error:
+            raise AssertionError(f"{line} says:\n{said[-1]}") from error
+
+    def wait_until_well(self, members=3):
+        self.wait_for(VOTERS, f"{members}\n")
+        self.wait_for("paxos-rsm doctor", "Everything is well")
+        query = "promtool query instant http://127.0.0.1:9090 'sum(etcd_server_has_leader)'"
+        self.wait_for(query, f"=> {members} @")
+
+
+@pytest.fixture
+def computers(tmp_path_factory):
+    skip_without_units()
+    try:
+        for program in ("prometheus", "nft", "curl"):
+            command(program)
+        # The machines reach no index of packages.
+        pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels("cli", "tls", "auth"))}
+        made = Computers(tmp_path_factory.mktemp("page"), pip)  # the path of a socket must be short
+    except (FaultUnavailable, Unavailable) as reason:
+        pytest.skip(str(reason))
+    with closing(made):
+        yield made
+
+
+@pytest.mark.timeout(1800)
+def test_ten_steps_and_a_bad_night(computers, tell):
+    reader = Reader(computers)
+    dist = reader.fourth.path(f"{HOME}/dist")
+    subprocess.run(
+        [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", dist], cwd=ROOT, check=True
+    )
+    *steps, check = (block.text for block in blocks(PAGE, end="## The night card"))
+    replace, restore, upgrade, renew = (block.text for block in blocks(PAGE, "## The night card"))
+
+    began = time.monotonic()
+    for step in steps:
+        reader.type(step)
+    assert "OK\n" in reader.type(check, None)
+    reader.wait_until_well()
+    reader.wait_for("ls /var/lib/paxos-rsm-backup", ".db")
+    tell(f"the ten steps of {PAGE}, until Prometheus and the first backup: {time.monotonic() - began:.0f} s")
+
+    as_app = "--cert paxos/certs/app.crt --key paxos/certs/app.key"
+    assert "permission denied" in reader.type(f"paxos-rsm put other 1 {as_app}", 1)
+    assert reader.type("ssh db1 stat -c %U /var/lib/paxos-rsm/log") == "paxos-rsm\n"
+    assert '"name":"PaxosNoLeader"' in reader.type("curl -s http://127.0.0.1:9090/api/v1/rules")
+
+    # Keys were deleted.
+    reader.type("paxos-rsm del app/ --prefix; paxos-rsm undelete app/ --yes")
+
+    # A machine burns down, and its successor has another address.
+    reader.buy("db2")
+    reader.wait_for("paxos-rsm doctor", "db2 does not answer")
+    reader.follow(reader.type(inline("paxos-rsm setup db2=")), "paxos-rsm member update")
+    reader.type(replace)
+    reader.type(renew)
+    reader.wait_until_well()
+
+    # All certificates have expired, and the servers were restarted.
+    expire = (
+        f"for name in {SERVERS}: issue(Path('paxos/certs'), name, [name, {computers.addresses}[name]], 0)"
+    )
+    imports = "from pathlib import Path; from paxos_rsm.certificates import issue"
+    reader.type(f'/opt/paxos-rsm/bin/python -c "{imports}\n{expire}"')
+    for name in SERVERS:
+        reader.type(f"cp paxos/certs/{name}.* paxos/{name}; sh paxos/{name}/install.sh {name}")
+        reader.type(f"ssh {name} systemctl restart paxos-rsm")
+    reader.wait_for("paxos-rsm doctor", "expired")
+    reader.type(renew)
+    reader.wait_until_well()
+
+    # An upgrade keeps the settings of the operator, here also the whole history.
+    computers["db1"].type(
+        "cd /etc/default; sed -i /COMPACTION/d paxos-rsm; echo PAXOS_RSM_LOG_FORMAT=json >> paxos-rsm"
+    )
+    settings = reader.type("ssh db1 cat /etc/default/paxos-rsm")
+    reader.type(upgrade)
+    assert reader.type("ssh db1 cat /etc/default/paxos-rsm") == settings
+    assert computers["db1"].services["paxos-rsm"].log().splitlines()[-1].startswith("{")
+    reader.wait_until_well()
+
+    # Two disks are lost.
+    reader.type(
+        "for host in db2 db3; do ssh $host 'systemctl stop paxos-rsm; rm -r /var/lib/paxos-rsm'; done"
+    )
+    reader.type("ssh db1 systemctl stop paxos-rsm")
+    forced = "exec paxos-rsm server --force-new-cluster --yes"
+    with subprocess.Popen([*computers["db1"].shell, "-c", forced], stdin=subprocess.DEVNULL) as alone:
+        try:
+            reader.wait_for("paxos-rsm get app/greeting", "hello")
+        finally:
+            alone.terminate()
+    reader.type(f"ssh db1 systemctl start paxos-rsm\n{inline('paxos-rsm setup --existing')}")
+    for members, name in enumerate(SERVERS[1:], 2):
+        add = re.sub(r"10\.[\d.]+", computers.addresses[name], inline("paxos-rsm member add"))
+        reader.type("\n".join([add, *replace.splitlines()[1:]]).replace("db2", name))
+        reader.wait_for(VOTERS, f"{members}\n")
+    reader.wait_until_well()
+
+    # A fourth server joins.
+    reader.buy("db4")
+    said = reader.type(inline("paxos-rsm setup db4="))
+    reader.type("sh paxos/db4/install.sh db4 dist/*.whl")
+    reader.follow(said, "paxos-rsm member add")
+    reader.type(f"ssh db4 systemctl enable --now paxos-rsm\n{renew}")
+    reader.wait_until_well(4)
+
+    # All servers go back to a backup.
+    reader.type("paxos-rsm backup --to /var/lib/paxos-rsm-backup; paxos-rsm put app/greeting later")
+    reader.type(restore)
+    reader.wait_until_well(4)
+    assert reader.type(f"paxos-rsm get app/greeting {as_app}") == "app/greeting\nhello\n"
+
+
+def inline(beginning):
+    """Returns a command that stands in the text of the page."""
+    (found,) = re.findall(f"`({beginning}[^`]*)`", (ROOT / PAGE).read_text())
+    return found
