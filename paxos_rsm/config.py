@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from paxos_rsm import system
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings import (
     ENVIRONMENT_PREFIX,
@@ -54,10 +55,8 @@ CONFIG_FILE_VARIABLE = "PAXOS_RSM_CONFIG_FILE"
 FILE_PREFIX = ENVIRONMENT_PREFIX.lower().replace("_", "-")
 """Before a key in a file that has the name of the variable."""
 
-SERVICE_SETTINGS = Path("/etc/default/paxos-rsm")
-"""The file from which systemd takes the variables of the service."""
 SERVICE_VARIABLES = {"PAXOS_RSM_DATA_DIR": "/var/lib/paxos-rsm"}
-"""The variables that its unit sets before."""
+"""The variables that the unit for systemd sets before it reads ``system.SERVICE_SETTINGS``."""
 ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Z_][A-Z0-9_]*)[ \t]*=(.*)$", re.MULTILINE)
 
 KINDS = {bool: "neither on nor off", int: "not a whole number", str: "not a text"}
@@ -122,7 +121,7 @@ def _text_of(file: Path) -> str:
 def _from_file(file: Path) -> dict[str, Any]:
     variables = variables_in(file)
     has_variables = any(name.startswith(ENVIRONMENT_PREFIX) for name in variables)
-    if os.path.realpath(file) == os.path.realpath(SERVICE_SETTINGS) and (
+    if os.path.realpath(file) == os.path.realpath(system.SERVICE_SETTINGS) and (
         has_variables or not _has_toml(file)
     ):
         variables = SERVICE_VARIABLES | variables

@@ -36,6 +36,9 @@ TIME_SLICE_NS = 100_000
 PR_SET_DUMPABLE = 4
 """Operation of prctl(2) that says whether a killed process leaves a core dump."""
 
+SERVICE_SETTINGS = "/etc/default/paxos-rsm"
+"""The file from which systemd takes the variables of the service."""
+
 CAPABILITIES_VERSION = 0x20080522
 """_LINUX_CAPABILITY_VERSION_3 of capget(2)."""
 KEPT_CAPABILITIES = 1 << 2 | 1 << 10

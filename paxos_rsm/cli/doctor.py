@@ -15,6 +15,7 @@ from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, EXIT_ERROR, EXIT_WARNINGS
 from paxos_rsm.cli.options import Settings, UserPath, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
+from paxos_rsm.cli.service_endpoints import has_endpoints, use_service
 
 if TYPE_CHECKING:
     from paxos_rsm._proto import admin_pb2 as pb
@@ -95,7 +96,8 @@ def doctor(
     sound = [name for name, some in found.items() if not some]
     checked = list(found)
     is_reached = True
-    if not checked or _has_endpoints(ctx):
+    if not checked or has_endpoints():
+        use_service(settings)
         report, files = asyncio.run(_ask(settings, with_files=bundle is not None))
         problems += report.problems
         if machine is not None:
@@ -130,12 +132,6 @@ async def _ask(settings: Settings, *, with_files: bool) -> "tuple[ClusterReport,
     from paxos_rsm.cli.support_bundle import of_cluster
 
     return report, await of_cluster(report.overview, settings.endpoints, settings.command_timeout_s)
-
-
-def _has_endpoints(ctx: click.Context) -> bool:
-    """Whether the user has given ``--endpoints`` or its variable."""
-    sources = {each.get_parameter_source("endpoints") for each in (ctx, ctx.find_root())}
-    return not sources <= {None, ParameterSource.DEFAULT}
 
 
 def _as_typed(problem: "pb.Problem", ctx: click.Context) -> "pb.Problem":

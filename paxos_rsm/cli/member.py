@@ -14,6 +14,7 @@ from paxos_rsm.cli.connect import dial, missing_quorum
 from paxos_rsm.cli.direct import ask_any
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import Parsed, Settings, command_group, option, subcommand
+from paxos_rsm.cli.service_endpoints import use_service
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.text_files import unquoted
 
@@ -24,6 +25,10 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
+NOT_ROOT = dict.fromkeys(
+    ("etcdserver: permission denied", "etcdserver: user name not found"),
+    "only a user with the role root may change the members: give its --cert and --key, or --user",
+)
 WHAT_TO_DO = {
     "etcdserver: Peer URLs already exists": (
         "`paxos-rsm member list` shows which member has this address. If that member has not started yet, start its "
@@ -72,6 +77,7 @@ def list_members(settings: Settings) -> None:
     Examples:
       paxos-rsm member list -w table
     """
+    use_service(settings)
     show(settings, ask_any(settings, "Cluster/MemberList"))
 
 
@@ -156,6 +162,7 @@ def replace(settings: Settings, which: str) -> None:
             raise
         return next((name for name, each in members if each in (member_id, answer.member.ID)), which), answer
 
+    use_service(settings)  # a running member is never replaced
     name, answer = _run(settings, work)
     if _show_change(settings, answer, answer.member.ID, f"replaces {name} in"):
         click.echo(
@@ -256,9 +263,9 @@ def _run(settings: Settings, work: "Callable[[Calls], Awaitable[T]]") -> T:
         try:
             return await work(calls)
         except ClientError as error:
-            if str(error) not in WHAT_TO_DO:
-                raise
-            raise Failure(f"{error} ({WHAT_TO_DO[str(error)]})") from error
+            if advice := (WHAT_TO_DO | NOT_ROOT).get(str(error)):
+                raise Failure(f"{error} ({advice})") from error
+            raise
         finally:
             await calls.close()
 

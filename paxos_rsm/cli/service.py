@@ -12,13 +12,7 @@ import click
 
 from paxos_rsm import system
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.config import (
-    CONFIG_FILE_VARIABLE,
-    SERVICE_SETTINGS,
-    ServerConfig,
-    load_config,
-    variables_in,
-)
+from paxos_rsm.config import CONFIG_FILE_VARIABLE, ServerConfig, load_config, variables_in
 from paxos_rsm.settings import IDENTITY
 
 
@@ -73,22 +67,17 @@ def repair_config(flags: Mapping[str, Any], file: Path | None, *, needs_data: bo
     A shell lacks the settings of the service. They are added if no member is described, and the directory is the
     service's. With ``needs_data`` they are also added if no directory is given, and the default one has no data.
     """
-    config = load_config(flags, os.environ, file)
+    config, service = load_config(flags, os.environ, file), Path(system.SERVICE_SETTINGS)
     is_described = config.initial_cluster or config.name != ServerConfig().name
-    if (
-        file is None
-        and not is_described
-        and not os.environ.get(CONFIG_FILE_VARIABLE)
-        and SERVICE_SETTINGS.exists()
-    ):
-        if config.data_dir and os.access(SERVICE_SETTINGS, os.R_OK):
-            is_meant = config.directory.resolve() == load_config({}, {}, SERVICE_SETTINGS).directory.resolve()
+    if file is None and not is_described and not os.environ.get(CONFIG_FILE_VARIABLE) and service.exists():
+        if config.data_dir and os.access(service, os.R_OK):
+            is_meant = config.directory.resolve() == load_config({}, {}, service).directory.resolve()
         else:
             is_meant = needs_data and not config.data_dir and not os.path.exists(config.directory / IDENTITY)
         if is_meant:
-            click.echo(f"using the settings of the service in {SERVICE_SETTINGS}", err=True)
-            file = SERVICE_SETTINGS
+            click.echo(f"using the settings of the service in {service}", err=True)
+            file = service
             config = load_config(flags, os.environ, file)
-    if file == SERVICE_SETTINGS:  # for the modules of --machine and --object
+    if file == service:  # for the modules of --machine and --object
         sys.path += filter(None, variables_in(file).get("PYTHONPATH", "").split(os.pathsep))
     return config

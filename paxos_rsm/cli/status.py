@@ -19,6 +19,7 @@ from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
 from paxos_rsm.cli.options import Settings, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
+from paxos_rsm.cli.service_endpoints import use_service
 from paxos_rsm.errors import ClientError
 from paxos_rsm.units import human_bytes
 
@@ -134,6 +135,7 @@ def status(settings: Settings, digest: bool, watch: bool) -> None:
     A narrow terminal shows fewer columns; -w json and -w fields show all.
     Exits with 2 if no member answers, and with 1 if there is no quorum or the endpoints are of different clusters.
     """
+    use_service(settings)
     if not watch:
         _show(settings, digest)
         return

@@ -22,6 +22,7 @@ from paxos_rsm.cli.connect import connected, run
 from paxos_rsm.cli.failures import describe
 from paxos_rsm.cli.options import DURATION, Settings, option, subcommand
 from paxos_rsm.cli.output import TABLE_WIDTH_PIPED, print_json
+from paxos_rsm.cli.service_endpoints import use_service
 from paxos_rsm.cli.top_screen import draw
 from paxos_rsm.errors import DeadlineExceeded, Unavailable
 
@@ -51,6 +52,7 @@ def top(settings: Settings, once: bool, interval_s: float) -> None:
 
     Colours follow the terminal; NO_COLOR=1 switches them off.
     """
+    use_service(settings)
     if isinstance(sys.stdout, TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # the terminal's encoding may lack the bars
     console = Console(markup=False, highlight=False)

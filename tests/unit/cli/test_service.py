@@ -4,8 +4,6 @@ import os
 
 import pytest
 
-from paxos_rsm import config
-from paxos_rsm.cli import service
 from paxos_rsm.cli.service import as_owner, repair_config
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.errors import ConfigError
@@ -31,8 +29,7 @@ def settings(tmp_path, monkeypatch):
     """The settings of the service."""
     file = tmp_path / "paxos-rsm"
     file.write_bytes(SETTINGS.encode())
-    for module in (config, service):
-        monkeypatch.setattr(module, "SERVICE_SETTINGS", file)
+    monkeypatch.setattr("paxos_rsm.system.SERVICE_SETTINGS", str(file))
     monkeypatch.chdir(tmp_path)
     return file
 
