@@ -118,7 +118,7 @@ class Transport:
     tls: PeerTls = field(default_factory=PeerTls)
     options: TransportOptions = field(default_factory=TransportOptions)
     turned_away: dict[int, TurnedAway] = field(init=False, default_factory=dict)
-    """By member id, until a server of that member is accepted."""
+    """By member id, until a server of that member is accepted or disconnects."""
     _configuration: Configuration | None = None
     _members: dict[int, Member] = field(init=False)
     """Those of the configuration or, before there is one, the first ones."""
@@ -527,7 +527,8 @@ class Transport:
     def _stream_down(self, node: NodeId) -> None:
         if node not in self._met or node in self._by_node or node in self._service.streams:
             return
-        del self._met[node]
+        # A server that was refused while this one was connected is not the reason why the member is missing now.
+        self.turned_away.pop(self._met.pop(node).hello.member.member_id, None)
         if not self._met:
             self._met_at = asyncio.get_running_loop().time()
         for member in self._members.values():

@@ -279,6 +279,8 @@ def test_a_cloned_machine(night):
         f"{advised(said, 'paxos-rsm member replace')} {night.flags}", 1
     )
     assert night.has("later")
+    night.kill(original)
+    night.doctor(f"critical: {NO_SPARE}.*\n.*\nwarning: {original} does not answer")
 
 
 @as_both_users
