@@ -5,6 +5,7 @@ import subprocess
 import sys
 import time
 from contextlib import closing
+from zipfile import ZipFile
 
 import pytest
 
@@ -134,7 +135,9 @@ def test_ten_steps_and_a_bad_night(computers, tell):
         "cd /etc/default; sed -i /COMPACTION/d paxos-rsm; echo PAXOS_RSM_LOG_FORMAT=json >> paxos-rsm"
     )
     settings = reader.type("ssh db1 cat /etc/default/paxos-rsm")
-    reader.type(upgrade)
+    renumber(*dist.iterdir(), "99.0")
+    reader.type(steps[0] + upgrade)
+    assert reader.type("for host in $SERVERS; do ssh $host paxos-rsm --version; done").count(" 99.0") == 3
     assert reader.type("ssh db1 cat /etc/default/paxos-rsm") == settings
     assert computers["db1"].services["paxos-rsm"].log().splitlines()[-1].startswith("{")
     reader.wait_until_well()
@@ -170,6 +173,18 @@ def test_ten_steps_and_a_bad_night(computers, tell):
     reader.type(restore)
     reader.wait_until_well(4)
     assert reader.type(f"paxos-rsm get app/greeting {as_app}") == "app/greeting\nhello\n"
+
+
+def renumber(wheel, version):
+    """Replaces a wheel by one with the same code and another version."""
+    old = wheel.name.split("-")[1]
+    with ZipFile(wheel) as source, ZipFile(wheel.with_name(wheel.name.replace(old, version)), "w") as target:
+        for name in source.namelist():
+            data = source.read(name)
+            if name.endswith(("METADATA", "RECORD", "/_version.py")):
+                data = data.replace(old.encode(), version.encode())
+            target.writestr(name.replace(old, version), data)
+    wheel.unlink()
 
 
 def inline(beginning):
