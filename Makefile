@@ -59,7 +59,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo test test-unit test-integration test-long test-cases test-lowest test-pythons test-etcd test-interop \
-        campaigns sim worlds model fuzz mutants crash-images chaos bench bench-peers docs check lint types floors check-gen fmt gen hooks build clean distclean
+        campaigns sim worlds model fuzz mutants crash-images chaos bench bench-peers docs check lint types floors check-gen fmt gen hooks build release clean distclean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z][a-z-]*:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -190,8 +190,16 @@ docs: $(STAMP) ## the reference of the Python API, from the docstrings, into bui
 	    paxos_rsm.machines.base paxos_rsm.config paxos_rsm.checker paxos_rsm.testing.simulation \
 	    paxos_rsm.local.cluster paxos_rsm.testing.pytest_plugin
 
-build: $(STAMP) ## the wheel, into dist/
+build: $(STAMP) ## the wheel, into dist/, in place of earlier ones
+	rm -f dist/paxos_rsm-*
 	$(BIN)/python -m build --wheel --no-isolation
+
+release: $(STAMP) ## commit, tag and build a release, and record what it promises (VERSION=0.2.0); pushes nothing
+	$(BIN)/python tools/release.py '$(VERSION)'
+	$(MAKE) --no-print-directory build
+	$(BIN)/python -m build --sdist --no-isolation
+	$(BIN)/python -m tests.compatibility.record $$(git rev-parse --short=8 HEAD)
+	@echo "Complete and commit the new folder in tests/compatibility/ (docs/DEVELOPMENT.md), then: git push --follow-tags"
 
 clean: ## remove caches and build products
 	rm -rf build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
@@ -200,7 +208,7 @@ clean: ## remove caches and build products
 distclean: clean ## clean, and remove .venv
 	rm -rf $(VENV)
 
-$(STAMP): pyproject.toml paxos_rsm/_version.py
+$(STAMP): pyproject.toml
 	@if [ ! -e $(VENV) ]; then \
 	    $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
 	        echo "paxos_rsm needs Python 3.11 or newer, and '$(PYTHON)' is not: name one with 'make PYTHON=python3.12'" >&2; \

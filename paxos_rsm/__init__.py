@@ -10,7 +10,6 @@
 Every name is imported when it is first used, so a program that only needs the client never loads the server.
 """
 
-from paxos_rsm._version import __version__
 from paxos_rsm.errors import (
     ClientError,
     CommandFailed,
@@ -32,6 +31,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:  # not from typing, whose import takes longer than a command such as ``paxos-rsm --version``
     from typing import Any
 
+    from paxos_rsm._version import __version__
     from paxos_rsm.client import (
         AsyncClient,
         AsyncElection,
@@ -125,6 +125,7 @@ __all__ = [
 _OF_OBJECTS = ("Events", "Leased", "Replicated", "command", "query")
 """Names that need an extra. So they are not in ``__all__``: ``from paxos_rsm import *`` works without it."""
 _HOMES = {
+    "__version__": "paxos_rsm._version",
     "Server": "paxos_rsm.server.app",
     "ServerConfig": "paxos_rsm.config",
     "SharedServer": "paxos_rsm.shared_server",

@@ -3,8 +3,8 @@
 import click
 from click.shell_completion import get_completion_class
 
-from paxos_rsm._version import __version__
 from paxos_rsm.cli.options import SectionCommand, subcommand
+from paxos_rsm.cli.quick import version_line
 
 
 @click.command("help", cls=SectionCommand)
@@ -35,7 +35,7 @@ def version() -> None:
       paxos-rsm version
       paxos-rsm --version
     """
-    click.echo(f"paxos-rsm {__version__}")
+    click.echo(version_line(), nl=False)
 
 
 @subcommand("completion", connects=False)

@@ -12,9 +12,9 @@ from typing import Any, NoReturn
 import click
 
 from paxos_rsm import system
-from paxos_rsm._version import __version__
 from paxos_rsm.cli.failures import EXIT_INTERRUPTED, Failure, describe, exit_code_of
 from paxos_rsm.cli.options import ENVIRONMENT_PREFIX, HelpfulGroup, SectionCommand, global_options
+from paxos_rsm.cli.quick import version_line
 from paxos_rsm.cli.variables import without_effect
 from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.text_files import unquoted
@@ -141,6 +141,12 @@ def _report(error: Exception, debug: bool) -> None:
     click.echo(f"Error: {message}", err=True)
 
 
+def _show_version(ctx: click.Context, _option: click.Parameter, is_given: bool) -> None:
+    if is_given and not ctx.resilient_parsing:
+        click.echo(version_line(), nl=False)
+        ctx.exit()
+
+
 @click.command(
     cls=Root,
     invoke_without_command=True,
@@ -151,7 +157,14 @@ def _report(error: Exception, debug: bool) -> None:
     },
     params=[*global_options(root=True)],
 )
-@click.version_option(__version__, "--version", message="paxos-rsm %(version)s")
+@click.option(
+    "--version",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_show_version,
+    help="Show the version and exit.",
+)
 @click.pass_context
 def cli(ctx: click.Context) -> None:
     """A replicated state machine and key-value store, based on Multi-Paxos.

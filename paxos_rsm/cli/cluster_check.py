@@ -11,7 +11,7 @@ from typing import NamedTuple
 from google.protobuf.message import Message
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm._version import __version__
+from paxos_rsm._version import __version__, source_of
 from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import describe
@@ -62,7 +62,7 @@ async def ask_cluster(endpoints: Sequence[str], timeout_s: float) -> ClusterRepo
 def other_version(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
     """Yields a problem if no running server has the version that is installed on this machine."""
     versions = {server.status.version for server in _answering(servers)}
-    if versions and __version__ not in versions:
+    if versions and source_of(__version__) not in map(source_of, versions):
         yield pb.Problem(
             text=f"this machine has version {__version__}, and the servers run {', '.join(sorted(versions))}",
             remedy="Install the version of the servers here before you start one",

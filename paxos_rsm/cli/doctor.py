@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
+from paxos_rsm._version import __version__, describe_versions
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, EXIT_ERROR, EXIT_WARNINGS
 from paxos_rsm.cli.options import Settings, UserPath, option, subcommand
@@ -96,6 +97,7 @@ def doctor(
     sound = [name for name, some in found.items() if not some]
     checked = list(found)
     is_reached = True
+    versions: list[tuple[str, str]] = []
     if not checked or has_endpoints():
         use_service(settings)
         report, files = asyncio.run(_ask(settings, with_files=bundle is not None))
@@ -105,12 +107,15 @@ def doctor(
 
             problems += other_version(report.overview.servers)
         names = [server.status.name for server in report.overview.servers]
+        versions = [
+            (each.status.name, each.status.version) for each in report.overview.servers if not each.error
+        ]
         is_reached = bool(names)
         checked += [f"the cluster with {', '.join(names)}"] if names else []
     urgency = {alert: number for number, alert in enumerate(REMEDIES)}
     # A newer server may know further alerts.
     problems.sort(key=lambda each: (not each.critical, urgency.get(each.alert, len(urgency))))
-    _show(settings, [_as_typed(each, ctx) for each in problems], checked, sound)
+    _show(settings, [_as_typed(each, ctx) for each in problems], checked, sound, versions)
     if bundle is not None:
         from paxos_rsm.cli.support_bundle import of_logs, of_machine, write_bundle
 
@@ -157,12 +162,16 @@ def _as_typed(problem: "pb.Problem", ctx: click.Context) -> "pb.Problem":
 
 
 def _show(
-    settings: Settings, problems: "Sequence[pb.Problem]", checked: Sequence[str], sound: Sequence[str]
+    settings: Settings,
+    problems: "Sequence[pb.Problem]",
+    checked: Sequence[str],
+    sound: Sequence[str],
+    versions: Sequence[tuple[str, str]],
 ) -> None:
     fields = ("critical", "member", "text", "remedy", "alert")
     rows = [{name: getattr(each, name) for name in fields} for each in problems]
     if settings.write_out == "json":
-        print_json({"checked": checked, "problems": rows})
+        print_json({"checked": checked, "problems": rows, "version": __version__, "versions": dict(versions)})
     elif settings.write_out == "fields":
         for row in rows:
             print_fields(row)
@@ -177,6 +186,9 @@ def _show(
             click.echo(f"{_severity(each)}: {each.text}.\n  {each.remedy}.")
         if sound:
             click.echo(f"No problem was found in {', '.join(sound)}.")
+    if settings.write_out not in ("json", "fields"):
+        # Not on stdout, which scripts compare.
+        click.echo(f"Version of {describe_versions([*versions, ('this command', __version__)])}", err=True)
 
 
 def _severity(problem: "pb.Problem") -> str:

@@ -6,8 +6,6 @@ and only if the first attempt succeeds. Everything else is left to the full comm
 
 import os
 
-from paxos_rsm._version import __version__
-
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
 ENDPOINTS = "PAXOS_RSM_ENDPOINTS"
 TIMEOUT_S = 0.5
@@ -20,7 +18,7 @@ REQUEST_KEY, ANSWER_KVS, KV_KEY, KV_VALUE = 1, 2, 1, 5
 
 def answer(arguments: list[str]) -> bool:
     """Executes a plain command line. Returns False if the full command line has to execute it."""
-    output = f"paxos-rsm {__version__}\n".encode() if arguments in (["--version"], ["version"]) else None
+    output = version_line().encode() if arguments in (["--version"], ["version"]) else None
     try:
         if output is None:
             output = _get(arguments)
@@ -29,6 +27,12 @@ def answer(arguments: list[str]) -> bool:
     except (OSError, ValueError, IndexError):
         return False  # the full command line reports the error
     return output is not None
+
+
+def version_line() -> str:
+    from paxos_rsm._version import __version__  # only now, because a checkout asks git
+
+    return f"paxos-rsm {__version__}\n"
 
 
 def _get(arguments: list[str]) -> bytes | None:

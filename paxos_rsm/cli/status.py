@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from rich.text import Text
 
+from paxos_rsm._version import describe_versions
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters, missing_quorum
 from paxos_rsm.cli.direct import ask_each
@@ -37,7 +38,9 @@ NUMBERS = (
     "log_bytes",
     "memory_bytes",
 )
-JSON_FIELDS = ("name", "member_id", "endpoint", "role", "learner", "leader", "ballot", *NUMBERS, "error")
+TOLD = ("role", "learner", "leader", "ballot", *NUMBERS, "version")
+"""Fields that only a member that answers has."""
+JSON_FIELDS = ("name", "member_id", "endpoint", *TOLD, "error")
 COLUMNS = ("name", "endpoint", "role", "leader", "ballot", "decided", "applied", "compacted")
 SIZES = ("revision", "log", "memory")
 OPTIONAL = ("compacted", "decided", "ballot", "memory", "log", "revision", "leader", "applied")
@@ -56,7 +59,7 @@ def as_json(row: "MemberStatus", digest: str | None, with_digest: bool) -> dict[
     shown: dict[str, Any] = {name: asdict(row)[name] for name in JSON_FIELDS}
     shown["error"] = why_silent(row) if row.error else None
     if row.error:
-        for name in ("role", "learner", "leader", "ballot", *NUMBERS):
+        for name in TOLD:
             shown[name] = None
         shown["name"] = row.name or None
         shown["member_id"] = row.member_id or None
@@ -105,6 +108,8 @@ def _print_table(rows: "list[MemberStatus]", digests: dict[str, str], with_diges
             cells.append(Text(why_silent(row) if row.error else "", style="red"))
         lines.append(cells)
     print_table(columns, lines, right=[*COLUMNS[5:], *SIZES], optional=OPTIONAL)
+    if versions := describe_versions((row.name, row.version) for row in rows if not row.error):
+        click.echo(f"Version of {versions}")
 
 
 def _print_simple(rows: "list[MemberStatus]", digests: dict[str, str]) -> None:
@@ -123,7 +128,7 @@ def _print_simple(rows: "list[MemberStatus]", digests: dict[str, str]) -> None:
 @option("--digest", "Also print a hash of each state. Slow for large states.")
 @option("--watch", "Repeat it every second until Ctrl-C.")
 def status(settings: Settings, digest: bool, watch: bool) -> None:
-    """Show all members, including unreachable ones: role, ballot, slots, sizes.
+    """Show all members, including unreachable ones: role, ballot, slots, sizes, version.
 
     Examples:
       paxos-rsm status                                all members, found through the default endpoint

@@ -10,6 +10,7 @@ import time
 from collections.abc import Container, Iterable, Iterator, Sequence
 
 from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm._version import describe_versions, source_of
 from paxos_rsm.units import human_bytes
 
 REMEDIES = {
@@ -119,11 +120,8 @@ def problems_of(servers: Sequence[pb.ServerOverview], now_ms: int | None = None)
 def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
     """Yields the problems that have no alert, because only a comparison of the members shows them."""
     answering = [server for server in servers if not server.error]
-    versions: dict[str, list[str]] = {}
-    for server in answering:
-        versions.setdefault(server.status.version, []).append(server.status.name)
-    if len(versions) > 1:
-        runs = "; ".join(f"{', '.join(names)}: {version}" for version, names in sorted(versions.items()))
+    if len({source_of(server.status.version) for server in answering}) > 1:
+        runs = describe_versions((server.status.name, server.status.version) for server in answering)
         yield pb.Problem(
             text=f"the servers run different versions ({runs})",
             remedy="Upgrade the older ones, one after the other",

@@ -55,15 +55,21 @@ def run(cluster, *arguments):
 def test_a_plain_get_loads_only_a_socket(server):
     printed(server, "put", "large", stdin=b"x" * 1_000_000)
     printed(server, "put", "small", "\x80")
-    for line in (["get", "small"], ["get", "large", "--print-value-only"], ["get", "missing"], ["--version"]):
+    for line in (["get", "small"], ["get", "large", "--print-value-only"], ["get", "missing"]):
         output, loaded = run(server, *line)
         assert output == printed(server, *line), line
         assert not loaded & {"asyncio", "click", "google.protobuf", "hpack", "re", "ssl", "typing"}, line
         ours = {name for name in loaded if name.startswith("paxos_rsm.")}
         assert ours <= {
-            *("paxos_rsm._version", "paxos_rsm.errors", "paxos_rsm.varint"),
+            *("paxos_rsm.errors", "paxos_rsm.varint"),
             *("paxos_rsm.cli", "paxos_rsm.cli.quick", "paxos_rsm.wire", "paxos_rsm.wire.lone_call"),
         }
+
+
+def test_the_version_is_printed_without_the_command_line(server):
+    output, loaded = run(server, "--version")
+    assert output == printed(server, "--version")
+    assert not loaded & {"asyncio", "click", "google.protobuf"}
 
 
 def test_other_commands_load_only_what_they_need(server):

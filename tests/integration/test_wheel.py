@@ -11,7 +11,7 @@ import pip
 import pytest
 from packaging.requirements import Requirement
 
-from paxos_rsm._version import __version__
+from paxos_rsm._version import RELEASE, __version__
 from paxos_rsm.local.cluster import LocalCluster
 from tests.forms import long_only
 from tests.integration.conftest import ROOT
@@ -39,6 +39,7 @@ def required(by, extra=""):
 
 def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
     """The requirements are linked from the environment of this test. Installing them would take most of the time."""
+    pytest.importorskip("versioningit", reason="the build needs it: make setup")
     run(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", tmp_path, cwd=ROOT)
     (wheel,) = tmp_path.glob("*.whl")
     run(sys.executable, "-m", "venv", "--without-pip", "venv", cwd=tmp_path)
@@ -88,9 +89,6 @@ def test_the_ways_to_install_that_the_readme_names(tmp_path, monkeypatch):
         python = tmp_path / name / "bin/python"
         run("bash", "-ec", typed.replace("pip", f"{pip_of_clone} --python {python}", 1), cwd=clone)
         commands.append(python.with_name("paxos-rsm"))
-    for command in commands:
-        assert run(command, "--version", cwd=tmp_path) == f"paxos-rsm {__version__}\n"
-
-
-def test_the_version_is_one_that_tools_understand():
-    assert re.fullmatch(r"\d+\.\d+\.\d+([a-z]+\d+)?", __version__)
+    commit = run("git", "rev-parse", "HEAD", cwd=clone)[:8]
+    (version,) = {run(command, "--version", cwd=tmp_path) for command in commands}
+    assert version.endswith((f"g{commit}\n", f" {RELEASE}\n"))

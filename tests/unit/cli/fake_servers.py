@@ -93,6 +93,7 @@ class Member:
                 revision=9,
                 log_bytes=2048,
                 memory_bytes=3 << 20,
+                version=f"0.{self.number}.0",
                 digest=b"\xab\xcd" if request.digest else b"",
                 members=[
                     admin_pb2.MemberStatus(

@@ -2,6 +2,7 @@
 
 import pytest
 
+from paxos_rsm import __version__
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli import cluster_check, machine_check
 from paxos_rsm.cli.cluster_check import ClusterReport
@@ -9,7 +10,7 @@ from tests.unit.cli.helpers import refused, run, shown
 
 WARNING = pb.Problem(text="n1 is slow", remedy="Wait", alert="PaxosSlowSyncs")
 CRITICAL = pb.Problem(text="n2 is wrong", remedy="Look", alert="PaxosReplicasDiffer", critical=True)
-SERVERS = [pb.ServerOverview(status=pb.StatusResponse(name=name)) for name in ("n1", "n2")]
+SERVERS = [pb.ServerOverview(status=pb.StatusResponse(name=name, version="0.0.9")) for name in ("n1", "n2")]
 
 
 @pytest.fixture
@@ -29,6 +30,7 @@ def told(monkeypatch):
 def test_a_healthy_cluster_takes_one_line(told):
     result = run("doctor")
     assert (result.exit_code, result.stdout) == (0, "Everything is well: the cluster with n1, n2\n")
+    assert result.stderr == f"Version of n1, n2: 0.0.9; this command: {__version__}\n"
 
 
 def test_the_most_urgent_comes_first_and_decides_the_exit_code(told):
@@ -49,6 +51,8 @@ def test_other_forms(told):
     told[0].append(WARNING)
     assert shown("doctor", code=6) == {
         "checked": ["the cluster with n1, n2"],
+        "version": __version__,
+        "versions": {"n1": "0.0.9", "n2": "0.0.9"},
         "problems": [
             {
                 "critical": False,

@@ -39,6 +39,7 @@ def test_json_shows_every_member_by_way_of_any(members):
         "revision": 9,
         "log_bytes": 2048,
         "memory_bytes": 3 << 20,
+        "version": "0.1.0",
         "error": None,
         "digest": "abcd",
     }
@@ -57,6 +58,7 @@ def test_the_other_formats(members):
     line = ("status", "--endpoints", members[0].endpoint)
     table = run(*line).stdout
     assert "follower" not in table
+    assert table.endswith("Version of n1: 0.1.0; n2: 0.2.0\n")
     assert "3.0001" in table  # the ballot, with four digits of its node
     for word in ("leader", "learner", "unreachable", "connection refused", "2.0 KiB", "3.0 MiB"):
         assert word in table

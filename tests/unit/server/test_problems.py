@@ -205,6 +205,13 @@ def test_servers_of_different_versions_are_told_last():
     assert last.text == "the servers run different versions (n1, n2: ; n3: 0.0.9)"
 
 
+def test_builds_of_one_commit_from_a_clone_and_an_archive_do_not_differ():
+    servers = [server(1), server(2), server(3)]
+    for each, count in zip(servers, ("", "2.", "2."), strict=True):
+        each.status.version = f"0.1.0.post20270105093000+{count}g1a2b3c4d"
+    assert not problems_of(servers, NOW)
+
+
 def _older(number):
     found = server(number)
     found.status.version = "0.0.9"

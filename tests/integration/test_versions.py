@@ -1,0 +1,166 @@
+"""The version follows from the commit, however the source arrives. A small repository has the files that decide it."""
+
+import os
+import runpy
+import shutil
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+from packaging.specifiers import SpecifierSet
+from packaging.version import Version
+
+from paxos_rsm._version import RELEASE, source_of
+from tests.compatibility.record import unpack
+from tests.integration.conftest import ROOT
+
+FILES = (
+    *("pyproject.toml", ".gitignore", "LICENSE", "README.md"),
+    *("paxos_rsm/_version.py", "tools/build_version.py", "tools/release.py"),
+)
+NOON = 1_800_014_400
+"""2027-01-15 12:00:00 UTC."""
+
+pytestmark = pytest.mark.skipif(not (ROOT / ".gitattributes").exists(), reason="needs a clone, not an sdist")
+
+
+class Repository:
+    def __init__(self, folder):
+        self.folder = folder
+        for name in (*FILES, ".gitattributes"):
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, folder / name)
+        (folder / "CHANGELOG.md").write_text("# Changelog\n\n## [Unreleased]\n\n- Something.\n")
+        self.git("init")
+        self.commit(NOON)
+
+    def git(self, *arguments, **variables):
+        command, environment = ["git", *arguments], os.environ | variables
+        return subprocess.run(
+            command, cwd=self.folder, env=environment, check=True, capture_output=True
+        ).stdout
+
+    def commit(self, seconds=None):
+        self.git("add", "--all")
+        date = {"GIT_COMMITTER_DATE": f"{seconds} +0200"} if seconds else {}
+        self.git("commit", "--allow-empty", "--message", "Change", **date)
+        return version_of(self.folder)
+
+    def shallow(self, folder):
+        self.git("clone", "--depth=1", "--no-tags", self.folder.as_uri(), folder)
+        return folder
+
+    def archive(self, folder):
+        self.git("archive", "--output", f"{folder}.tar", "HEAD")
+        with open(f"{folder}.tar", "rb") as archive:
+            unpack(archive, folder)
+        return folder
+
+    def copy(self, folder):
+        return shutil.copytree(self.folder, folder, ignore=shutil.ignore_patterns(".git", "build"))
+
+    def release(self, version):
+        command = [sys.executable, "tools/release.py", version]
+        return subprocess.run(command, cwd=self.folder, capture_output=True, text=True)
+
+
+@pytest.fixture
+def repository(tmp_path, monkeypatch):
+    for name in [name for name in os.environ if name.startswith("GIT_")]:
+        monkeypatch.delenv(name)
+    (tmp_path / "gitconfig").write_text("[user]\nname = Anna\nemail = anna@example.org\n")
+    monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "gitconfig"))
+    return Repository(tmp_path / "repository")
+
+
+def version_of(folder):
+    version = runpy.run_path(str(Path(folder, "paxos_rsm", "_version.py")))["__version__"]
+    assert str(Version(version)) == version, "pip spells it in the same way"
+    return version
+
+
+def are_upgrades(*versions):
+    """Whether pip, without --pre, takes each version over the one before."""
+    offered = list(SpecifierSet().filter(map(Version, versions), prereleases=False))
+    return len(set(offered)) == len(versions) and offered == sorted(offered)
+
+
+def build(folder, kind):
+    command = [sys.executable, "-m", "hatchling", "build", "--clean", "--target", kind]
+    subprocess.run(command, cwd=folder, check=True)
+    (file,) = folder.glob("dist/*.whl" if kind == "wheel" else "dist/*.tar.gz")
+    return file
+
+
+def test_each_commit_is_an_upgrade_without_any_tag_and_within_one_second(repository):
+    first = version_of(repository.folder)
+    assert first == f"{RELEASE}.post20270115120000+g{repository.git('rev-parse', 'HEAD').decode()[:8]}"
+    rebased = [repository.commit(NOON + 1) for _ in range(12)]
+    assert are_upgrades("0.1.0", first, *rebased, repository.commit(NOON + 2))
+
+
+def test_shallow_clones_and_archives_know_their_commit(repository, tmp_path):
+    latest = repository.commit(NOON + 1)
+    assert version_of(repository.shallow(tmp_path / "shallow")) == latest
+    assert version_of(repository.archive(tmp_path / "archive")) == latest
+    rebased = repository.commit(NOON + 1)
+    assert source_of(version_of(repository.archive(tmp_path / "later"))) == source_of(rebased) != latest
+
+
+def test_changed_files_never_have_the_version_of_other_ones(repository):
+    versions = [version_of(repository.folder)]
+    for number in range(2):
+        with (repository.folder / "paxos_rsm" / "_version.py").open("a") as file:
+            file.write("# changed\n")
+        # The copy is inside the repository, whose commit says nothing about it.
+        copy = version_of(repository.copy(repository.folder / "build" / str(number)))
+        assert copy.startswith(f"{RELEASE}+copy.")
+        versions += [version_of(repository.folder), copy]
+    assert len({source_of(each) for each in versions}) == 5
+
+
+def test_a_checkout_works_without_git(repository, monkeypatch):
+    monkeypatch.setenv("PATH", "")
+    assert version_of(repository.folder).startswith(f"{RELEASE}+copy.")
+
+
+@pytest.mark.parametrize("way", ["shallow", "archive", "copy", "sdist"])
+def test_a_wheel_keeps_the_version_of_its_source(repository, tmp_path, way):
+    pytest.importorskip("versioningit", reason="the build needs it: make setup")
+    if way == "sdist":
+        expected, sdist = version_of(repository.folder), build(repository.folder, "sdist")
+        with sdist.open("rb") as archive:
+            unpack(archive, tmp_path)
+        source = tmp_path / sdist.name.removesuffix(".tar.gz")
+        assert not repository.git("status", "--porcelain")
+    else:
+        source = getattr(repository, way)(tmp_path / way)
+        expected = version_of(source)
+    with zipfile.ZipFile(build(source, "wheel")) as wheel:
+        wheel.extractall(tmp_path / "installed")
+    assert (tmp_path / "installed" / f"paxos_rsm-{expected}.dist-info").exists()
+    assert version_of(tmp_path / "installed") == expected
+
+
+def test_a_release_has_its_number_and_later_commits_follow_it_without_the_tag(repository, tmp_path):
+    before = version_of(repository.folder)
+    assert repository.release("90.0.0").returncode == 0
+    assert version_of(repository.folder) == version_of(repository.archive(tmp_path / "archive")) == "90.0.0"
+    assert "## [Unreleased]\n\n## [90.0.0] - " in (repository.folder / "CHANGELOG.md").read_text()
+    assert "has nothing under ## [Unreleased]" in repository.release("90.0.1").stderr
+    later = repository.commit(NOON + 1)
+    assert are_upgrades(before, "90.0.0", later)
+    assert version_of(repository.shallow(tmp_path / "shallow")) == later
+
+
+def test_a_release_that_is_refused_changes_nothing(repository):
+    before = version_of(repository.folder)
+    for version in ("", "90.0", "90.00.0", RELEASE):
+        assert f"name a version above {RELEASE}" in repository.release(version).stderr
+    (repository.folder / "notes").touch()
+    assert "uncommitted files" in repository.release("90.0.0").stderr
+    repository.git("tag", "v90.0.0")
+    assert "the tag v90.0.0 exists" in repository.release("90.0.0").stderr
+    assert version_of(repository.folder) == before
