@@ -15,12 +15,15 @@ import ctypes.util
 import errno
 import json
 import os
+import re
 import shlex
 import shutil
 import signal
 import socket
+import stat
 import subprocess
 import sys
+import tempfile
 from collections import defaultdict
 from functools import cache
 from pathlib import Path
@@ -84,6 +87,14 @@ def why_no_units():
         return "apt-get install -y systemd libseccomp2 passwd"
     if subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode != 0:
         return "root may not make mount namespaces here"
+    if [int(each) for each in re.findall(r"\d+", os.uname().release)[:2]] < [5, 12]:
+        return "they need Linux 5.12"
+    for folder in VISIBLE:
+        if (
+            folder.startswith(("/var/lib/", "/var/log/", "/run/"))
+            or not os.stat(folder).st_mode & stat.S_IXOTH
+        ):
+            return f"their users cannot read {folder}"
     return None
 
 
@@ -137,14 +148,15 @@ def filters_of(settings):
 
 
 class Service:
-    """A unit and its process. Its log and its socket are in ``folder``. ``enter`` is put before each command."""
+    """A unit and its process. Its log is in ``folder``. ``enter`` is put before each command."""
 
     def __init__(self, unit, folder, enter=()):
         self.settings = settings_of(unit)
         self.process = None
         self._enter, self._log = enter, folder / "journal"
-        self._path = folder / "systemd" / "notify"
-        self._path.parent.mkdir(parents=True)
+        folder.mkdir(parents=True, exist_ok=True)
+        self._path = Path(tempfile.mkdtemp(dir="/tmp"), "notify")  # the path of a socket must be short
+        self._path.parent.chmod(0o755)
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         self._socket.bind(str(self._path))
         self._socket.setblocking(False)
@@ -205,6 +217,7 @@ class Service:
             os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait()
         self._socket.close()
+        shutil.rmtree(self._path.parent, ignore_errors=True)
 
     def _confined(self, command):
         environment = {}
