@@ -481,6 +481,7 @@ async def _serve(config: ServerConfig, files: FileSystem, tell: Callable[[bool],
     recording: list[asyncio.Task[None]] = []
 
     def watch(replica: ReplicaLoop, directory: DataDirectory) -> None:
+        loop.set_exception_handler(partial(_stop_without_memory, replica))
         replica.watch_leader(manager.set_leader)
         recording.append(asyncio.create_task(record_others(replica, directory)))
 
@@ -530,6 +531,15 @@ async def _serve(config: ServerConfig, files: FileSystem, tell: Callable[[bool],
         raise ResourceExhausted(server.describe_memory()) from failure
     if failure is not None:
         raise failure
+
+
+def _stop_without_memory(replica: ReplicaLoop, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    """Handles errors of callbacks. asyncio would only log a MemoryError, until nothing is left for an orderly stop."""
+    error = context.get("exception")
+    if isinstance(error, MemoryError):
+        replica.on_failed(error)
+    else:
+        loop.default_exception_handler(context)
 
 
 def _end(loop: asyncio.AbstractEventLoop, ending: asyncio.Event, number: signal.Signals) -> None:

@@ -461,6 +461,15 @@ def test_a_bug_is_logged_and_named_as_one(place, here, monkeypatch, capsys, capl
     assert "Traceback" in caplog.text
 
 
+def test_a_callback_without_memory_stops_the_server(place, here, monkeypatch, capsys):
+    def read_a_socket():
+        raise MemoryError
+
+    monkeypatch.setattr(ServiceManager, "ready", lambda _: asyncio.get_running_loop().call_soon(read_a_socket))
+    assert run_server(place.config()) == 1
+    assert capsys.readouterr().err.startswith("Error: out of memory, with ")
+
+
 def test_even_if_no_memory_is_left_to_describe_it_the_cause_is_said(place, here, monkeypatch, capsys):
     def fail(*_):
         raise MemoryError
