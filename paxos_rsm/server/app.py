@@ -533,7 +533,9 @@ async def _serve(config: ServerConfig, files: FileSystem, tell: Callable[[bool],
         raise failure
 
 
-def _stop_without_memory(replica: ReplicaLoop, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+def _stop_without_memory(
+    replica: ReplicaLoop, loop: asyncio.AbstractEventLoop, context: dict[str, Any]
+) -> None:
     """Handles errors of callbacks. asyncio would only log a MemoryError, until nothing is left for an orderly stop."""
     error = context.get("exception")
     if isinstance(error, MemoryError):

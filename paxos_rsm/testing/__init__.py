@@ -10,8 +10,6 @@ Each name is imported on first use, because pytest imports this package in every
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from paxos_rsm.missing_packages import explained
-
 if TYPE_CHECKING:
     from paxos_rsm.local.cluster import LocalCluster, LocalServer
     from paxos_rsm.local.errors import FaultUnavailable, LocalClusterError
@@ -59,6 +57,8 @@ def __getattr__(name: str) -> Any:
             try:
                 return getattr(import_module(module), name)
             except ModuleNotFoundError as error:
+                from paxos_rsm.missing_packages import explained
+
                 raise explained(error) from None
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 

@@ -465,7 +465,9 @@ def test_a_callback_without_memory_stops_the_server(place, here, monkeypatch, ca
     def read_a_socket():
         raise MemoryError
 
-    monkeypatch.setattr(ServiceManager, "ready", lambda _: asyncio.get_running_loop().call_soon(read_a_socket))
+    monkeypatch.setattr(
+        ServiceManager, "ready", lambda _: asyncio.get_running_loop().call_soon(read_a_socket)
+    )
     assert run_server(place.config()) == 1
     assert capsys.readouterr().err.startswith("Error: out of memory, with ")
 

@@ -20,10 +20,11 @@ async def called_url():
         callbacks = ("on_messages", "on_peer_up", "on_peer_alive", "on_peer_down", "on_refused", "on_failed")
         transport = Transport(
             me=me,
-            hello=lambda: Hello(7, me, 1, NO_BALLOT, True),
+            hello=lambda: Hello(7, me, 1, NO_BALLOT, True, process=1),
             peers=[Member(0, 2, "n2", called)],
             listen_urls=[own],
             late_s=None,
+            durable_record=lambda: 0,
             **dict.fromkeys(callbacks, pytest.fail),
         )
         await transport.start()
