@@ -76,7 +76,7 @@ def undelete(settings: Settings, /, prefix: str, **flags: Any) -> None:
     Examples:
       paxos-rsm undelete app/                         show what would come back
       paxos-rsm undelete app/ --yes
-      paxos-rsm undelete app/ --rev 41 --yes          undo all deletions after revision 41
+      paxos-rsm undelete app/ --rev 41 --yes          all keys of revision 41 that were deleted since
       paxos-rsm undelete app/ --rev 41 --until 57 --overwritten --yes
     """
     request = _Request(os.fsencode(prefix), **flags)
@@ -141,7 +141,7 @@ def _only_deletion(deletions: Sequence[Deletion], oldest: int, settings: Setting
     _show_deletions(settings, candidates)
     raise Failure(
         f"{len(candidates)} deletions from revision {candidates[0].revision} to {candidates[-1].revision} left keys "
-        "missing. Choose one with --rev and --until, or give only --rev to undo all deletions after that revision"
+        "missing. Choose one with --rev and --until, or give only --rev for all keys that existed at that revision"
     )
 
 

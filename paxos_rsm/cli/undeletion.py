@@ -18,6 +18,7 @@ from paxos_rsm.errors import ClientError, Compacted, InvalidArgument
 from paxos_rsm.structs import frozen, mutable
 
 if TYPE_CHECKING:
+    from paxos_rsm._proto import kv_pb2
     from paxos_rsm.client import AsyncClient, AsyncWatch, KeyValue
 
 T = TypeVar("T")
@@ -45,7 +46,7 @@ class Outcome(enum.Enum):
 
 @mutable
 class OldKey:
-    """A key as it was at the revision."""
+    """A key that existed at the revision, with the value to bring back."""
 
     kv: "KeyValue"
     outcome: Outcome = Outcome.RESTORE
@@ -124,27 +125,37 @@ class Undeletion:
         last = [(key, at[-1]) for key, at in self._deleted_at.items() if at[-1] <= self.revision]
         found: dict[int, Deletion] = {}
         leases = _Leases(self._client)
-        for batch in _batches(last, lambda each: len(each[0])):
+        async for kv, at in self._before(last):
+            if not kv.lease or (with_leases and await leases.is_alive(kv.lease)):
+                deletion = found.setdefault(at, Deletion(at))
+                if kv.key not in present:
+                    deletion.missing.append(kv.key)
+        return [found[at] for at in sorted(found)]
+
+    async def _before(
+        self, deletions: Iterable[tuple[bytes, int]]
+    ) -> "AsyncIterator[tuple[kv_pb2.KeyValue, int]]":
+        """Yields each key as it was just before its deletion, without the value, and the revision of the deletion."""
+        for batch in _batches(deletions, lambda each: len(each[0])):
             reads = [
                 {"request_range": {"key": key, "revision": at - 1, "keys_only": True}} for key, at in batch
             ]
             answer = await execute(self._client, "txn", {"success": reads})
-            for (key, at), read in zip(batch, answer.responses, strict=True):
+            for (_, at), read in zip(batch, answer.responses, strict=True):
                 for kv in read.response_range.kvs:
-                    if not kv.lease or (with_leases and await leases.is_alive(kv.lease)):
-                        deletion = found.setdefault(at, Deletion(at))
-                        if key not in present:
-                            deletion.missing.append(key)
-        return [found[at] for at in sorted(found)]
+                    yield kv, at
 
     async def plan(
         self, revision: int, until: int | None, *, overwritten: bool, with_leases: bool
     ) -> list[OldKey]:
         """Returns the keys at ``revision``. Changes after ``until`` stay; without it, those after a key's deletion.
 
+        A key that was written before its deletion gets that last value, unless ``overwritten`` undoes the write.
         The result has all values, so a compaction cannot interrupt :meth:`restore`.
         """
         keys = {kv.key: OldKey(kv) async for kv in self._client.scan(prefix=self._prefix, revision=revision)}
+        if not overwritten:
+            await self._use_last_values(keys, revision, until)
         async for kv in self._client.scan(prefix=self._prefix, revision=self.revision):
             if old := keys.get(kv.key):
                 old.present_revision = kv.mod_revision
@@ -164,6 +175,17 @@ class Undeletion:
             elif old.kv.lease and not await leases.is_alive(old.kv.lease):
                 old.outcome = Outcome.LEASE_ENDED
         return list(keys.values())
+
+    async def _use_last_values(self, keys: dict[bytes, OldKey], revision: int, until: int | None) -> None:
+        undone = []
+        for key in keys:
+            deleted_at = [at for at in self._deleted_at.get(key, ()) if revision < at <= (until or at)]
+            if deleted_at and (at := deleted_at[-1 if until else 0]) > revision + 1:
+                undone.append((key, at))
+        async for last, at in self._before(undone):
+            old = keys[last.key]
+            if last.mod_revision != old.kv.mod_revision:
+                (old.kv,) = (await self._client.range(last.key, revision=at - 1)).kvs
 
     async def restore(self, keys: Iterable[OldKey]) -> None:
         """Writes the keys that the plan wants to restore, and updates their outcomes."""

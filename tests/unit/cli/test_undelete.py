@@ -80,6 +80,43 @@ async def test_undoes_wrong_values_up_to_a_revision(store):
     assert await store.values() == {"a": "1", "b": "2", "c": "new"}
 
 
+async def test_a_write_between_the_revision_and_the_deletion_stays(store):
+    """A loop deletes one key after the other, while a client still writes."""
+    await store.put(a="1", b="1", c="1")
+    await store.client.delete("app/a")
+    await store.put(b="2", c="2")
+    await store.client.delete("app/b")
+    await store.undelete("app/", "--rev", "2", "--yes")
+    assert await store.values() == {"a": "1", "b": "2", "c": "2"}
+    assert "already there: 2" in await store.undelete("app/", "--rev", "2", "--yes")
+    await store.client.delete("app/c")
+    await store.undelete("app/c", "--rev", "2", "--until", "7", "--overwritten", "--yes")
+    assert (await store.values())["c"] == "1"
+
+
+async def test_needs_only_the_permissions_for_the_prefix(store):
+    async def type_in(line):
+        result = await asyncio.to_thread(run, *line.split(), *store.command[1:])
+        assert result.exit_code == 0, result.output
+        return result.output
+
+    await store.put(a="1")
+    await store.client.delete(prefix="app/")
+    await type_in("user add root --no-password")
+    for user, access in (("reader", "read"), ("writer", "readwrite")):
+        await type_in(f"user add {user}:secret")
+        await type_in(f"role add {user}")
+        await type_in(f"role grant-permission {user} {access} app/ --prefix")
+        await type_in(f"user grant-role {user} {user}")
+    await type_in("auth enable")
+    reader, writer = "--user=reader:secret", "--user=writer:secret"
+    assert "permission denied" in await store.undelete("", writer, code=1)
+    assert "to bring back: 1" in await store.undelete("app/", reader)
+    assert "permission denied" in await store.undelete("app/", "--yes", reader, code=1)
+    assert "brought back: 1" in await store.undelete("app/", "--yes", writer)
+    assert await type_in(f"get app/a {reader}") == "app/a\n1\n"
+
+
 async def test_keys_with_leases_return_only_on_request_and_with_their_lease(store):
     client = store.client
     alive, ended = await client.grant(600), await client.grant(600)
