@@ -55,7 +55,11 @@ install -D -g paxos-rsm -m 640 -t /etc/paxos-rsm ./*.crt ./*.key
 install -m 644 "$service.service" /etc/systemd/system/
 if [ -e "$settings" ]; then
     # Only the marked lines are replaced. The file keeps its mode, because it may contain a password.
-    marked='/^# BEGIN paxos-rsm setup/,/^# END paxos-rsm setup/'
+    # An editor may have put a byte-order mark before the first one.
+    begin='# BEGIN paxos-rsm setup' end='# END paxos-rsm setup'
+    [ "$(grep -c "$begin" "$settings")" = "$(grep -c "$end" "$settings")" ] ||
+        fail "$settings needs both lines '$begin' and '$end'; add the missing one, and repeat this command"
+    marked="/$begin/,/$end/"
     merged=$(sed -n "${marked}p" "$service.default"; sed "${marked}d" "$settings")
     printf '%s\n' "$merged" > "$settings"
 else

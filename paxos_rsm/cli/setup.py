@@ -7,7 +7,9 @@ import json
 import re
 import shlex
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
+from contextlib import suppress
+from dataclasses import asdict, replace
+from ipaddress import ip_address
 from itertools import count
 from pathlib import Path
 
@@ -16,13 +18,14 @@ import click
 from paxos_rsm.certificates import AUTHORITY, check_names
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import UserPath, WholeRange, option, subcommand
-from paxos_rsm.cli.setup_folders import CERTIFICATES, CLIENTS, Plan, is_address, write_folders
+from paxos_rsm.cli.setup_folders import ADMIN_SETTINGS, CERTIFICATES, CLIENTS, Plan, is_address, write_folders
 from paxos_rsm.text_files import listed, open_text
 
 PLAN = "setup.json"
-NAME = re.compile(r"[a-z0-9]([a-z0-9_.-]*[a-z0-9])?", re.IGNORECASE)
+NAME = re.compile(r"[a-z0-9]([a-z0-9_.-]{0,61}[a-z0-9])?", re.IGNORECASE | re.ASCII)
 """Name of a member. It is also the name of a folder, and a host in a certificate."""
 PORT = WholeRange(1, 65_535)
+DAYS = WholeRange(1, 36_500)
 
 
 @subcommand("setup", connects=False)
@@ -40,11 +43,13 @@ PORT = WholeRange(1, 65_535)
 @option(
     "--remove NAME", "Forget this machine. May be given several times.", str, name="removed", multiple=True
 )
-@option("--new", "Forget all machines of earlier runs, and found a new cluster. The authority stays.")
+@option(
+    "--new", "Forget all machines of earlier runs, and found a new cluster. The authority and the users stay."
+)
 @option("--existing", "Let servers with an empty disk join the cluster, as after --force-new-cluster.")
 @option("--client-port PORT", "Port for clients. [default: 2379]", PORT)
 @option("--peer-port PORT", "Port for the other servers. [default: 2380]", PORT)
-@option("--days N", "Days until the certificates expire.", WholeRange(1), default=825)
+@option("--days N", "Days until the certificates expire.", DAYS, default=825)
 def setup(
     machines: tuple[str, ...],
     users: tuple[str, ...],
@@ -70,7 +75,7 @@ def setup(
       paxos-rsm setup db4=10.0.0.4                          later: one more machine
       paxos-rsm setup db2=10.0.0.7                          later: db2 has another address
     """
-    before = Plan() if new else _remembered(directory)
+    before = _without_machines(directory) if new else _remembered(directory)
     if unknown := set(removed) - set(before.machines):
         raise Failure(f"{directory / PLAN} has no machine {min(unknown)!r} to remove")
     staying = {name: hosts for name, hosts in before.machines.items() if name not in removed}
@@ -80,7 +85,9 @@ def setup(
     has_grown = bool(before.machines and wanted.keys() - before.machines)
     plan = Plan(
         machines=wanted,
-        users=sorted({*before.users, *users} - set(CLIENTS)),
+        users=sorted(
+            {*before.users, *(user for each in users for user in listed(each) or [each])} - set(CLIENTS)
+        ),
         client_port=client_port or before.client_port,
         peer_port=peer_port or before.peer_port,
         is_existing=existing or before.is_existing or has_grown,
@@ -107,6 +114,13 @@ def _remembered(directory: Path) -> Plan:
         raise Failure(f"{file} is damaged ({error}). Delete it, and name all machines again") from None
 
 
+def _without_machines(directory: Path) -> Plan:
+    """Keeps the users, whose certificates later runs must still renew, and the ports."""
+    with suppress(Failure):
+        return replace(_remembered(directory), machines={}, is_existing=False)
+    return Plan()
+
+
 def _named(machines: Sequence[str], known: dict[str, list[str]]) -> dict[str, list[str]]:
     """Returns the hosts of each machine by its name. A machine that was given by a known host keeps its name."""
     found: dict[str, list[str]] = {}
@@ -114,7 +128,7 @@ def _named(machines: Sequence[str], known: dict[str, list[str]]) -> dict[str, li
     free = (name for number in count(1) if (name := f"n{number}") not in taken)
     for machine in machines:
         name, _, rest = machine.rpartition("=")
-        hosts = [host.strip("[]") for host in listed(rest)]
+        hosts = [_host_of(each) for each in listed(rest)]
         if not hosts or "=" in name or (len(hosts) > 1 and not name):
             raise click.UsageError(
                 f"{machine!r} is not one machine: write it like 10.0.0.1 or db1=10.0.0.1, with spaces between machines"
@@ -129,6 +143,12 @@ def _named(machines: Sequence[str], known: dict[str, list[str]]) -> dict[str, li
     return found
 
 
+def _host_of(text: str) -> str:
+    """Returns an IP address in its usual spelling, so that equal ones compare equal. Leaves other text as it is."""
+    address = text.strip("[]")
+    return str(ip_address(address)) if is_address(address) else text
+
+
 def _check(plan: Plan) -> None:
     """Refuses a plan before any file is written."""
     for user in plan.users:
@@ -138,16 +158,24 @@ def _check(plan: Plan) -> None:
     if plan.client_port == plan.peer_port:
         raise Failure(f"clients and peers cannot share the port {plan.peer_port}; choose another one")
     owners: dict[str, str] = {}
+    reserved = AUTHORITY, CERTIFICATES, PLAN, ADMIN_SETTINGS, *CLIENTS, *plan.users
     for name, hosts in plan.machines.items():
         check_names("host", hosts)
-        if hosts[0].replace(".", "").isdecimal() and not is_address(hosts[0]):
-            raise Failure(f"{hosts[0]} is not an IP address; write it like 10.0.0.1")
+        for host in hosts:
+            if host.replace(".", "").isdecimal() and not is_address(host):
+                raise Failure(f"{host} is not an IP address; write it like 10.0.0.1")
+            if "%" in host:
+                raise Failure(
+                    f"{host!r} has a zone, which is valid on one machine only; give another address"
+                )
         if hosts[0] in ("0.0.0.0", "::") or hosts[0].startswith("*"):
             raise Failure(f"other machines cannot connect to {hosts[0]}; give the address of {name}")
         if not NAME.fullmatch(name):
-            raise Failure(f"{name!r} cannot name a machine: use letters, digits, dots and hyphens")
-        if name in (AUTHORITY, CERTIFICATES, *CLIENTS, *plan.users):
+            raise Failure(f"{name!r} cannot name a machine: use up to 63 letters, digits, dots and hyphens")
+        if name.lower() in map(str.lower, reserved):
             raise Failure(f"the name {name!r} is that of a user or a folder; give the machine another one")
+        if twins := [each for each in plan.machines if each != name and each.lower() == name.lower()]:
+            raise Failure(f"{name} and {twins[0]} are the same host name; use one spelling")
         if (owner := owners.setdefault(hosts[0].lower(), name)) != name:
             raise Failure(
                 f"{owner} and {name} both have the address {hosts[0]}. If one replaces the other, add --remove {owner}"
@@ -157,13 +185,18 @@ def _check(plan: Plan) -> None:
 def _next_steps(directory: Path, before: Plan, plan: Plan) -> Iterator[str]:
     folder = shlex.quote(str(directory))
     yield f"Wrote {directory}, with new certificates. Keep it secret, and keep a copy."
+    if not before.machines and len(plan.machines) % 2 == 0:
+        yield (
+            f"Note: {len(plan.machines)} machines ({', '.join(plan.machines)}) survive no more failures than "
+            f"{len(plan.machines) - 1}. To choose others, repeat the command with --new."
+        )
     yield "Install its folders as root:\n"
     for name, hosts in plan.machines.items():
         wheel = "" if before.machines.get(name, [""])[0] == hosts[0] else " dist/*.whl"
         yield f"  sh {folder}/{name}/install.sh root@{hosts[0]}{wheel}"
     yield f"  sh {folder}/backup/install.sh"
     yield f"  sh {folder}/prometheus/install.sh"
-    yield f"\nAfter `. {folder}/admin.env`, commands use this cluster as the user root."
+    yield f"\nAfter `. {folder}/{ADMIN_SETTINGS}`, commands use this cluster as the user root."
     if not before.machines:
         yield "Start each server with `systemctl enable --now paxos-rsm`, then run `paxos-rsm doctor`."
     elif changes := list(_member_changes(before, plan)):

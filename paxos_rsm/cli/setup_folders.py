@@ -17,6 +17,7 @@ from paxos_rsm.certificates import AUTHORITY, issue, make_authority
 
 CERTIFICATES = "certs"
 """Folder with the authority and all certificates."""
+ADMIN_SETTINGS = "admin.env"
 CLIENTS = "root", "backup", "prometheus"
 """Users that always get a certificate."""
 INSTALLED = "/etc/paxos-rsm"
@@ -82,7 +83,8 @@ def write_folders(directory: Path, plan: Plan, days: int) -> None:
         directory / "prometheus", ("prometheus.yml", "alerts.yml"), {"targets.json": json.dumps(targets)}
     )
     exports = _assignments(_client(plan, str(certificates.resolve()), "root"), "export ")
-    (directory / "admin.env").write_text(f"{exports}SERVERS='{' '.join(plan.machines)}'\n", encoding="utf-8")
+    servers = " ".join(plan.machines)
+    (directory / ADMIN_SETTINGS).write_text(f"{exports}SERVERS='{servers}'\n", encoding="utf-8")
 
 
 def _server(plan: Plan, name: str) -> dict[str, str]:

@@ -83,6 +83,21 @@ def test_a_machine_moves_or_gives_way_to_another():
     assert list(machines()) == ["db1", "db2", "db4"]
 
 
+def test_a_new_cluster_still_renews_the_certificates_of_the_users():
+    set_up(f"{THREE} --user app,web --peer-port 7")
+    old = certificates()
+    set_up(f"--new {THREE}")
+    assert all(certificates()[user] != old[user] for user in ("app", "web"))
+    assert "127.0.0.1:7" in settings("db1")
+
+
+def test_an_even_number_of_machines_gets_a_note():
+    """A space after the comma makes a second machine."""
+    said = set_up("db1=127.0.0.1, db1.example db2=127.0.0.2 db3=127.0.0.3")
+    assert "4 machines (db1, db1.example, db2, db3) survive no more failures than 3" in said
+    assert "Note" not in set_up(f"--new {THREE}")
+
+
 def test_a_lost_authority_is_not_replaced_in_silence():
     set_up(THREE)
     Path("paxos/setup.json").write_text("[")
@@ -101,6 +116,15 @@ def test_mistakes_write_nothing():
         ("127.0.0.1 127.0.0.1", 1, "both have the address"),
         ("https://127.0.0.1:2380", 128, "without https:// and port"),
         ("127.0.0." + "256", 1, "is not an IP address"),
+        ("a=127.0.0.1,127.0.0." + "256", 1, "is not an IP address"),
+        ("::1 [0:0::1]", 1, "both have the address ::1"),
+        ("[::1]:2380", 128, "'[::1]:2380' is not a host"),
+        ("a=::1%x;id", 1, "has a zone"),
+        ("0::0", 1, "cannot connect to ::"),
+        ("db=127.0.0.1 DB=127.0.0.2", 1, "the same host name"),
+        ("a" * 64 + "=127.0.0.1", 1, "up to 63 letters"),
+        ("admin.env=127.0.0.1", 1, "that of a user or a folder"),
+        ("127.0.0.1 --days 999999", 128, "--days"),
         ("0.0.0.0", 1, "cannot connect to 0.0.0.0"),
         ("../a=127.0.0.1", 1, "cannot name a machine"),
         ("root=127.0.0.1", 1, "that of a user or a folder"),

@@ -1,5 +1,6 @@
 """The files of `paxos-rsm setup`. tests/interop/test_three_machines_page.py installs and runs them."""
 
+import re
 import shlex
 import subprocess
 
@@ -60,3 +61,20 @@ def test_the_script_refuses_unclear_arguments(directory):
             f"sh db1/install.sh {line}", shell=True, cwd=directory, capture_output=True, text=True
         )
         assert (ended.returncode, words in ended.stderr) == (1, True), ended.stderr
+
+
+def test_the_script_replaces_only_the_marked_settings(directory):
+    folder, settings = directory / "db1", directory / "db1" / "installed"
+    script = (folder / "install.sh").read_text()
+    fail, merge = re.search(r"(?ms)^(fail\(\).*?\n).*^(if \[ -e .\$settings.*?^fi$)", script).groups()
+    command = ["sh", "-euc", f"service=paxos-rsm settings=installed\n{fail}{merge}"]
+    old = "# BEGIN paxos-rsm setup\r\nPAXOS_RSM_NAME=old\r\n# END paxos-rsm setup\r\nPAXOS_RSM_LOG_LEVEL=debug\r\n"
+
+    settings.write_bytes(old.encode("utf-8-sig"))
+    subprocess.run(command, cwd=folder, check=True)
+    assert re.findall(r"(?:NAME|LEVEL|RETENTION)=(\w+)", settings.read_text()) == ["db1", "debug"]
+
+    without_end = old.replace("# END paxos-rsm setup", "").encode()
+    settings.write_bytes(without_end)
+    assert b"needs both lines" in subprocess.run(command, cwd=folder, capture_output=True).stderr
+    assert settings.read_bytes() == without_end
