@@ -146,8 +146,9 @@ class Turns:
         replica.tick(ticks)
         if replica.node.removed:
             raise RefusedByCluster(
-                "this server was removed from the cluster, which no longer accepts its data directory. If it was "
-                "replaced, start it again. Otherwise add it as a new member and start it with an empty data directory"
+                "this server was removed from the cluster, which no longer accepts its data directory. After "
+                "`paxos-rsm member replace`, just start it again. Otherwise add it as a new member and start it with "
+                "an empty data directory"
             )
         self._tell_differences()
         for member in self.peers.arrived():

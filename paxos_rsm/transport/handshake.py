@@ -295,8 +295,8 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
     if known.is_removed(member.incarnation):
         return Refusal(
             Reason.REMOVED,
-            f"{who} was removed from the cluster and takes no part in it any more. To bring the server back as a new "
-            f"member: {how_to_add(member)}",
+            f"{who} was removed from the cluster and takes no part in it any more. After `paxos-rsm member replace`, "
+            f"just start the server again. Otherwise, to bring it back as a new member: {how_to_add(member)}",
             True,
         )
     if not known.is_member(member.member_id) and not known.takes_stranger(theirs):

@@ -193,6 +193,7 @@ def test_a_removed_incarnation_unless_it_is_added_again():
         assert refusal.reason is Reason.REMOVED
         assert refusal.fatal
         assert "`paxos-rsm member add n2 --peer-urls http://127.0.0.1:1`" in refusal.message
+        assert "After `paxos-rsm member replace`, just start the server again" in refusal.message
     known.form(configuration_of(ME, N2, N3))
     assert check_hello(ME, N2, known) is None
     known.form(configuration_of(ME, wiped(N2), N3))  # another incarnation takes its place
