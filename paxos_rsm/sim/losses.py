@@ -172,6 +172,8 @@ class Losses(Trouble):
         down = [s for s in self._servers.values() if not s.up and not s.lost and s.node]
         if not down or not self._state_lives_without(server := self._random.choice(down)):
             return False
+        if sum(each.suspect for each in self._servers.values()) > 1:
+            return False  # a wrong state has spread, so the server with the right one may give it up
         rnd, paths = self._random, server.files.paths(SNAPSHOTS)
         if not paths:
             return False
