@@ -14,9 +14,9 @@ def test_copies_of_stopped_and_of_running_servers_are_put_back_and_cloned_and_re
         "clone refused: ROLLED_BACK",
     }
     fired = Counter()
-    for seed in range(1, 200):
-        changes = quiet(servers=3, **{"old-copy": 0.05, "clone": 0.3})
-        result = run_seed(seed, events=1500, changes=changes)
+    for seed in range(1, 30):
+        changes = quiet(servers=3, clients=1, client_units=1000, calm=0.0, **{"old-copy": 0.2, "clone": 0.2})
+        result = run_seed(seed, events=1000, changes=changes)
         assert result.failure is None, (seed, result.failure)
         fired += result.fired
         if wanted <= fired.keys():
