@@ -223,7 +223,7 @@ class Node:
         return self._route
 
     @property
-    def is_held_up(self) -> bool:
+    def is_held_up(self) -> bool:  # not simulated: only services use it
         """Whether decisions wait for members with slow disks, so that other members could decide no sooner."""
         configuration = self._core.configurations.newest
         return configuration is not None and self._is_held_up(configuration, leading=False)

@@ -175,7 +175,7 @@ class Comparison:
         return Difference(verdict, tuple(nodes), first, agreed)
 
 
-def told(found: Difference, names: Mapping[NodeId, str]) -> str:
+def told(found: Difference, names: Mapping[NodeId, str]) -> str:  # not simulated: only services use it
     """Returns the message for an operator."""
     others = " and ".join(sorted(names.get(node, f"{node:x}") for node in found.others))
     before = (
@@ -193,7 +193,7 @@ def told(found: Difference, names: Mapping[NodeId, str]) -> str:
                 f"the state of {others} differs from that of this server and a majority: {where}. It is replaced "
                 "automatically by a correct one"
             )
-        case Verdict.UNDECIDED:  # not simulated: rare
+        case Verdict.UNDECIDED:
             return (
                 f"the states of this server and {others} differ, and no majority shows which is right: {where}. "
                 "Compare them (`paxos-rsm endpoint hashkv`, `paxos-rsm status --digest`), remove the member with the "

@@ -124,6 +124,7 @@ class LocalSession:
         self.pending.append(Pending(frame, first_seq, first_seq + count, owner.clock()))
         owner.pending_bytes += len(frame)
         if self.postponed or (len(frame) > SMALL_FRAME_BYTES and not owner.has_room(frame)):
+            # not simulated: frames are small
             owner.postpone(self)
         else:
             self.sent_at = owner.ticks.now
@@ -172,7 +173,7 @@ class LocalSessions:
         """Number of commands in these frames."""
         self.slow_s = math.inf
 
-    def stop(self) -> None:
+    def stop(self) -> None:  # not simulated: only services use it
         """Refuses all new frames, because the server is stopping."""
         self.stopping = True
 
@@ -186,7 +187,7 @@ class LocalSessions:
         """Returns the number of frames without a result."""
         return sum(len(session.pending) for session in self._by_number.values())
 
-    def oldest_wait_s(self) -> float:
+    def oldest_wait_s(self) -> float:  # not simulated: only services use it
         """Returns for how many seconds the oldest frame without a result has waited."""
         arrived = [each.pending[0].arrived_at for each in self._by_number.values() if each.pending]
         return self.clock() - min(arrived) if arrived else 0.0
@@ -248,11 +249,11 @@ class LocalSessions:
         self._ask_turn()
 
     @property
-    def clients_room_bytes(self) -> float:
+    def clients_room_bytes(self) -> float:  # not simulated: only services use it
         """Total size of the large frames that clients may submit now."""
         return CLIENTS_SHARE * self.settings.pending_bytes_max - self.pending_bytes
 
-    def has_room(self, frame: bytes) -> bool:
+    def has_room(self, frame: bytes) -> bool:  # not simulated: frames are small
         """Whether a large frame may be sent now. A single one always may."""
         return (
             not self.sent_bytes
@@ -264,13 +265,13 @@ class LocalSessions:
         self.outgoing.append(frame)
         self._ask_turn()
 
-    def postpone(self, session: LocalSession) -> None:
+    def postpone(self, session: LocalSession) -> None:  # not simulated: frames are small
         """Leaves the last frame of ``session`` for later."""
         session.postponed += 1
         self._waiting[session.is_clients][session] = None
 
     def _send_postponed(self) -> None:
-        while any(self._waiting):
+        while any(self._waiting):  # not simulated: frames are small
             sessions = self._waiting[self._is_clients_turn] or self._waiting[not self._is_clients_turn]
             session = next(iter(sessions))
             frame = session.pending[-session.postponed].frame
@@ -289,7 +290,7 @@ class LocalSessions:
         is_postponed = session.postponed == len(session.pending)
         first = session.pending.popleft()
         self.pending_bytes -= len(first.frame)
-        if is_postponed:
+        if is_postponed:  # not simulated: frames are small
             session.postponed -= 1
             if not session.postponed:
                 self._waiting[session.is_clients].pop(session, None)
@@ -401,7 +402,7 @@ class LocalSessions:
             if waited_s >= self.slow_s and session.on_slow is not None:  # not simulated: only services use it
                 session.on_slow(head)
             self.executed += head.end_seq - head.first_seq
-        if any(self._waiting):
+        if any(self._waiting):  # not simulated: frames are small
             self._send_postponed()
         if results:
             session.sink.results(first_seq, results)

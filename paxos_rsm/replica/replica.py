@@ -410,7 +410,7 @@ class Replica:
         """
         if self.notices is None or self.has_caught_up:
             return True
-        if not self._reads and not self._new_reads:
+        if not self._reads and not self._new_reads:  # not simulated: the store has no versions
             self.read(lambda _applied: None)
         return False
 
@@ -448,7 +448,7 @@ class Replica:
             else:
                 if not self.has_caught_up:
                     self.has_caught_up = True
-                    if self.notices is not None:
+                    if self.notices is not None:  # not simulated: the store has no versions
                         self._frames_sent_by, self._again = None, True  # sends the frames that wait
                 for done in waiting:
                     done(at)
