@@ -8,6 +8,16 @@ set -eu
 
 fail() { echo "install.sh: $1" >&2; exit 1; }
 
+# put GROUP FOLDER FILE...: a running program must never find a file incomplete, or before it may read it.
+put() {
+    group=$1 folder=$2
+    shift 2
+    for file; do
+        install -D -g "$group" -m 640 "$file" "$folder/$file.new"
+        mv "$folder/$file.new" "$folder/$file"
+    done
+}
+
 host='' wheel=''
 for each; do
     case $each in
@@ -36,7 +46,7 @@ umask 022
 
 if [ -e prometheus.yml ]; then
     id prometheus >/dev/null 2>&1 || fail "there is no user prometheus; install Prometheus first"
-    install -D -g prometheus -m 640 -t /etc/prometheus/paxos ./*.crt ./*.key alerts.yml targets.json
+    put prometheus /etc/prometheus/paxos ./*.crt ./*.key alerts.yml targets.json
     echo "Installed /etc/prometheus/paxos"
     exit
 fi
@@ -51,7 +61,7 @@ ln -sf /opt/paxos-rsm/bin/paxos-rsm /usr/local/bin/
 service=$(basename ./*.service .service)
 settings=/etc/default/$service
 id paxos-rsm >/dev/null 2>&1 || useradd --system --user-group --home-dir /var/lib/paxos-rsm --shell /usr/sbin/nologin paxos-rsm
-install -D -g paxos-rsm -m 640 -t /etc/paxos-rsm ./*.crt ./*.key
+put paxos-rsm /etc/paxos-rsm ./*.crt ./*.key
 install -m 644 "$service.service" /etc/systemd/system/
 if [ -e "$settings" ]; then
     # Only the marked lines are replaced. The file keeps its mode, because it may contain a password.

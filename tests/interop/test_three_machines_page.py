@@ -65,7 +65,9 @@ class Reader:
         self.wait_for(VOTERS, f"{members}\n")
         self.wait_for("paxos-rsm doctor", "Everything is well")
         query = "promtool query instant http://127.0.0.1:9090 'sum(etcd_server_has_leader)'"
-        self.wait_for(query, f"=> {members} @")
+        # If this fails, the message says why the scrapes do.
+        errors = """curl -sS http://127.0.0.1:9090/api/v1/targets | grep -o '"lastError":[^{]*'"""
+        self.wait_for(f"{query}; {errors}", f"=> {members} @")
 
 
 @pytest.fixture
@@ -173,6 +175,7 @@ def test_ten_steps_and_a_bad_night(computers, tell):
     reader.type(restore)
     reader.wait_until_well(4)
     assert reader.type(f"paxos-rsm get app/greeting {as_app}") == "app/greeting\nhello\n"
+    assert "Error reading file" not in reader.fourth.services["prometheus"].log(), "a renewal hid its targets"
 
 
 def renumber(wheel, version):
