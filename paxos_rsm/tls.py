@@ -5,12 +5,14 @@ connections stay. If the new files do not fit together, the old ones are used un
 are rarely replaced at the same moment.
 """
 
+import codecs
 import logging
 import os
 import re
 import ssl
 from _ssl import ENCODING_DER
-from collections.abc import Callable, Iterable, Mapping
+from binascii import a2b_base64
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
@@ -18,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.text_files import encoding_of
 
 if TYPE_CHECKING:
     from paxos_rsm.revocation_lists import RevocationLists
@@ -62,6 +65,15 @@ KEY_OF_ANOTHER = {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_AS
 JOINED = re.compile(rb"-----END .*-----BEGIN")
 """Files that were joined without a line end between them. OpenSSL and Go cannot read them."""
 
+REVOCATION_LIST = re.compile(
+    rb"-----BEGIN X509 CRL-----(?P<base64>[^-]*)(?P<end>-----END)?"
+    rb"|\x30(?P<size>\x81.|\x82..|\x83...|\x84....)",
+    re.DOTALL,
+)
+"""A list as text (PEM), or the tag and the size of a binary one (DER, X.690 section 8.1.3.5). No text has these."""
+REVOKED = 23
+"""OpenSSL's error number for a revoked certificate."""
+
 PROTOCOL_VERSION_ALERT = b"\x15\x03\x01\0\x02\x02\x46"
 """What Go's servers answer if the first bytes are not TLS."""
 HTTP_REFUSAL = (
@@ -72,7 +84,7 @@ HTTP_REFUSAL = (
 
 @dataclass(frozen=True)
 class Tls:
-    """Files and rules of TLS connections. Every file is PEM.
+    """Files and rules of TLS connections. Certificates and keys are PEM files.
 
     For a client, usually the authority that signed the servers' certificates, and a certificate if they ask for one::
 
@@ -88,7 +100,7 @@ class Tls:
     insecure_skip_verify: bool = False
     """Accept any certificate: the connection is encrypted, but the other end may be anybody."""
     crl_file: str | os.PathLike[str] = ""
-    """Revoked certificates."""
+    """Lists of revoked certificates, as text (PEM) or binary (DER)."""
     min_version: str = "TLS1.2"
     """Oldest version that is accepted: ``TLS1.2`` or ``TLS1.3``."""
     max_version: str = ""
@@ -148,14 +160,7 @@ class Tls:
             _check(self.ca_file, "CERTIFICATE")
             _load(self.ca_file, lambda: context.load_verify_locations(self.ca_file))
         if os.fspath(self.crl_file):
-            _check(self.crl_file, "X509 CRL")
-            _load(self.crl_file, lambda: context.load_verify_locations(self.crl_file))
-            try:
-                from paxos_rsm.revocation_lists import RevocationLists
-            except ImportError:  # the extra is missing, and OpenSSL wants a list of each authority
-                context.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
-            else:
-                _load(self.crl_file, lambda: setattr(context, "revoked", RevocationLists(self.crl_file)))
+            context.load_revocation_lists(self.crl_file)
         key_file = self.key_file if os.fspath(self.key_file) else self.cert_file
         if os.fspath(self.cert_file):
             found = _check(self.cert_file, "CERTIFICATE")
@@ -174,6 +179,25 @@ class _Context(ssl.SSLContext):
     """Accepts no revoked certificate."""
 
     revoked: "RevocationLists | None" = None
+
+    def load_revocation_lists(self, file: str | os.PathLike[str]) -> None:
+        """Raises ConfigError."""
+        try:
+            self.revoked = revocation_lists(file)
+        except ImportError:  # the extra is missing, and OpenSSL wants a current list of each authority
+            self.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+            _load(file, lambda: self._give_to_openssl(_lists_in(file)))
+
+    def _give_to_openssl(self, lists: Iterable[bytes]) -> None:
+        """The standard library takes lists only from a PEM file."""
+        from tempfile import NamedTemporaryFile
+
+        with NamedTemporaryFile("w") as file:
+            file.writelines(
+                ssl.DER_cert_to_PEM_cert(each).replace("CERTIFICATE-", "X509 CRL-") for each in lists
+            )
+            file.flush()
+            self.load_verify_locations(file.name)
 
 
 class _Renewed(ssl.SSLContext):
@@ -218,11 +242,11 @@ class _Renewed(ssl.SSLContext):
 
 
 class Revoked(ssl.SSLCertVerificationError):
-    """The other end's certificate is revoked, or the list of its authority is too old."""
+    """The other end's certificate is revoked."""
 
-    def __init__(self, why: int) -> None:
-        super().__init__(1, f"the certificate is refused by a list of revoked ones (error {why})")
-        self.verify_code, self.verify_message = why, "revoked"
+    def __init__(self) -> None:
+        super().__init__(1, f"the certificate is refused by a list of revoked ones (error {REVOKED})")
+        self.verify_code, self.verify_message = REVOKED, "revoked"
 
 
 class _End(ssl.SSLObject):
@@ -233,10 +257,12 @@ class _End(ssl.SSLObject):
         lists = cast(_Context, self.context).revoked
         # There is no chain if a session is resumed. Its lists are the same, because new ones get a new context.
         chain = self._sslobj.get_verified_chain() if lists is not None else None  # type: ignore[attr-defined]
-        if lists is not None and chain:
-            why = lists.refusal([each.public_bytes(ENCODING_DER) for each in chain])
-            if why:
-                raise Revoked(why)
+        if (
+            lists is not None
+            and chain
+            and lists.revoke_any([each.public_bytes(ENCODING_DER) for each in chain])
+        ):
+            raise Revoked
 
 
 class _ServerEnd(_End):
@@ -321,9 +347,9 @@ def _known(table: Mapping[str, T], name: str, kind: str) -> T:
     return table[name]
 
 
-def _load(file: str | os.PathLike[str], load: Callable[[], None]) -> None:
+def _load(file: str | os.PathLike[str], load: Callable[[], T]) -> T:
     try:
-        load()
+        return load()
     except ssl.SSLError as error:
         if error.reason in KEY_OF_ANOTHER:
             raise ConfigError(
@@ -341,11 +367,8 @@ def _load(file: str | os.PathLike[str], load: Callable[[], None]) -> None:
 
 def _check(file: str | os.PathLike[str], kind: str) -> list[bytes]:
     """Returns the kinds of the PEM blocks that OpenSSL will find. Raises ConfigError if ``kind`` is not among them."""
-    try:
-        data = Path(file).read_bytes()
-    except OSError as error:
-        raise ConfigError(f"cannot read {file}: {error.strerror}") from None
-    found = re.findall(rb"^-----BEGIN ([A-Z0-9 ]+)-----\s*$", data, re.M)
+    data = _load(file, Path(file).read_bytes)
+    found = _kinds(data)
     if JOINED.search(data) or not any(each.decode().endswith(kind) for each in found):
         raise ConfigError(f"{file} {_what_instead(data, kind, found)}")
     if kind == "PRIVATE KEY" and (b"ENCRYPTED PRIVATE KEY" in found or b"Proc-Type: 4,ENCRYPTED" in data):
@@ -353,6 +376,10 @@ def _check(file: str | os.PathLike[str], kind: str) -> list[bytes]:
             f"the key {file} is protected by a password; save it without: openssl pkey -in {file} -out NEW_FILE"
         )
     return found
+
+
+def _kinds(data: bytes) -> list[bytes]:
+    return re.findall(rb"^-----BEGIN ([A-Z0-9 ]+)-----\s*$", data, re.M)
 
 
 def _what_instead(data: bytes, kind: str, found: list[bytes]) -> str:
@@ -367,8 +394,8 @@ def _what_instead(data: bytes, kind: str, found: list[bytes]) -> str:
         return "has '-----END' and '-----BEGIN' on one line; put a line end between them"
     if data.startswith(b"\x30") and b"\x02\x01\x03" in data[:8]:
         return "is a PKCS#12 archive; convert it to PEM: openssl pkcs12 -in FILE -nodes -out NEW_FILE"
-    if data.startswith(b"\x30"):
-        tool = {"CERTIFICATE": "x509", "PRIVATE KEY": "pkey"}.get(kind, "crl")
+    if data.startswith(b"\x30") and kind != "X509 CRL":
+        tool = "x509" if kind == "CERTIFICATE" else "pkey"
         return f"is a binary (DER) file; convert it to PEM: openssl {tool} -inform der -in FILE -out NEW_FILE"
     wanted = {"CERTIFICATE": "certificate", "PRIVATE KEY": "private key"}.get(
         kind, "list of revoked certificates"
@@ -377,6 +404,41 @@ def _what_instead(data: bytes, kind: str, found: list[bytes]) -> str:
         others = " and ".join(dict.fromkeys(each.decode().lower() for each in found))
         return f"has a {others}, not a {wanted}; are two files swapped?"
     return f"has no {wanted}: there is no line '-----BEGIN {kind}-----'"
+
+
+# ---- revoked certificates ---------------------------------------------------------------------------------
+
+
+def revocation_lists(file: str | os.PathLike[str]) -> "RevocationLists":
+    """Reads a file with lists of revoked certificates. Raises ConfigError, or ImportError without the extra."""
+    from paxos_rsm.revocation_lists import RevocationLists
+
+    lists = _load(file, lambda: list(_lists_in(file)))
+    try:
+        return RevocationLists(lists)
+    except ValueError:
+        raise ConfigError(
+            f"{file} is damaged, or is not a list of revoked certificates; are two files swapped?"
+        ) from None
+
+
+def _lists_in(file: str | os.PathLike[str]) -> Iterator[bytes]:
+    """Yields each list in binary form. Text and binary lists may follow each other. Raises ValueError or OSError."""
+    data = Path(file).read_bytes()
+    if (encoding := encoding_of(data)).startswith("utf-16"):
+        data = data.decode(encoding).encode()
+    data, at = data.removeprefix(codecs.BOM_UTF8), 0
+    while found := REVOCATION_LIST.search(data, at):
+        if found["size"]:
+            at = found.end() + int.from_bytes(found["size"][1:], "big")
+            yield data[found.start() : at]
+        elif found["end"]:
+            at = found.end()
+            yield a2b_base64(found["base64"])
+        else:
+            raise ValueError("a list has no line '-----END X509 CRL-----'")
+    if not at:
+        raise ConfigError(f"{file} {_what_instead(data, 'X509 CRL', _kinds(data))}")
 
 
 # ---- names ------------------------------------------------------------------------------------------------

@@ -51,7 +51,7 @@ class Authority:
         made.file.write_bytes(signed.public_bytes(serialization.Encoding.PEM))
         return made
 
-    def revoke(self, *revoked, until=None):
+    def revoke(self, *revoked, until=None, is_binary=False):
         """Returns the file of a list that has the serial numbers of these certificates."""
         ca = x509.load_pem_x509_certificate(self.file.read_bytes())
         key = serialization.load_pem_private_key(self.file.with_suffix(".key").read_bytes(), None)
@@ -63,7 +63,8 @@ class Authority:
             entry = x509.RevokedCertificateBuilder().serial_number(serial).revocation_date(since).build()
             made = made.add_revoked_certificate(entry)
         file = self.directory / "revoked.crl"
-        file.write_bytes(made.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM))
+        encoding = serialization.Encoding.DER if is_binary else serialization.Encoding.PEM
+        file.write_bytes(made.sign(key, hashes.SHA256()).public_bytes(encoding))
         return file
 
     def _tls(self, name, hosts, days, **more):

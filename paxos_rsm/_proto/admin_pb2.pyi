@@ -382,6 +382,26 @@ class ServerOverview(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class RevocationListEndsAtMsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     STATUS_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     SAMPLES_FIELD_NUMBER: _builtins.int
@@ -417,6 +437,7 @@ class ServerOverview(_message.Message):
     LOST_FILE_FIELD_NUMBER: _builtins.int
     REPAIR_ERROR_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
+    REVOCATION_LIST_ENDS_AT_MS_FIELD_NUMBER: _builtins.int
     error: _builtins.str
     """why it does not answer"""
     at_ms: _builtins.int
@@ -492,6 +513,10 @@ class ServerOverview(_message.Message):
     def refused(self) -> _containers.RepeatedCompositeFieldContainer[Global___RefusedServer]:
         """at most one for each member, until it accepts a server of that member again"""
 
+    @_builtins.property
+    def revocation_list_ends_at_ms(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """by the file of each list of revoked certificates"""
+
     def __init__(
         self,
         *,
@@ -530,10 +555,11 @@ class ServerOverview(_message.Message):
         lost_file: _builtins.str = ...,
         repair_error: _builtins.str = ...,
         refused: _abc.Iterable[Global___RefusedServer] | None = ...,
+        revocation_list_ends_at_ms: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["samples", b"samples", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "error", b"error", "file_lost_at_ms", b"file_lost_at_ms", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quota_bytes", b"quota_bytes", "refused", b"refused", "repair_error", b"repair_error", "revision", b"revision", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "error", b"error", "file_lost_at_ms", b"file_lost_at_ms", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quota_bytes", b"quota_bytes", "refused", b"refused", "repair_error", b"repair_error", "revision", b"revision", "revocation_list_ends_at_ms", b"revocation_list_ends_at_ms", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

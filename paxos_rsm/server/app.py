@@ -60,7 +60,7 @@ from paxos_rsm.server.service_manager import ServiceManager
 from paxos_rsm.server.session_service import SessionService
 from paxos_rsm.server.signals import on_hang_up, show_on_signal
 from paxos_rsm.server.slow_requests import SlowRequests
-from paxos_rsm.server.tls_setup import client_tls, log_security, watch_certificates
+from paxos_rsm.server.tls_setup import client_tls, log_security, watch_certificates, watch_revocation_lists
 from paxos_rsm.server.tracing import Tracing, configured_tracing
 from paxos_rsm.server.waiting_queries import WaitingQueries
 from paxos_rsm.storage.directory import DataDirectory
@@ -116,6 +116,7 @@ class Server:
         self._audit: AuditLog | None = None
         self._tracing: Tracing | None = None
         self._certificate_ends: dict[str, float] = {}
+        self._revocation_list_ends: dict[str, float] = {}
         self._certificates: asyncio.Task[None] | None = None
         self._code: MachineCode | None = None
         self._embedded: EmbeddedCalls | None = None
@@ -191,6 +192,7 @@ class Server:
             watch_descriptors(),
             self._samples.run(),
             self._health.catch_up(self._replica.read),
+            watch_revocation_lists(config, self._revocation_list_ends),
         ):
             self._background.append(asyncio.create_task(work))
         self.check_certificates()
@@ -275,7 +277,14 @@ class Server:
         admin = AdminService(replica, machine, config, identity, etcd.identities)
         samples = self._samples = Samples(replica, config.directory, etcd.methods)
         overview = Overview(
-            admin, replica, etcd, samples, self._certificate_ends, slow.latest, replica.network.turned_away
+            admin,
+            replica,
+            etcd,
+            samples,
+            self._certificate_ends,
+            slow.latest,
+            replica.network.turned_away,
+            self._revocation_list_ends,
         )
         methods = {
             **self._sessions.methods(),

@@ -59,6 +59,8 @@ class Overview:
     slow_requests: Callable[[], Iterable[pb.SlowRequest]]
     """Returns the latest slow requests of this server."""
     turned_away: Mapping[int, TurnedAway] = field(default_factory=dict)
+    revocation_list_ends: Mapping[str, float] = field(default_factory=dict)
+    """The expiry time of the lists of revoked certificates, by their file."""
     _started_at_ms: int = field(default_factory=lambda: _now_ms())
     _queues: QueueList | None = None
 
@@ -85,6 +87,9 @@ class Overview:
             backup_at_ms=int(etcd.maintenance.backup_at * 1000),
             certificate_ends_at_ms=int(ends_at * 1000),
             certificate_file=certificate,
+            revocation_list_ends_at_ms={
+                file: int(at * 1000) for file, at in self.revocation_list_ends.items()
+            },
             keys=0 if store is None else len(store),
             leases=0 if store is None else store.lease_count,
             watches=etcd.watch_count,

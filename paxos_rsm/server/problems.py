@@ -100,6 +100,7 @@ def problems_of(servers: Sequence[pb.ServerOverview], now_ms: int | None = None)
         refusal = refusals.get(server.status.member_id)
         if not server.error:
             found += [_problem(*each) for each in _of_server(server, now_ms)]
+            unasked += _expired_lists(server, now_ms)
             unasked += [_twin(name)] if refusal is not None and refusal.age_ms < TWIN_MS else []
         elif member is not None and not member.joined:
             found.append(_never_started(member))
@@ -115,6 +116,19 @@ def problems_of(servers: Sequence[pb.ServerOverview], now_ms: int | None = None)
     order = list(REMEDIES)
     found.sort(key=lambda each: order.index(each.alert))
     return [*found, *unasked, *differences(servers)]
+
+
+def _expired_lists(server: pb.ServerOverview, now_ms: int) -> Iterator[pb.Problem]:
+    """Lists are often valid for a few days only, so there is no warning in advance."""
+    name = server.status.name
+    for file, ends_at_ms in sorted(server.revocation_list_ends_at_ms.items()):
+        if ends_at_ms < now_ms:
+            yield pb.Problem(
+                member=name,
+                text=f"the revocation list {file} of {name} expired on {_utc(ends_at_ms)}, so certificates that were "
+                "revoked since are still accepted",
+                remedy="Replace the file with the authority's current list. A restart is not needed",
+            )
 
 
 def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:

@@ -7,13 +7,14 @@ import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 from paxos_rsm.addresses import is_loopback, is_secure
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.tls import Tls, covers, names_of, own_certificate
+from paxos_rsm.tls import Tls, covers, names_of, own_certificate, revocation_lists
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.wire.tls_listener import PortTls
@@ -245,3 +246,45 @@ async def watch_certificates(
                 )
         is_start = False
         await asyncio.sleep(LOOK_S)
+
+
+async def watch_revocation_lists(config: ServerConfig, ends: dict[str, float]) -> None:
+    """Logs each problem of the lists of revoked certificates once. ``ends`` gets the expiry time of each file."""
+    sides = (
+        (config.client_crl_file, config.trusted_ca_file),
+        (config.peer_crl_file, config.peer_trusted_ca_file),
+    )
+    watched = {(file, ca_file) for file, ca_file in sides if file}
+    told: set[str] = set()
+    while watched:
+        found: set[str] = set()
+        for file, ca_file in watched:
+            try:
+                end, unknown = await asyncio.to_thread(_examine_lists, _path(file), _path(ca_file))
+            except ImportError:  # OpenSSL judges the lists, and refused connections are logged
+                return
+            except (ConfigError, OSError, ValueError):  # the next handshake logs it, and uses the old files
+                continue
+            if end is None:
+                ends.pop(file, None)
+            else:
+                ends[file] = end.timestamp()
+                if ends[file] < time.time():
+                    found.add(
+                        f"the revocation list {file} expired on {end:%Y-%m-%d}. It still counts: replace it"
+                    )
+            found.update(
+                f"no authority in {ca_file} has signed the revocation list of {issuer} in {file}. The list revokes "
+                "nothing, unless it is that of an intermediate authority"
+                for issuer in unknown
+            )
+        for sentence in sorted(found - told):
+            log.warning("%s", sentence)
+        told = found
+        await asyncio.sleep(LOOK_S)
+
+
+def _examine_lists(file: str, ca_file: str) -> tuple[datetime | None, list[str]]:
+    """Returns when the lists in a file expire, and their issuers that are not trusted."""
+    lists = revocation_lists(file)
+    return lists.end(), lists.unknown_issuers(Path(ca_file).read_bytes())

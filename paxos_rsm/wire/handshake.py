@@ -12,7 +12,7 @@ UNTRUSTED = (
     "no trusted authority has signed its certificate; name the certificate of its authority as CA file"
 )
 OTHER_NAME = "its certificate is not valid for {host}; connect to a name that it has, or issue one for {host}"
-NO_CRL = "the CRL file has no valid list of its authority; update it"
+NO_CRL = "the CRL file has no valid list of its authority; update it, or install paxos-rsm[tls]"
 
 OF_VERIFICATION = {
     2: UNTRUSTED,

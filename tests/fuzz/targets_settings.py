@@ -1,5 +1,6 @@
 """Settings, addresses and durations, written by operators and users."""
 
+from base64 import encodebytes
 from functools import partial
 from os import fsdecode, fsencode
 from pathlib import Path
@@ -11,6 +12,7 @@ from paxos_rsm.cli.options import parse_duration_s
 from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.errors import ConfigError, InvalidArgument
 from paxos_rsm.machines.kv.autocompaction import AutoCompaction, CompactionMode, parse_retention
+from paxos_rsm.tls import _lists_in
 from paxos_rsm.units import parse_whole
 from tests.fuzz import values
 from tests.fuzz.target import Target, codec, require
@@ -24,6 +26,18 @@ def _address(rng):
 def _make_address(rng):
     address = _address(rng)
     return address, fsencode(rng.choice(("", "http://")) + address)
+
+
+def _make_lists(rng):
+    lists = [b"\x30\x81\x80" + rng.randbytes(0x80) for _ in range(rng.randint(1, 3))]
+    as_text = b"-----BEGIN X509 CRL-----\n%b-----END X509 CRL-----\n"
+    return lists, b"".join(rng.choice((each, as_text % encodebytes(each))) for each in lists)
+
+
+def _read_lists(data):
+    with NamedTemporaryFile(buffering=0) as file:
+        file.write(data)
+        return list(_lists_in(file.name))
 
 
 def _cluster(rng):
@@ -150,6 +164,7 @@ TARGETS = (
         (ValueError,),
         fsencode,
     ),
+    _setting("revocation-lists", ("tls:_lists_in",), _make_lists, _read_lists, (ValueError, ConfigError)),
     _setting("setting-size", ("units:parse_whole",), _make_size, _parse_size, (ValueError,)),
     _setting(
         "cli-duration",

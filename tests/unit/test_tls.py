@@ -1,6 +1,7 @@
 """TLS from files: which connections are made, what is said about files that cannot be used, and replaced files."""
 
 import asyncio
+import base64
 import logging
 import os
 import shutil
@@ -156,10 +157,11 @@ async def test_an_authority_without_a_list_has_revoked_nothing(authority, tmp_pa
         await connect(leaver.for_server(), replace(new.client(), **trust).for_client())
 
 
-async def test_without_the_extra_openssl_judges(authority, monkeypatch):
+@pytest.mark.parametrize("is_binary", [False, True])
+async def test_without_the_extra_openssl_judges(authority, monkeypatch, is_binary):
     monkeypatch.setitem(sys.modules, "paxos_rsm.revocation_lists", None)
     server = authority.server()
-    client = Tls(ca_file=authority.file, crl_file=authority.revoke(server)).for_client()
+    client = Tls(ca_file=authority.file, crl_file=authority.revoke(server, is_binary=is_binary)).for_client()
     with pytest.raises(ssl.SSLCertVerificationError, match="revoked"):
         await connect(server.for_server(), client)
 
@@ -212,6 +214,15 @@ def test_a_file_that_is_no_certificate(authority, tmp_path):
     ):
         file.write_bytes(changed)
         assert reason in raised(ConfigError, Tls(ca_file=file).for_client), reason
+
+
+def test_a_binary_certificate_or_key_is_named_with_its_remedy(authority, tmp_path):
+    server, file = authority.server(), tmp_path / "binary"
+    for name, tool in (("cert_file", "x509"), ("key_file", "pkey")):
+        file.write_bytes(base64.b64decode(Path(getattr(server, name)).read_text().split("-----")[2]))
+        assert f"openssl {tool} -inform der" in raised(
+            ConfigError, replace(server, **{name: file}).for_server
+        )
 
 
 def test_a_file_from_windows_with_a_text_before_it(authority, tmp_path):

@@ -80,6 +80,15 @@ def test_each_problem_is_told_in_a_sentence():
         assert told(server(1), server(2), server(3, **third)) == [(f"Paxos{alert}", text)]
 
 
+def test_a_revocation_list_is_a_warning_once_it_has_expired():
+    lists = {"clients.crl": NOW - 1, "peers.crl": NOW + 1}
+    (problem,) = problems.problems_of(
+        [server(1), server(2), server(3, revocation_list_ends_at_ms=lists)], NOW
+    )
+    assert problem.text.startswith("the revocation list clients.crl of n3 expired on 2027-01-15 07:59 UTC")
+    assert not problem.critical
+
+
 def test_a_dead_member_leaves_no_spare_one_and_two_leave_no_leader():
     assert told(server(1, spare_voters=0), server(2, spare_voters=0), silent(3)) == [
         ("PaxosNoSpareVoter", "the next failure of a member stops the cluster"),

@@ -1,7 +1,9 @@
 """TLS settings of a server: what its ports require, what its log says, and when it warns that a certificate ends."""
 
+import asyncio
 import logging
 import time
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -9,7 +11,8 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server import tls_setup
 from paxos_rsm.server.tls_setup import client_tls, log_security, peer_tls, watch_certificates
-from tests.certificates import EXPIRED_DAYS
+from tests.certificates import EXPIRED_DAYS, Authority
+from tests.unit.server.fakes import until
 
 DAY_S = 86_400
 
@@ -179,3 +182,16 @@ async def test_what_is_wrong_with_a_certificate_is_said_once(authority, caplog, 
 def test_files_that_cannot_be_used_stop_the_start(authority):
     with pytest.raises(ConfigError, match="are two files swapped"):
         client_tls(secure(authority, cert_file=str(authority.server().key_file)))
+
+
+async def test_an_expired_revocation_list_and_a_foreign_one_are_announced(authority, tmp_path, caplog):
+    end = datetime.now(UTC).replace(microsecond=0) - timedelta(minutes=1)
+    file, ends = str(Authority(tmp_path, "stranger").revoke(until=end, is_binary=True)), {}
+    config = secure(authority, client_crl_file=file, trusted_ca_file=str(authority.file))
+    watching = asyncio.create_task(tls_setup.watch_revocation_lists(config, ends))
+    await until(lambda: ends)
+    watching.cancel()
+    assert ends == {file: end.timestamp()}
+    foreign, expired = caplog.messages
+    assert f"has signed the revocation list of CN=stranger in {file}" in foreign
+    assert f"{file} expired on {end:%Y-%m-%d}" in expired

@@ -112,7 +112,7 @@ async def test_certificates_can_be_revoked_while_the_server_runs(authority):
     former, app = authority.client("leaver"), authority.client()
     async with listening(authority, crl_file=authority.revoke()) as port:
         assert await port.echo(former) == b"x"
-        authority.revoke(former)
+        authority.revoke(former, is_binary=True)
         with pytest.raises(RpcError, match="it refuses this client: its certificate is revoked"):
             await port.echo(former)
         assert "its certificate is revoked" in await port.why()
