@@ -18,7 +18,7 @@ import msgspec
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, VERSION, BeginStrict, NewForm, OneShot, Position, Timeout, Timer
-from paxos_rsm.objects.accidents import CONCERNS_SERVER, fatal_in, is_plain, may_be_accident
+from paxos_rsm.objects.accidents import CONCERNS_SERVER, fatal_in, is_plain, may_be_accident, noticing
 from paxos_rsm.objects.advice import advice_in
 from paxos_rsm.objects.caches import Caches
 from paxos_rsm.objects.containers import ENCODE
@@ -78,7 +78,7 @@ class ObjectMachine:
         self._definition = definition_of(type(replicated))
         self._name = self._definition.name
         code = used_code(self._definition)
-        self._catching = code.catching
+        self._catching, self._setting_limit = code.catching, code.setting_limit
         self._caches = Caches(replicated, code)
         self._decimal_context = getcontext().copy() if code.has_decimals else None
         self._calls = {name: self._guarded(method) for name, method in self._definition.calls.items()}
@@ -103,9 +103,11 @@ class ObjectMachine:
     def _guarded(self, method: Method) -> Method:
         """Returns a method as this server executes it."""
         made = copy(method)
-        made.catches_accidents = method.name in self._catching
+        made.needs_own_stack = method.name in self._setting_limit
+        if method.is_command and method.name in self._catching:
+            made.run = noticing(made.run)
         if self._caches.exist:
-            made.run = (self._caches.command if method.is_command else self._caches.query)(method.run)
+            made.run = (self._caches.command if method.is_command else self._caches.query)(made.run)
         if self._decimal_context is not None:
             made.run = with_context(made.run, self._decimal_context, is_command=method.is_command)
         return made
@@ -144,13 +146,9 @@ class ObjectMachine:
         if len(commands) == 1:
             return self._execute(commands, ((at.slot, at.index),), self._for_clients)
         arguments = commands, zip(repeat(at.slot), count(at.index)), self._for_clients
-        if self._journal.is_strict and (getrecursionlimit() > CALLS_MAX or self._has_catching(commands)):
+        if self._journal.is_strict and getrecursionlimit() > CALLS_MAX:
             return LARGE.run(self._execute, *arguments)  # changes the thread once instead of for each command
         return self._execute(*arguments)
-
-    def _has_catching(self, commands: Sequence[bytes]) -> bool:
-        methods = (self._calls.get(command.partition(b"\0")[0]) for command in commands)
-        return bool(self._catching) and any(method and method.catches_accidents for method in methods)
 
     def encode_result(self, result: bytes) -> bytes:
         """Returns an answer, which is encoded already."""
@@ -178,7 +176,7 @@ class ObjectMachine:
             if uses != LARGE.uses:
                 uses = LARGE.uses
                 is_limit_low = not uses % 2 and getrecursionlimit() <= CALLS_MAX
-            if is_limit_low and not method.catches_accidents:
+            if is_limit_low and not method.needs_own_stack:
                 try:
                     answer = method.run(replicated, arguments)
                     if journal.unsettled and self._form is not None:

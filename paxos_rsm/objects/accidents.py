@@ -12,6 +12,7 @@ from typing import Any
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.objects.source_code import node_of, with_inner
+from paxos_rsm.objects.stack import is_on_own_stack
 
 CONCERNS_SERVER = (MemoryError, KeyboardInterrupt)
 """Exceptions that other servers do not get from the same call. The server must stop."""
@@ -89,11 +90,58 @@ def _is_signal_handler(frame: FrameType) -> bool:
     )
 
 
+def noticing(run: Callable[[Any, bytes], bytes]) -> Callable[..., bytes]:
+    """Returns what executes a command in place, and notices the accidents that the command catches.
+
+    After such an accident, it returns an empty answer, which asks for a repetition. It raises an accident that is fatal.
+    """
+    accidents: list[BaseException] = []
+
+    def on_event(frame: FrameType, event: str, argument: Any) -> Any:
+        if event == "call":
+            if not frame.f_code.co_exceptiontable or frame.f_globals.get("__package__") in OURS:
+                return None
+            frame.f_trace_lines = False
+        elif event == "exception" and argument[0] is not GeneratorExit:
+            error = argument[1].with_traceback(argument[2])
+            if fatal_in(error) or may_be_accident(error):
+                accidents.append(error)
+        return on_event
+
+    def run_traced(replicated: Any, data: bytes) -> bytes:
+        if is_on_own_stack():
+            return run(replicated, data)
+        before = sys.gettrace()
+        accidents.clear()
+        try:
+            sys.settrace(on_event)
+            answer = run(replicated, data)
+            # Python ends the tracing if an accident hits the trace function.
+            if not accidents and sys.gettrace() is on_event:
+                return answer
+        except BaseException as error:
+            if sys.gettrace() is on_event and all(each is error for each in accidents):
+                raise
+            accidents.append(error)
+        finally:
+            sys.settrace(before)
+        if fatal := next(filter(fatal_in, accidents), None):
+            raise fatal
+        return b""
+
+    return run_traced
+
+
+def sets_recursion_limit(function: FunctionType) -> bool:
+    """Whether a function may give itself more room than commands have on other servers."""
+    return any("setrecursionlimit" in code.co_names for code in with_inner(function.__code__))
+
+
 def catches_accidents(function: FunctionType) -> bool:
-    """Whether a function may catch or avert an accident, so that its caller would not notice it."""
+    """Whether a function may catch an accident, so that its caller would not notice it."""
     codes = with_inner(function.__code__)
     names = {name for code in codes for name in code.co_names}
-    if "setrecursionlimit" in names or function.__name__ == "__exit__":
+    if function.__name__ == "__exit__":
         return True
     if "suppress" in names and any(_covers_accident(_named(function, name)) for name in names):
         return True

@@ -101,8 +101,8 @@ class Method:
         self._by_name = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
         self._limits_arguments = self.is_command and any(map(has_any_depth, types))
         self._limits_result = self.is_command and has_any_depth(returned)
-        self.catches_accidents = False
-        """Whether the method must run on a stack of its own (``accidents.py``). A server sets it in a copy."""
+        self.needs_own_stack = False
+        """Whether the method must not run in place (``stack.py``). A server sets it in a copy."""
         self.run = self._runner(self._order)
         """Calls the method with encoded arguments. Returns the answer, or raises what the method raises.
 

@@ -7,7 +7,7 @@ unknown object stands for all members with this name.
 import decimal
 import inspect
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cache, partial, partialmethod, singledispatchmethod
 from types import FunctionType, MethodType, ModuleType
@@ -15,7 +15,7 @@ from typing import Any, TypeGuard
 
 from msgspec.inspect import DecimalType
 
-from paxos_rsm.objects.accidents import catches_accidents
+from paxos_rsm.objects.accidents import catches_accidents, sets_recursion_limit
 from paxos_rsm.objects.annotations import signature_of
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.encodings import Encoding, fields_in, known
@@ -53,15 +53,20 @@ class UsedCode:
         """What any method may use, also a helper."""
         self.has_decimals = any(each is decimal or each is decimal.Decimal for each in self.of_all)
         """Whether a method may calculate with the context of ``decimal``."""
-        catching = {id(each) for each in self.of_all if self.is_written(each) and catches_accidents(each)}
-        self.catching = {
-            name
-            for name, method in definition.methods.items()
-            if catching and not catching.isdisjoint(map(id, self.of(method.function)))
-        }
+        self.catching = self._methods_using(catches_accidents)
         """The methods that may catch an accident."""
-        if self.catching:
-            self.catching.add(END)  # calls any command
+        self.setting_limit = self._methods_using(sets_recursion_limit)
+        """The methods that may change Python's recursion limit."""
+
+    def _methods_using(self, is_wanted: Callable[[FunctionType], bool]) -> set[str]:
+        """Returns the names of the methods that may run a function of some kind."""
+        wanted = {id(each) for each in self.of_all if self.is_written(each) and is_wanted(each)}
+        names = {
+            name
+            for name, method in self._definition.methods.items()
+            if wanted and not wanted.isdisjoint(map(id, self.of(method.function)))
+        }
+        return names and names | {END}  # which calls any command
 
     def _is_own(self, each: Any) -> bool:
         """Whether it is in the package of the class, or in a module without a package, such as ``helpers.py``."""

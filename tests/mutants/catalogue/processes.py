@@ -33,9 +33,9 @@ PROCESSES = (
     ),
     Mutant(
         name="a-command-catches-the-end-of-the-stack",
-        at="machines.object_machine:ObjectMachine._execute",
-        old="not method.catches_accidents",
-        new="True",
+        at="machines.object_machine:ObjectMachine._guarded",
+        old="noticing(made.run)",
+        new="made.run",
         rule=ANY_PLACE,
         why="a command catches a RecursionError that only one server gets",
         tests=(f"{STACK}::test_a_command_does_not_notice_that_the_stack_of_its_server_is_short",),

@@ -15,6 +15,8 @@ from paxos_rsm.objects.accidents import catches_accidents
 from paxos_rsm.objects.stack import is_on_own_stack
 from tests.unit.objects.places import call, handling, interrupt, lenient, strict
 
+RUNS = []
+
 
 def interrupt_once():
     if not is_on_own_stack():
@@ -32,10 +34,24 @@ class Till(Replicated):
     @command
     def add_carefully(self) -> None:
         try:
-            signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR2)
+            interrupt_once()
             self.total += 1
         except BaseException:
             self.total = -1
+
+    @command
+    def parse(self, text: str) -> int:
+        RUNS.append(threading.get_ident())
+        try:
+            return int(text)
+        except Exception:
+            return -1
+
+    @command
+    def stay(self) -> str:
+        with contextlib.suppress(SystemExit):
+            sys.exit()
+        return "stays"
 
     @command
     def leave(self) -> None:
@@ -89,11 +105,22 @@ def test_the_exception_of_a_signal_handler_is_passed_on_and_is_no_answer(machine
         call(machine, method)
 
 
-def test_a_command_cannot_catch_it():
+@pytest.mark.parametrize(("handler", "raised"), [(leave, SystemExit), (time_out, MachineFailed)])
+def test_a_command_cannot_catch_it(handler, raised):
     machine = strict(Till)
-    with handling(leave), pytest.raises(SystemExit):
+    with handling(handler), pytest.raises(raised):
         call(machine, "add_carefully")
-    assert machine.object.total == 1
+    assert machine.object.total == 0
+
+
+def test_a_command_that_catches_its_own_exception_runs_once_and_in_place():
+    RUNS.clear()
+    assert call(strict(Till), "parse", "many") == -1
+    assert [threading.get_ident()] == RUNS
+
+
+def test_a_command_may_catch_its_own_exit():
+    assert call(strict(Till), "stay") == "stays"
 
 
 def test_a_command_that_exits_by_itself_only_fails():
@@ -143,7 +170,6 @@ CATCHING = [
     "try: x()\nexcept x: pass",
     "try: x()\nexcept Exception:\n    if x: return\n    raise",
     "with contextlib.suppress(Exception): x()",
-    "sys.setrecursionlimit(10**5)",
 ]
 
 

@@ -68,6 +68,18 @@ class Diver(Replicated):
         return -1
 
     @command
+    def resigning(self, levels: int) -> int:
+        try:
+            return plain(levels)
+        except RecursionError:
+            sys.exit()
+
+    @command
+    def bold(self, levels: int) -> int:
+        with recursion_limit(200_000):
+            return plain(levels)
+
+    @command
     def descend(self, levels: int) -> None:
         self.depths[levels] = levels
         self.depths.pop(levels + 1, None)
@@ -107,7 +119,7 @@ def test_the_limit_is_the_same_everywhere_and_in_every_python(way, deepest):
     assert (failed[0], failed[2]) == (Outcome.FAILED, strict(Diver).digest())
 
 
-@pytest.mark.parametrize("name", ["disguised", "guarded", "copy", "descend"])
+@pytest.mark.parametrize("name", ["disguised", "guarded", "resigning", "copy", "descend"])
 def test_a_command_does_not_notice_that_the_stack_of_its_server_is_short(name):
     assert everywhere(lambda: outcome(strict(Diver), name, 1_200))[0] is Outcome.RETURNED
 
@@ -118,6 +130,17 @@ def test_a_command_that_goes_too_deep_fails_even_if_it_catches_the_error(caplog)
         call(machine, "guarded", CALLS_MAX)
     assert not machine.object.dives
     assert "calls may be nested 10000 deep at most" in caplog.text
+
+
+def test_a_command_notices_nothing_wherever_the_stack_runs_out():
+    found = {
+        with_frames_left(frames, lambda: outcome(strict(Diver), "guarded", 70)) for frames in range(65, 95)
+    }
+    assert found == {outcome(strict(Diver), "guarded", 70)}
+
+
+def test_a_command_cannot_raise_its_limit():
+    assert outcome(strict(Diver), "bold", CALLS_MAX)[0] is Outcome.FAILED
 
 
 def test_a_batch_has_the_same_limit():
