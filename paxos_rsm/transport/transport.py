@@ -119,6 +119,8 @@ class Transport:
     options: TransportOptions = field(default_factory=TransportOptions)
     turned_away: dict[int, TurnedAway] = field(init=False, default_factory=dict)
     """By member id, until a server of that member is accepted or disconnects."""
+    _first_hello: Hello | None = None
+    """For the fields that stay the same in a process. Each command of a server with objects needs some."""
     _configuration: Configuration | None = None
     _members: dict[int, Member] = field(init=False)
     """Those of the configuration or, before there is one, the first ones."""
@@ -272,7 +274,7 @@ class Transport:
 
     def least_versions(self) -> dict[int, int]:
         """Returns the lowest versions of the members' state machines, by timer; 0 while one member is not up."""
-        own = self.hello()
+        own = self._first_hello or self._remember_hello()
         if self._configuration is None:
             return dict.fromkeys(own.machine_versions, 0)
         others = self._configuration.everybody - {own.member.incarnation}
@@ -284,13 +286,17 @@ class Transport:
 
     def other_forms(self) -> dict[int, set[int | None]]:
         """Returns the forms of the other members' state machines, by timer: see ``FormedStateMachine``."""
-        own = self.hello()
+        own = self._first_hello or self._remember_hello()
         members = frozenset({0}) if self._configuration is None else self._configuration.everybody
         met = [self._met.get(node) for node in members - {own.member.incarnation}]
         return {
             timer: {None if peer is None else peer.hello.machine_forms.get(timer, 0) for peer in met}
             for timer in own.machine_forms
         }
+
+    def _remember_hello(self) -> Hello:
+        self._first_hello = self.hello()
+        return self._first_hello
 
     def members_below(self, level: int) -> list[str]:
         """The names of the members that do not support a protocol level, or are not up."""
