@@ -18,6 +18,8 @@ WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/paxos/messages.py": "dataclasses only; their codec has tests/unit/codec/test_messages.py",
     "paxos_rsm/paxos/ready.py": "dataclasses only",
     "paxos_rsm/cli/forked_server.py": "tests/unit/local/test_fork_server.py starts it",
+    "paxos_rsm/cli/mirror.py": "options only; tests/etcd/test_mirror.py runs the command",
+    "paxos_rsm/cli/mirror_cluster.py": "tests/unit/cli/test_mirroring.py makes all calls with it",
     "paxos_rsm/codec/lives.py": "tests/unit/transport/test_copies.py stores and sends them",
     "paxos_rsm/local/leaders.py": "tests/unit/local/test_in_process.py waits with it",
     "paxos_rsm/replica/api.py": "a Protocol and a dataclass",

@@ -127,6 +127,8 @@ class Transport:
     _book: PeerBook = field(init=False)
     _log: RepeatLog = field(default_factory=lambda: RepeatLog(logger))
     _met: dict[NodeId, _Met] = field(default_factory=dict)
+    _levels: dict[NodeId, int] = field(default_factory=dict)
+    """The protocol level that each peer had when it was last up."""
     _met_at: float = 0.0
     """Time when a peer was last up."""
     _links: dict[int, PeerLink] = field(default_factory=dict)
@@ -265,6 +267,16 @@ class Transport:
         others = self._configuration.everybody - {self.me.incarnation}
         return min(map(self._level_of, others), default=LEVEL)
 
+    def least_level_seen(self) -> int:
+        """Like :meth:`least_level`, but a member that is down counts with the level that it had when it was last up.
+
+        Servers are never downgraded. The level of a member that has been down since this server started is 0.
+        """
+        if self._configuration is None:
+            return 0
+        others = self._configuration.everybody - {self.me.incarnation}
+        return min((self._levels.get(node, 0) for node in others), default=LEVEL)
+
     def all_know(self, message: type) -> bool:
         """Whether every connected server knows this message."""
         return all(met.hello.level >= LEVEL_OF[message] for met in self._met.values())
@@ -299,13 +311,13 @@ class Transport:
         return self._first_hello
 
     def members_below(self, level: int) -> list[str]:
-        """The names of the members that do not support a protocol level, or are not up."""
+        """The names of the members that were not seen with a protocol level (:meth:`least_level_seen`)."""
         members = self._configuration.members if self._configuration is not None else ()
         me = self.me.incarnation
         return [
             member.name or f"{member.member_id:x}"
             for member in members
-            if member.incarnation != me and self._level_of(member.incarnation) < level
+            if member.incarnation != me and self._levels.get(member.incarnation, 0) < level
         ]
 
     def form(self, configuration: Configuration) -> None:
@@ -524,6 +536,7 @@ class Transport:
         member = theirs.member
         is_news = member.incarnation not in self._met
         self._met.setdefault(member.incarnation, _Met(theirs)).hello = theirs
+        self._levels[member.incarnation] = theirs.level
         if self._book.is_stranger(member.member_id) and member.member_id not in self._links:
             self._look_for(member)
             self._end_links(even_open=False)

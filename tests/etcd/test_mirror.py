@@ -1,13 +1,17 @@
 """A cluster moves while its clients write: from a real etcd to our servers, and from ours to a real etcd."""
 
 import asyncio
+import os
+import signal
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from paxos_rsm.cli import mirror as mirror_module
+from paxos_rsm.cli.mirror_cluster import MirroredCluster, is_over_a_limit
+from paxos_rsm.cli.mirror_writer import OPERATIONS_MAX, nested
 from paxos_rsm.cli.options import Settings
 from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.wire.codes import RpcError
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd
 from tests.etcd.test_moving import PATIENT, ROOT, saved, seen
@@ -83,12 +87,54 @@ def change_many(endpoints: Sequence[str]) -> None:
     rest = [{"request_delete_range": {"key": b"large/", "range_end": b"large0"}}]
 
     async def change() -> None:
-        cluster = mirror_module._Cluster(Settings(endpoints=tuple(endpoints), command_timeout_s=60))
+        cluster = MirroredCluster(Settings(endpoints=tuple(endpoints), command_timeout_s=60))
         for operations in (puts, twice, twice, deletions, rest):
-            await cluster.call("KV/Txn", success=mirror_module._nested(operations))
+            await cluster.call("KV/Txn", success=nested(operations, OPERATIONS_MAX))
         await cluster.close()
 
     asyncio.run(change())
+
+
+def test_the_largest_requests_of_an_etcd_that_has_lost_a_member(tmp_path: Path) -> None:
+    with RealEtcd(3, "--max-txn-ops=1000") as etcd:
+        source, cluster = etcdctl_at(*etcd.endpoints[1:]), LocalCluster(1)
+        source("put", "a", "1", PATIENT)
+        restore(cluster, cluster["n1"], saved(etcdctl_at(etcd.endpoints[0]), tmp_path / "backup.db"))
+        asyncio.run(reach_limits(etcd.endpoints, 1_000))
+        os.kill(etcd.pids[0], signal.SIGKILL)
+        with cluster:
+            finish(etcd.endpoints, cluster.endpoints)
+        assert "etcdserver: corrupt cluster" in source.run("put", "late", "1", PATIENT).err
+
+
+def test_our_largest_requests_at_an_etcd_that_allows_fewer_operations(tmp_path: Path) -> None:
+    with LocalCluster(1) as cluster:
+        backup = saved(etcdctl_at(*cluster.endpoints), tmp_path / "backup.db")
+        asyncio.run(reach_limits(cluster.endpoints, OPERATIONS_MAX))
+        with RealEtcd(1, "--max-txn-ops=16", "--max-request-bytes=1600000", backup=backup) as etcd:
+            finish(cluster.endpoints, etcd.endpoints)
+
+
+async def reach_limits(endpoints: Sequence[str], operations_max: int) -> None:
+    """Writes the largest put and the longest transaction that the cluster accepts."""
+    cluster = MirroredCluster(Settings(endpoints=tuple(endpoints), command_timeout_s=60))
+    for size_bytes in range(1_572_864, 0, -1):
+        try:
+            await cluster.call("KV/Put", key=b"largest", value=bytes(size_bytes))
+            break
+        except RpcError as error:
+            if not is_over_a_limit(error):
+                raise
+    puts = [{"request_put": {"key": b"%d" % number}} for number in range(operations_max)]
+    await cluster.call("KV/Txn", success=puts)
+    await cluster.close()
+
+
+def finish(source: Sequence[str], destination: Sequence[str]) -> None:
+    """Copies all changes, and makes the source refuse writes."""
+    with running("mirror", "--refuse-writes", ",".join(destination), endpoints=source) as mirror:
+        assert any("copying changes from revision" in line for line in mirror.output)
+        assert mirror.end() == 0
 
 
 def test_both_may_have_access_control(tmp_path: Path) -> None:

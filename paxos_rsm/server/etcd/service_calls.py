@@ -327,9 +327,9 @@ class EtcdCalls:
     # ---- shared parts ------------------------------------------------------------------------------------------
 
     def require_level(self, level: int, what: str) -> None:
-        """Raises StatusError unless all members are connected and have this protocol level, which ``what`` needs."""
+        """Raises StatusError unless all members were seen with this protocol level, which ``what`` needs."""
         network = self._replica.network
-        if network.least_level() < level:
+        if network.least_level_seen() < level:
             names = ", ".join(network.members_below(level))
             raise StatusError(
                 StatusCode.FAILED_PRECONDITION,

@@ -43,11 +43,11 @@ PROGRAMS = (
     ),
     Mutant(
         name="mirror-reports-without-comparing",
-        at="cli.mirror:_Mirror._check_end",
+        at="cli.mirroring:_Mirror._check_end",
         old="await self._compare_keys()",
         new="",
         rule="what is reported as copied was compared",
         why="`mirror` reports success because both clusters have the same revision, although their keys differ",
-        tests=("tests/unit/cli/test_mirror.py::test_success_is_only_reported_after_a_comparison",),
+        tests=("tests/unit/cli/test_mirroring.py::test_success_is_only_reported_after_a_comparison",),
     ),
 )

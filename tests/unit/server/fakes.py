@@ -126,6 +126,7 @@ class FakeReplica:
         """What the peers report, by member id."""
         self.network = SimpleNamespace(
             least_level=lambda: self.level,
+            least_level_seen=lambda: self.level,
             members_below=lambda level: ["n2"] if self.level < level else [],
             set_report=lambda report: None,
             reports=self._ask_for_reports,

@@ -195,16 +195,17 @@ async def test_what_all_members_understand_is_known_while_all_are_up():
     peers = [make_peer(hello, hellos) for hello in hellos]
     first = peers[0].transport
     await start(*peers)
-    assert first.least_level() == 0, "it is not known who the members are"
+    assert first.least_level() == first.least_level_seen() == 0, "it is not known who the members are"
     for peer in peers:
         peer.transport.form(configuration_of(*hellos))
     assert first.least_level() == LEVEL
     await close(peers[2])
     await until(lambda: first.least_level() == 0)
+    assert (first.least_level_seen(), first.members_below(LEVEL)) == (LEVEL, [])
     old = rebooted(peers[2], peers, level=0)
     await old.transport.start()
     await until(lambda: len(peers[0].up) == 3)
-    assert first.least_level() == 0
+    assert first.least_level() == first.least_level_seen() == 0
     await close(old)
     await rebooted(old, peers, level=7).transport.start()
     await until(lambda: first.least_level() == LEVEL)
