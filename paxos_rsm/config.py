@@ -1,39 +1,38 @@
 """Loads the settings of a server. Later sources win::
 
-    defaults  <  file (--config-file)  <  environment (PAXOS_RSM_*)  <  flags
+    defaults  <  etcd's variables (ETCD_*)  <  file (--config-file)  <  environment (PAXOS_RSM_*)  <  flags
 
 ``paxos_rsm.settings`` defines the settings. Programs import them from here.
 """
 
+import logging
 import os
-import re
-import tomllib
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
-from paxos_rsm import system
-from paxos_rsm.errors import ConfigError
+from paxos_rsm.errors import ConfigError, PaxosRsmError
+from paxos_rsm.etcd_flags import EtcdFlag, Refusal
+from paxos_rsm.setting_sources import Given, Sources, read_sources
+from paxos_rsm.setting_values import checked
 from paxos_rsm.settings import (
     ENVIRONMENT_PREFIX,
     FRAME_OVERHEAD_BYTES,
+    IDENTITY,
     OPTIONS,
-    OneOf,
     Option,
     Port,
     ServerConfig,
     Tuning,
     auth_token_options,
-    check_initial_cluster,
-    check_retention,
     member_id_of,
     parse_initial_cluster,
     ports_of,
     url_address,
 )
-from paxos_rsm.spelling import nearest
-from paxos_rsm.text_files import listed, open_text, unquoted
-from paxos_rsm.units import parse_switch, parse_whole
+from paxos_rsm.text_files import unquoted
+from paxos_rsm.units import SWITCHES
 
 __all__ = [
     "ENVIRONMENT_PREFIX",
@@ -51,149 +50,152 @@ __all__ = [
     "url_address",
 ]
 
-CONFIG_FILE_VARIABLE = "PAXOS_RSM_CONFIG_FILE"
-FILE_PREFIX = ENVIRONMENT_PREFIX.lower().replace("_", "-")
-"""Before a key in a file that has the name of the variable."""
+log = logging.getLogger(__name__)
 
-SERVICE_VARIABLES = {"PAXOS_RSM_DATA_DIR": "/var/lib/paxos-rsm"}
-"""The variables that the unit for systemd sets before it reads ``system.SERVICE_SETTINGS``."""
-ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Z_][A-Z0-9_]*)[ \t]*=(.*)$", re.MULTILINE)
 
-KINDS = {bool: "neither on nor off", int: "not a whole number", str: "not a text"}
-"""What is wrong with a value of another type."""
+class Loaded(NamedTuple):
+    """A valid configuration, and the warnings about its sources."""
 
-_BY_FIELD = {option.field: option for option in OPTIONS}
-_BY_KEY = {option.flag: option for option in OPTIONS} | {o.field.replace("_", "-"): o for o in OPTIONS}
+    config: ServerConfig
+    warnings: list[str]
 
 
 def load_config(
     flags: Mapping[str, Any] | None = None,
     environ: Mapping[str, str] | None = None,
     file: Path | None = None,
+    *,
+    warn: Callable[[str], object] = log.warning,
 ) -> ServerConfig:
     """Loads the configuration of a server from all sources and validates it.
 
-    ``flags`` has the names of fields as keys. None, () and an empty text mean that a setting is not given. ``environ``
-    is ``os.environ`` by default. ``file`` has TOML or variables, and PAXOS_RSM_CONFIG_FILE may name it too. Raises
-    ConfigError, which names the source of an invalid value.
+    ``flags`` has the names of fields as keys, or flags of etcd such as ``--snapshot-count``. None, () and an empty text
+    mean that a setting is not given. ``environ`` is ``os.environ`` by default. ``file`` has TOML, variables or etcd's
+    YAML, and PAXOS_RSM_CONFIG_FILE may name it too. ``warn`` gets a sentence for each setting of etcd that has no
+    effect. Raises ConfigError, which names the source of an invalid value.
     """
-    if environ is None:
-        environ = os.environ
-    if file is None and (named := unquoted(environ.get(CONFIG_FILE_VARIABLE, ""))):
-        file = Path(named)
-    values: dict[str, Any] = {} if file is None else _from_file(file.expanduser())
-    values |= _from_variables(environ, "")
-    for name, value in (flags or {}).items():
-        if name not in _BY_FIELD:
-            raise ConfigError(f"there is no setting {name!r}")
-        if not _is_unset(value):
-            option = _BY_FIELD[name]
-            values[name] = _checked(option, value, f"--{option.flag}")
-    tuned = {name: values.pop(name) for name in list(values) if _BY_FIELD[name].tuning}
-    config = ServerConfig(**values, tuning=Tuning(**tuned))
+    sources = read_sources(flags or {}, os.environ if environ is None else environ, file)
+    loaded = _with_etcd_variables(sources) if sources.etcd_variables else _merged(sources.given)
+    for sentence in (*sources.warnings, *loaded.warnings):
+        warn(sentence)
+    return loaded.config
+
+
+# ---- merging -----------------------------------------------------------------------------------------------
+
+
+def _merged(sources: Iterable[Given]) -> Loaded:
+    """Merges values, of which the first for each setting wins. Raises ConfigError."""
+    winners: dict[Option, Given] = {}
+    values: dict[Option, Any] = {}
+    ignored: list[tuple[EtcdFlag, Given]] = []
+    warnings = []
+    for given in sources:
+        option = given.setting
+        if isinstance(option, EtcdFlag):
+            ignored.append((option, given))
+        elif option not in winners:
+            winners[option], values[option] = given, checked(option, given.value, given.source)
+        elif not given.is_etcds:
+            checked(option, given.value, given.source)
+        elif not _agrees(option, given, values[option]):
+            warnings.append(
+                f"{given.source} has no effect: {winners[option].source} has another value and wins"
+            )
+    tuning = _fitted({option.field: value for option, value in values.items() if option.tuning})
+    config = ServerConfig(
+        **{option.field: value for option, value in values.items() if not option.tuning}, tuning=tuning
+    )
+    for flag, given in ignored:
+        if _is_refused(flag, given.value, config):
+            raise ConfigError(f"{given.source} is refused: {flag.reason}")
+        if flag.refusal is not Refusal.UNLESS_OFF:
+            reason = flag.reason if flag.refusal is Refusal.NEVER else "the members are already known"
+            warnings.append(f"{given.source} has no effect here: {reason}")
     config.validate()
-    return config
+    return Loaded(config, warnings)
 
 
-def _from_variables(variables: Mapping[str, str], where: str) -> dict[str, Any]:
-    return {
-        option.field: _checked(option, given, f"environment variable {option.env}{where}")
-        for option in OPTIONS
-        if not _is_unset(given := variables.get(option.env, ""))
-    }
-
-
-def variables_in(file: Path) -> dict[str, str]:
-    """Reads lines such as ``NAME=value``. Like systemd, it ignores other lines. Raises ConfigError."""
-    return {name: unquoted(value) for name, value in ASSIGNMENT.findall(_text_of(file).replace("\\\n", ""))}
-
-
-def _text_of(file: Path) -> str:
+def _agrees(option: Option, given: Given, value: Any) -> bool:
     try:
-        with open_text(file) as text:
-            return text.read()
-    except OSError as error:
-        raise ConfigError(f"cannot read the configuration file {file}: {error.strerror}") from None
-    except UnicodeDecodeError as error:
-        raise ConfigError(f"{file} is not a TOML file, which is in UTF-8: {error}") from None
-
-
-def _from_file(file: Path) -> dict[str, Any]:
-    variables = variables_in(file)
-    has_variables = any(name.startswith(ENVIRONMENT_PREFIX) for name in variables)
-    if os.path.realpath(file) == os.path.realpath(system.SERVICE_SETTINGS) and (
-        has_variables or not _has_toml(file)
-    ):
-        variables = SERVICE_VARIABLES | variables
-    elif not has_variables or _has_toml(file):
-        return _from_toml(file)
-    named = variables.get(CONFIG_FILE_VARIABLE)
-    return (_from_toml(Path(named).expanduser()) if named else {}) | _from_variables(variables, f" in {file}")
-
-
-def _has_toml(file: Path) -> bool:
-    try:
-        return bool(tomllib.loads(_text_of(file)))
-    except (ValueError, RecursionError):
+        return bool(checked(option, given.value, given.source) == value)
+    except ConfigError:
         return False
 
 
-def _from_toml(file: Path) -> dict[str, Any]:
+def _fitted(values: dict[str, Any]) -> Tuning:
+    """Shortens the default tick for a short heartbeat interval, because settings for etcd name no tick."""
+    tick_ms = min(Tuning.tick_ms, values.get("heartbeat_ms", Tuning.heartbeat_ms))
+    return Tuning(**{"tick_ms": tick_ms, **values})
+
+
+def _is_refused(flag: EtcdFlag, value: Any, config: ServerConfig) -> bool:
+    if flag.refusal is Refusal.WITHOUT_MEMBERS:
+        return not config.initial_cluster and not _has_data(config)
+    return flag.refusal is Refusal.UNLESS_OFF and SWITCHES.get(unquoted(str(value)).lower()) != 0
+
+
+# ---- upgrades ----------------------------------------------------------------------------------------------
+
+
+def _with_etcd_variables(sources: Sources) -> Loaded:
+    """Adds etcd's variables, unless they would move or stop a server that has data without them.
+
+    Earlier releases ignored these variables, so their units and containers may have some that are meant for an etcd.
+    """
+    earlier = None
+    with suppress(ConfigError):
+        earlier = _merged(sources.given)
+    given: list[Given] = []
     try:
-        table = tomllib.loads(_text_of(file))
-    except (ValueError, RecursionError) as error:  # bad TOML, a number with thousands of digits
-        raise ConfigError(f'{file} is not a TOML file: {error}. Write settings as name = "n1"') from None
-    values: dict[str, Any] = {}
-    for key, value in table.items():
-        name = key.lower().replace("_", "-").removeprefix(FILE_PREFIX).lstrip("-")
-        option = _BY_KEY.get(name)
-        if option is None:
-            right = nearest(name, _BY_KEY)
-            hint = f"did you mean {right!r}?" if right else "`paxos-rsm server --help` lists them"
-            if isinstance(value, dict):
-                hint = f"write the settings without the table [{key}]"
-            raise ConfigError(f"{file}: there is no setting {key!r}; {hint}")
-        if option.field in values:
-            raise ConfigError(f"{file}: {key!r} is set twice, under two spellings of its name")
-        if not _is_unset(value):
-            values[option.field] = _checked(option, value, f"{key!r} in {file}")
-    return values
+        given += sources.from_etcd_variables()
+        loaded = _merged([*sources.given, *given])
+    except ConfigError as error:
+        if earlier is None or not _has_run(earlier.config) or _may_guard(given, earlier.config):
+            raise
+        conflict = f"they would stop it ({error})"
+    else:
+        if earlier is None or not (conflict := _conflict(earlier.config, loaded.config)):
+            return loaded
+    warning = (
+        f"etcd's variables have no effect ({', '.join(sources.etcd_variables)}): this server has its data in "
+        f"{os.path.abspath(earlier.config.directory)}, and {conflict}. To use them, give --data-dir and --name"
+    )
+    return Loaded(earlier.config, [*earlier.warnings, warning])
 
 
-def _is_unset(value: Any) -> bool:
-    return value is None or value == () or (isinstance(value, str) and not unquoted(value).strip())
+def _conflict(earlier: ServerConfig, config: ServerConfig) -> str:
+    """Says how ``config`` describes another server than the one that has data under ``earlier``, if it does."""
+    if not _has_data(earlier):
+        return ""
+    if os.path.realpath(config.directory) != os.path.realpath(earlier.directory):
+        return f"they lead to {os.path.abspath(config.directory)}"
+    if config.name != earlier.name and _has_run(earlier):
+        return f"they describe the member {config.name}, not {earlier.name}"
+    if config.members != earlier.members and config.name not in config.members and _has_run(earlier):
+        return f"they describe a cluster without {config.name}"
+    return ""
 
 
-def _checked(option: Option, value: Any, source: str) -> Any:
-    """Converts and checks a value. Raises ConfigError, whose message starts with ``source``."""
+def _has_data(config: ServerConfig) -> bool:
+    return os.path.exists(config.directory / IDENTITY)
+
+
+def _has_run(config: ServerConfig) -> bool:
+    """Whether the data directory was created for a member with this name."""
+    from paxos_rsm.storage.files import RealFiles  # most starts do not need them here
+    from paxos_rsm.storage.identity import read_identity
+
     try:
-        converted = _converted(option, value)
-        option.check(converted)
-    except (ConfigError, ValueError) as error:
-        raise ConfigError(f"{source}: {error}") from None
-    return converted
+        identity = read_identity(RealFiles(), str(config.directory))
+    except (OSError, PaxosRsmError):
+        return False  # the start reports it
+    return identity is not None and identity.name == config.name
 
 
-def _converted(option: Option, value: Any) -> Any:
-    """Converts a value from any source. Raises ValueError."""
-    is_list = option.kind is tuple or option.check is check_initial_cluster
-    if is_list and isinstance(value, list | tuple) and all(isinstance(each, str) for each in value):
-        parts = [each.strip() for each in value if each.strip()]
-        return tuple(parts) if option.kind is tuple else ",".join(parts)
-    # TOML has numbers and switches, too. It writes the number 1.10 as 1.1, so that is no text.
-    allowed = {bool: int, int: int | float, str: int}.get(option.kind, str)
-    is_switch = option.kind is bool or option.unit == "switch"
-    if not isinstance(value, str | Path | allowed) or (isinstance(value, bool) and not is_switch):
-        raise ValueError(
-            f"{value!r} is {'neither a text nor a list of texts' if is_list else KINDS[option.kind]}"
-        )
-    text = unquoted(str(value)).strip()
-    if option.kind is tuple:
-        return tuple(listed(text))
-    if option.kind is bool:
-        return bool(parse_switch(text))
-    if option.kind is int:
-        return parse_whole(text, option.unit)
-    if isinstance(option.check, OneOf) or option.check is check_retention:
-        text = text.lower()
-    return "warning" if option.field == "log_level" and text == "warn" else text
+def _may_guard(given: list[Given], config: ServerConfig) -> bool:
+    """Whether a server without these values might accept connections that they are meant to refuse."""
+    values = [(each.setting, each.value) for each in given if isinstance(each.setting, Option)]
+    urls = [*config.listen_client_urls, *config.listen_peer_urls, *config.listen_http_urls]
+    urls += (str(value) for option, value in values if option.flag.startswith("listen-"))
+    return any(option.tls for option, _ in values) and "https://" in ",".join(urls).lower()

@@ -575,6 +575,36 @@ class ServerConfig:
     )
     first_name: str = field(default="", repr=False)
     """Name in the data directory, which stays if the server gets another one. Empty if there is no directory yet."""
+    log_outputs: tuple[str, ...] = setting(
+        ("stderr",), check_text, "where the log goes: stderr, stdout or files, separated by commas"
+    )
+    enable_grpc_gateway: bool = setting(True, bool, "serve etcd's JSON API, which the web page needs")
+    max_concurrent_streams: int = number(
+        16_384, 0, 2**32 - 1, "maximum number of open calls on a client's connection; 0: no limit"
+    )
+    keepalive_interval_ms: int = number(
+        10_000,
+        0,
+        7 * DAY_MS,
+        "milliseconds of silence after which a client gets a ping; 0: never",
+        "grpc-keepalive-interval",
+    )
+    keepalive_timeout_ms: int = number(
+        5_000,
+        0,
+        7 * DAY_MS,
+        "milliseconds that a client has to answer a ping; 0: no pings",
+        "grpc-keepalive-timeout",
+    )
+    distributed_tracing_instance_id: str = setting(
+        "", check_text, "name of this server in the spans; default: --name"
+    )
+    peer_client_cert_file: str = tls_file(
+        "certificate for the connections that this member opens to peers; default: --peer-cert-file"
+    )
+    peer_client_key_file: str = tls_file(
+        "private key of --peer-client-cert-file; default: it is in the same file"
+    )
 
     def validate(self) -> None:
         """Raises ConfigError if a value or a relation is invalid. The message names the flag."""
@@ -618,6 +648,7 @@ class ServerConfig:
         _check_certificate(
             "peer-", self.listen_peer_urls, self.peer_cert_file, self.peer_key_file, self.peer_auto_tls
         )
+        _check_certificate("peer-client-", (), self.peer_client_cert_file, self.peer_client_key_file, False)
         of_clients = ("client_cert_auth", "client_cert_allowed_hostname", "client_crl_file")
         of_peers = (
             "peer_client_cert_auth",

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from paxos_rsm.config import OPTIONS, Option
+from paxos_rsm.etcd_flags import summary
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "CONFIGURATION.md"
 BEGIN, END = "<!-- made by tools/configuration.py -->", "<!-- end -->"
@@ -11,7 +12,9 @@ BEGIN, END = "<!-- made by tools/configuration.py -->", "<!-- end -->"
 def shown_default(option: Option) -> str:
     if isinstance(option.default, tuple):
         return ",".join(option.default)
-    return "" if option.default is None or option.kind is bool else str(option.default)
+    if option.kind is bool:
+        return "true" if option.default else ""
+    return "" if option.default is None else str(option.default)
 
 
 def table(options: list[Option]) -> str:
@@ -20,6 +23,11 @@ def table(options: list[Option]) -> str:
         for option in options
     ]
     return "\n".join(["| flag | default | |", "|---|---|---|", *rows])
+
+
+def etcd_table() -> str:
+    rows = [f"| {', '.join(f'`{name}`' for name in names)} | {effect} |" for names, effect in summary()]
+    return "\n".join(["| flag | here |", "|---|---|", *rows])
 
 
 def page(text: str) -> str:
@@ -34,6 +42,8 @@ def page(text: str) -> str:
         "## Times, sizes and limits",
         "All members should have the same values.",
         table([option for option in OPTIONS if option.tuning]),
+        "## Other flags of etcd",
+        etcd_table(),
     ]
     return before + "\n\n".join([BEGIN, *tables, END]) + after
 

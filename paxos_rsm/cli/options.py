@@ -243,11 +243,6 @@ class SectionOption(click.Option):
     def resolve_envvar_value(self, ctx: click.Context) -> str | None:
         return unquoted(super().resolve_envvar_value(ctx) or "") or None
 
-    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        """Returns the names and the help. Leaves out ``--experimental-...``, which only scripts for etcd use."""
-        record = super().get_help_record(ctx)
-        return record and (record[0].replace(f", --experimental-{self.opts[0][2:]}", ""), record[1])
-
 
 def _plain_flags(args: list[str], flags: set[str]) -> Iterator[str]:
     for arg in args:

@@ -13,26 +13,16 @@ from typing import Any, TypeVar
 
 import click
 
+from paxos_rsm.cli.etcd_options import EtcdCommand, by_flag, show_versions
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import SectionOption, UserPath, option, subcommand
-from paxos_rsm.cli.service import as_owner, repair_config
+from paxos_rsm.cli.service import as_owner, repair_config, warn
 from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
 from paxos_rsm.errors import ConfigError, DirectoryLocked
 from paxos_rsm.settings import IDENTITY
 
 TUNING_SECTION = "Tuning (the same on every member)"
 TLS_SECTION = "TLS"
-
-EXPERIMENTAL = frozenset(
-    [
-        "warning-unary-request-duration",
-        "enable-distributed-tracing",
-        "distributed-tracing-address",
-        "distributed-tracing-service-name",
-        "distributed-tracing-sampling-rate",
-    ]
-)
-"""Flags that may have the prefix ``experimental-``, as in etcd 3.5."""
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -59,7 +49,7 @@ def _metavar(option: Option) -> str:
 def _help(option: Option) -> str:
     default = ",".join(option.default) if option.kind is tuple else option.default
     if option.kind is bool:
-        default = None
+        default = "true" if default else None
     sentence = option.description[0].upper() + option.description[1:]
     return f"{sentence}. [default: {default}]" if default not in (None, "") else f"{sentence}."
 
@@ -72,10 +62,8 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
             section = TUNING_SECTION if setting.tuning else TLS_SECTION if setting.tls else None
             # A switch may be given without a value, as in etcd.
             switch = {"is_flag": False, "flag_value": "true"} if setting.kind is bool else {}
-            old = [f"--experimental-{setting.flag}"] if setting.flag in EXPERIMENTAL else []
             function = click.option(
                 f"--{setting.flag}",
-                *old,
                 setting.field,
                 cls=SectionOption,
                 section=section,
@@ -90,11 +78,11 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
     return decorate
 
 
-@subcommand("server", connects=False)
+@subcommand("server", cls=EtcdCommand, connects=False)
 @server_options(lambda option: True, environment=False)
 @option(
     "--config-file",
-    "File with any of these settings: TOML, or variables as in /etc/default/paxos-rsm.",
+    "File with any of these settings: TOML, variables as in /etc/default/paxos-rsm, or etcd's YAML.",
     UserPath(),
     allow_from_autoenv=False,
 )
@@ -108,6 +96,14 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
 @option(
     "--require-initial-cluster",
     "Refuse the first start without --initial-cluster, instead of founding a cluster of one.",
+    allow_from_autoenv=False,
+)
+@option(
+    "--version",
+    "Show the version of etcd's API and of this program, and exit.",
+    is_eager=True,
+    expose_value=False,
+    callback=show_versions,
     allow_from_autoenv=False,
 )
 @option("--until-stdin-closes", "Stop as soon as that happens.", hidden=True, allow_from_autoenv=False)
@@ -134,8 +130,9 @@ def server(
       paxos-rsm server --config-file n1.toml --force-new-cluster    shows what would be lost; add --yes to do it
 
     Every option can also be set in a TOML file (by its name without the leading dashes) and as an environment variable
-    (PAXOS_RSM_DATA_DIR). Options override the environment, and the environment overrides the file. Started by root,
-    the server acts as the owner of its data directory.
+    (PAXOS_RSM_DATA_DIR). Options override the environment, and the environment overrides the file. The flags,
+    variables (ETCD_DATA_DIR) and YAML file of etcd are accepted, too. Started by root, the server acts as the owner
+    of its data directory.
     """
     if until_stdin_closes:
         threading.Thread(target=_end_with_stdin, name="stdin", daemon=True).start()
@@ -143,11 +140,11 @@ def server(
         raise click.UsageError("--yes needs --force-new-cluster")
     for each in OPTIONS:
         if flags.get(each.field) == "":  # the variable of a script may be unset
-            click.echo(f"Warning: --{each.flag} is empty and has no effect", err=True)
+            warn(f"--{each.flag} is empty and has no effect")
     if force_new_cluster:
-        config = repair_config(flags, config_file, needs_data=True)
+        config = repair_config(by_flag(flags), config_file, needs_data=True)
     else:
-        config = load_config(flags, os.environ, config_file)
+        config = load_config(by_flag(flags), os.environ, config_file, warn=warn)
     # Imported here because help and usage errors do not need the server.
     from paxos_rsm.server.app import run_server
     from paxos_rsm.storage.owners import check_owners

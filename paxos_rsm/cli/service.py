@@ -12,7 +12,8 @@ import click
 
 from paxos_rsm import system
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.config import CONFIG_FILE_VARIABLE, ServerConfig, load_config, variables_in
+from paxos_rsm.config import ServerConfig, load_config
+from paxos_rsm.setting_sources import CONFIG_FILE_VARIABLE, variables_in
 from paxos_rsm.settings import IDENTITY
 
 
@@ -61,13 +62,22 @@ def _require_program(user: str, directory: Path) -> None:
             ) from None
 
 
+def warn(sentence: str) -> None:
+    """Prints a warning about the settings."""
+    click.echo(f"Warning: {sentence}", err=True)
+
+
 def repair_config(flags: Mapping[str, Any], file: Path | None, *, needs_data: bool) -> ServerConfig:
     """Loads the settings for a command that repairs a data directory. Raises ConfigError.
 
     A shell lacks the settings of the service. They are added if no member is described, and the directory is the
     service's. With ``needs_data`` they are also added if no directory is given, and the default one has no data.
     """
-    config, service = load_config(flags, os.environ, file), Path(system.SERVICE_SETTINGS)
+    warnings: list[str] = []
+    config, service = (
+        load_config(flags, os.environ, file, warn=warnings.append),
+        Path(system.SERVICE_SETTINGS),
+    )
     is_described = config.initial_cluster or config.name != ServerConfig().name
     if file is None and not is_described and not os.environ.get(CONFIG_FILE_VARIABLE) and service.exists():
         if config.data_dir and os.access(service, os.R_OK):
@@ -77,7 +87,9 @@ def repair_config(flags: Mapping[str, Any], file: Path | None, *, needs_data: bo
         if is_meant:
             click.echo(f"using the settings of the service in {service}", err=True)
             file = service
-            config = load_config(flags, os.environ, file)
+            config = load_config(flags, os.environ, file, warn=warnings.append)
+    for sentence in dict.fromkeys(warnings):
+        warn(sentence)
     if file == service:  # for the modules of --machine and --object
         sys.path += filter(None, variables_in(file).get("PYTHONPATH", "").split(os.pathsep))
     return config

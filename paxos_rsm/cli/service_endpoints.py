@@ -31,7 +31,8 @@ def use_service(settings: Settings) -> None:
         return
     if not os.access(system.SERVICE_SETTINGS, os.R_OK):
         return
-    from paxos_rsm.config import CONFIG_FILE_VARIABLE, load_config  # other machines do not need it
+    from paxos_rsm.config import load_config  # other machines do not need it
+    from paxos_rsm.setting_sources import CONFIG_FILE_VARIABLE
 
     service = load_config({}, {CONFIG_FILE_VARIABLE: system.SERVICE_SETTINGS})
     own = service.client_urls[0]

@@ -21,7 +21,8 @@ def without_effect(root: click.Group, given: Iterable[str], *, name_all: bool) -
     known = {str(each.envvar).removeprefix(PREFIX) for each in root.params}
     if names <= known:
         return
-    from paxos_rsm.config import CONFIG_FILE_VARIABLE, OPTIONS  # most commands do not need it
+    from paxos_rsm.setting_sources import CONFIG_FILE_VARIABLE  # most commands do not need them
+    from paxos_rsm.settings import OPTIONS
 
     known |= {name.removeprefix(PREFIX) for name in (CONFIG_FILE_VARIABLE, *(each.env for each in OPTIONS))}
     context = click.Context(root)

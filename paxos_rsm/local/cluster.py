@@ -396,7 +396,7 @@ class LocalCluster:
         inherited = {
             name: value
             for name, value in os.environ.items()
-            if not name.startswith("PAXOS_RSM_") and name != "PYTHONHASHSEED"
+            if not name.startswith(("PAXOS_RSM_", "ETCD_")) and name != "PYTHONHASHSEED"
         }
         if machine is not None or objects:
             # Servers can import whatever this process can.

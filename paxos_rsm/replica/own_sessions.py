@@ -24,11 +24,11 @@ from itertools import chain
 from typing import Any, Protocol
 
 from paxos_rsm.codec.frames import CALLER_BYTES_MAX, commands_frame
-from paxos_rsm.config import Tuning
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, Unavailable, UnknownOutcome
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.replica.api import SessionSink
 from paxos_rsm.replica.local_sessions import LocalSession
+from paxos_rsm.settings import Tuning
 
 SESSION_COUNT = 8
 """Number of sessions. A gap delays the calls of one session only."""

@@ -307,10 +307,10 @@ class Server:
         own_urls = (*config.client_urls, *config.listen_client_urls, *config.listen_http_urls)
         origins = Origins(config.cors, config.host_whitelist, own_urls)
         intake = Intake(tuning.large_requests_bytes, tuning.pending_bytes_max)
-        self._http = HttpServer(monitoring, origins, open_channel, tuning.request_bytes_max, intake)
-        server = client_server(
-            config.listen_client_urls, tuning, methods, self._http.connect, self._tls, intake
+        self._http = HttpServer(
+            monitoring, origins, open_channel, tuning.request_bytes_max, intake, config.enable_grpc_gateway
         )
+        server = client_server(config, methods, self._http.connect, self._tls, intake)
         slow.watch(server.calls)
         return server
 
@@ -468,9 +468,9 @@ def run_server(
 
     ``tell`` is called with True when the server accepts clients, and with False when it begins to stop.
     """
-    configure_logging(config.log_level, config.log_format)
     tune_process()
     try:
+        configure_logging(config.log_level, config.log_format, outputs=config.log_outputs)
         asyncio.run(_serve(config, files or RealFiles(), tell))
     except Exception as error:
         if not isinstance(error, PaxosRsmError | MemoryError):

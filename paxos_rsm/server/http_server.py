@@ -45,6 +45,7 @@ ONLY_MONITORING = Response(
     HTTPStatus.NOT_FOUND,
     b"This port is only for monitoring: /health, /livez, /readyz, /version and /metrics.\n",
 )
+NO_GATEWAY = Response(HTTPStatus.NOT_FOUND, b"The JSON API is turned off (--enable-grpc-gateway).\n")
 
 
 @mutable
@@ -55,6 +56,8 @@ class HttpServer:
     """Opens the channels by which the JSON API calls the services."""
     _request_bytes_max: int
     _intake: Intake
+    _has_gateway: bool = True
+    """Whether any port serves the JSON API."""
     connections: "set[HttpConnection]" = field(default_factory=set)
     descriptor_max: int = field(default_factory=highest_for_clients)
     _api: "JsonApi | None" = None
@@ -82,6 +85,8 @@ class HttpServer:
         path = request.path
         if not has_api and (path.startswith(("/v3", "/ui/")) or path in {"/", *PRIVATE_PATHS}):
             return ONLY_MONITORING
+        if not self._has_gateway and path.startswith("/v3"):
+            return NO_GATEWAY
         is_secure = request.connection.transport.get_extra_info("sslcontext") is not None
         return self._origins.refusal(path, request.headers, is_secure=is_secure)
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from paxos_rsm import system
-from paxos_rsm.config import Tuning, ports_of, url_address
+from paxos_rsm.config import ServerConfig, ports_of, url_address
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.rpc import Methods, status_of_error
 from paxos_rsm.wire.bind import bind
@@ -37,22 +37,24 @@ CROWDED, CALM = 0.8, 0.7
 
 
 def client_server(
-    urls: Iterable[str],
-    tuning: Tuning,
+    config: ServerConfig,
     methods: Methods,
     fallback: Fallback | None = None,
     tls: PortTls | None = None,
     intake: Intake | None = None,
 ) -> Server:
-    """Returns a server that is bound to ``urls``. ``fallback`` serves connections that are not HTTP/2."""
+    """Returns a server that is bound to the client URLs. ``fallback`` serves connections that are not HTTP/2."""
     # Requests slightly above the limit are accepted, so that the service can refuse them with etcd's message.
     limits = Limits(
-        message_bytes_max=max(8 * MIB, 4 * tuning.request_bytes_max),
+        message_bytes_max=max(8 * MIB, 4 * config.tuning.request_bytes_max),
         first_window_bytes=FIRST_WINDOW_BYTES,
         descriptor_max=highest_for_clients(),
+        streams_max=min(config.max_concurrent_streams or RPCS_MAX, RPCS_MAX),
+        ping_after_s=config.keepalive_interval_ms / 1000 if config.keepalive_timeout_ms else 0,
+        ping_timeout_s=config.keepalive_timeout_ms / 1000,
     )
     server = Server(ServerCalls(methods, RPCS_MAX, intake, status_of_error), limits, fallback)
-    for port in ports_of(urls):
+    for port in ports_of(config.listen_client_urls):
         try:
             own = replace(tls, is_mixed=port.is_mixed) if port.is_secure and tls is not None else None
             server.add_port(port.address, own)

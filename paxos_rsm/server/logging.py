@@ -15,18 +15,21 @@ are escaped, so clients cannot forge lines.
 import asyncio
 import json
 import logging
+import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import Any, TextIO
 
-from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.errors import ConfigError, InvalidArgument
 
 log = logging.getLogger(__name__)
 
 PACKAGE = "paxos_rsm"
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+STDERR_NAMES = ("default", "systemd/journal", "/dev/stderr")
+"""Other names for stderr in --log-outputs. systemd connects it to the journal."""
 QUIET_START_S = 1.0
 """Seconds that a step of the start may take before the log names it."""
 
@@ -38,16 +41,36 @@ STANDARD = frozenset(vars(logging.LogRecord("", 0, "", 0, "", None, None))) | {
 }
 
 
-def configure_logging(level: str, log_format: str, stream: TextIO | None = None) -> None:
-    """Logs our messages from ``level`` on, and warnings of other packages, to ``stream`` (stderr by default)."""
-    handler = logging.StreamHandler(stream or sys.stderr)
-    handler.setFormatter(Formatter(as_json=log_format == "json"))
+def configure_logging(
+    level: str, log_format: str, stream: TextIO | None = None, *, outputs: Iterable[str] = ("stderr",)
+) -> None:
+    """Logs our messages from ``level`` on, and warnings of other packages, to ``stream``, or else to ``outputs``.
+
+    Raises ConfigError if a file cannot be opened.
+    """
+    places = dict.fromkeys("stderr" if each in STDERR_NAMES else each for each in outputs or ["stderr"])
+    handlers = [logging.StreamHandler(stream)] if stream else [_handler_for(each) for each in places]
+    for handler in handlers:
+        handler.setFormatter(Formatter(as_json=log_format == "json"))
     root = logging.getLogger()
-    root.handlers[:] = [handler]
+    root.handlers[:] = handlers
     root.setLevel(logging.WARNING)
     logging.getLogger(PACKAGE).setLevel(LEVELS[level])
     # Unused attributes of records. The documentation of logging recommends this for speed.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
+
+
+def _handler_for(output: str) -> "logging.StreamHandler[Any]":
+    if output in ("stderr", "stdout"):
+        return logging.StreamHandler(getattr(sys, output))
+    from logging.handlers import WatchedFileHandler  # few servers need it
+
+    try:
+        return WatchedFileHandler(os.path.expanduser(output), encoding="utf-8", errors="backslashreplace")
+    except OSError as error:
+        raise ConfigError(
+            f"cannot write the log to {output}: {error.strerror}; change --log-outputs"
+        ) from None
 
 
 class LogLevel:

@@ -65,6 +65,11 @@ def peer_tls(config: ServerConfig, *, accepts: bool = True) -> PeerTls:
     if _is_auto(config.peer_auto_tls, config.peer_cert_file):
         return PeerTls(incoming, Tls(insecure_skip_verify=True, **_rules(config)).for_client())
     outgoing = None
+    if config.peer_client_cert_file:
+        own = _path(config.peer_client_cert_file), _path(config.peer_client_key_file)
+        files = Tls(
+            _path(config.peer_trusted_ca_file), *own, crl_file=_path(config.peer_crl_file), **_rules(config)
+        )
     if files is not None or config.peer_trusted_ca_file:
         outgoing = (files or Tls(ca_file=_path(config.peer_trusted_ca_file), **_rules(config))).for_client()
     return PeerTls(incoming, outgoing, *allowed)
@@ -156,7 +161,11 @@ def _warnings(config: ServerConfig) -> Iterator[str]:
             f"clients reach this member at {','.join(config.client_urls)}, so only from this machine: set "
             "--listen-client-urls for others"
         )
-    for key_file in {config.key_file or config.cert_file, config.peer_key_file or config.peer_cert_file}:
+    for key_file in {
+        config.key_file or config.cert_file,
+        config.peer_key_file or config.peer_cert_file,
+        config.peer_client_key_file or config.peer_client_cert_file,
+    }:
         if key_file and _is_readable_by_all(_path(key_file)):
             yield (
                 f"every user of this machine can read the private key {key_file}: chmod 600 it. For a secret in "
@@ -206,6 +215,7 @@ async def watch_certificates(
     for file, key_file, urls in (
         (config.cert_file, config.key_file, config.client_urls),
         (config.peer_cert_file, config.peer_key_file, (config.peer_url,)),
+        (config.peer_client_cert_file, config.peer_client_key_file, (config.peer_url,)),
     ):
         if file:
             _, hosts = watched.setdefault(file, (key_file, set()))

@@ -126,6 +126,8 @@ def _exporting(config: ServerConfig) -> "TracerProvider":
     }
     if config.distributed_tracing_service_name:
         resource["service.name"] = config.distributed_tracing_service_name
+    if config.distributed_tracing_instance_id:
+        resource["service.instance.id"] = config.distributed_tracing_instance_id
     rate = config.distributed_tracing_sampling_rate
     # Without a sampler, the provider follows OTEL_TRACES_SAMPLER.
     is_given = rate or "OTEL_TRACES_SAMPLER" not in os.environ

@@ -15,9 +15,9 @@ from dataclasses import field
 from random import Random
 
 from paxos_rsm.codec.messages import MalformedMessage
-from paxos_rsm.config import url_address
 from paxos_rsm.histogram import Histogram
 from paxos_rsm.paxos.types import NodeId
+from paxos_rsm.settings import url_address
 from paxos_rsm.structs import mutable
 from paxos_rsm.transport.handshake import Hello, Reason, Refusal
 from paxos_rsm.transport.log import RepeatLog

@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from paxos_rsm.addresses import is_secure
-from paxos_rsm.config import url_address
+from paxos_rsm.settings import url_address
 from paxos_rsm.structs import frozen
 from paxos_rsm.tls import Tls, common_name, covers, names_of
 from paxos_rsm.transport.options import TransportOptions, channel_options

@@ -1,12 +1,13 @@
 """Settings, addresses and durations, written by operators and users."""
 
 from base64 import encodebytes
+from contextlib import suppress
 from functools import partial
 from os import fsdecode, fsencode
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
-from paxos_rsm import config
+from paxos_rsm import config, setting_sources
 from paxos_rsm.addresses import parse_address
 from paxos_rsm.cli.options import parse_duration_s
 from paxos_rsm.client.endpoints import parse_endpoints
@@ -82,6 +83,7 @@ def _parse_size(data):
 
 
 _file = NamedTemporaryFile(suffix=".toml")  # noqa: SIM115 (needed until the process ends)
+_yaml_file = NamedTemporaryFile(suffix=".yml")  # noqa: SIM115
 
 
 def _make_file(rng):
@@ -91,16 +93,25 @@ def _make_file(rng):
         "listen-client-urls": ["http://127.0.0.1:1"],
     }
     chosen = {key: value for key, value in rows.items() if rng.random() < 0.8}
-    known = {key: value for key, value in chosen.items() if key in config._BY_KEY}
-    wanted = {config._BY_KEY[key].field: tuple(v) if isinstance(v, list) else v for key, v in known.items()}
+    known = {key: value for key, value in chosen.items() if key in setting_sources._BY_KEY}
+    wanted = {setting_sources._BY_KEY[key].field: v for key, v in known.items()}
     lines = [f"{key} = {value!r}".replace("'", '"') for key, value in known.items()]
     return wanted, "\n".join(lines).encode()
 
 
-def _parse_file(data):
-    path = Path(_file.name)
+def _parse_file(data, file=_file):
+    path = Path(file.name)
     path.write_bytes(data)
-    return config._from_file(path)
+    given = setting_sources.read_sources({}, {}, path).given
+    with suppress(ConfigError):
+        config.load_config({}, {}, path, warn=id)
+    return {each.setting.field: each.value for each in given if isinstance(each.setting, config.Option)}
+
+
+def _make_yaml(rng):
+    name, file = rng.choice(["n1", "010", "no"]), f"{rng.randrange(100)}.pem"
+    text = f"name: {name}\nlog-outputs: [stderr]\nwal-dir:\npeer-transport-security:\n  cert-file: {file}\n"
+    return {"name": name, "log_outputs": ["stderr"], "peer_cert_file": file}, text.encode()
 
 
 def _make_environment(rng):
@@ -113,7 +124,7 @@ def _make_environment(rng):
 
 def _parse_environment(data):
     name, _, value = fsdecode(data).partition("=")
-    config.load_config({}, {name: value} if name != config.CONFIG_FILE_VARIABLE else {})
+    config.load_config({}, {name: value} if name != setting_sources.CONFIG_FILE_VARIABLE else {})
 
 
 _OF_SETTINGS = {"is_proto": False, "repeats_input": True, "blows_up": False}
@@ -131,7 +142,18 @@ TARGETS = (
         **_OF_SETTINGS,
     ),
     _setting(
-        "setting-file", ("config:_from_toml", "config:_has_toml"), _make_file, _parse_file, (ConfigError,)
+        "setting-file",
+        ("setting_sources:_from_toml", "setting_sources:_toml_keys"),
+        _make_file,
+        _parse_file,
+        (ConfigError,),
+    ),
+    _setting(
+        "setting-yaml",
+        ("setting_sources:_parse_yaml",),
+        _make_yaml,
+        partial(_parse_file, file=_yaml_file),
+        (ConfigError,),
     ),
     _setting(
         "setting-environment",

@@ -81,6 +81,14 @@ def test_every_option_can_be_set_from_every_source(tmp_path):
         "objects": (),
         "log_level": "debug",
         "log_format": "json",
+        "log_outputs": ("stdout", "server.log"),
+        "enable_grpc_gateway": False,
+        "max_concurrent_streams": 100,
+        "keepalive_interval_ms": 1_000,
+        "keepalive_timeout_ms": 2_000,
+        "distributed_tracing_instance_id": "first",
+        "peer_client_cert_file": "out.crt",
+        "peer_client_key_file": "out.key",
     }
     words = {"auto_compaction_mode": "revision", "auto_compaction_retention": "0"}
     words["auth_token"] = "jwt,sign-method=HS256,priv-key=Secret,ttl=1m"

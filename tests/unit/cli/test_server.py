@@ -59,7 +59,7 @@ def test_flags_of_etcd(served):
     assert (config.tuning.heartbeat_ms, config.log_level) == (30, "debug")
     assert (config.warning_unary_request_ms, config.distributed_tracing_sampling_rate) == (1_000, 9)
     assert config.enable_distributed_tracing
-    assert "experimental" not in run("server", "--help").stdout
+    assert "--experimental-warning" not in run("server", "--help").stdout
 
 
 def test_flag_over_environment_over_file(served, tmp_path):

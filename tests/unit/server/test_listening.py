@@ -10,7 +10,7 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, StreamEnded
 
 from paxos_rsm import system
-from paxos_rsm.config import Tuning
+from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.local.ports import PortHolder
 from paxos_rsm.server import listening
@@ -66,10 +66,10 @@ ECHO = {"/test.Echo/Do": Method(lambda call: call.answer(b"%d" % len(call.reques
 
 async def test_the_server_has_its_port_alone_and_tells_http2_without_grpc_where_to_ask(port):
     url = f"http://127.0.0.1:{port}"
-    server = client_server([url], Tuning(), ECHO)
+    server = client_server(ServerConfig(listen_client_urls=(url,)), ECHO)
     await server.start()
     with pytest.raises(ConfigError, match=f"port {port} is in use"):
-        client_server([url], Tuning(), ECHO)
+        client_server(ServerConfig(listen_client_urls=(url,)), ECHO)
     client = H2Connection()
     client.initiate_connection()
     target = [(":method", "GET"), (":scheme", "http"), (":authority", "localhost"), (":path", "/health")]
