@@ -13,6 +13,7 @@ from paxos_rsm.server.app import Server
 from paxos_rsm.testing import InProcessCluster, PortHolder
 from paxos_rsm.transport import transport
 from paxos_rsm.transport.handshake import LEVEL, LEVEL_OF
+from tests.integration.waiting import until_voter
 from tests.unit.cli.helpers import run
 
 
@@ -39,9 +40,7 @@ async def replaced(cluster, which):
 async def start_until_it_votes(cluster, name):
     await cluster[name].start()
     async with cluster.client() as client:
-        while any(each.learner for each in await client.members()):
-            assert cluster[name].running
-            await asyncio.sleep(0.05)
+        await until_voter(client, name)
         assert [each.name for each in await client.members()] == cluster.names
     await cluster.wait_for_leader(everyone=True)
 

@@ -1,14 +1,17 @@
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
 from paxos_rsm.paxos.membership import Member
 from paxos_rsm.paxos.types import NO_BALLOT
 from paxos_rsm.testing import PortHolder
+from paxos_rsm.transport import peer_port
 from paxos_rsm.transport.handshake import Hello
 from paxos_rsm.transport.peer_port import is_called
 from paxos_rsm.transport.peer_tls import PeerTls
 from paxos_rsm.transport.transport import Transport
+from tests.unit.transport.helpers import until
 
 
 @pytest.fixture
@@ -32,8 +35,14 @@ async def called_url():
         await transport.close()
 
 
-async def test_only_a_call_of_the_own_cluster_counts(called_url):
-    assert not await is_called(8, [called_url], PeerTls(), 0.4)
+async def test_only_a_call_of_the_own_cluster_counts(called_url, monkeypatch):
+    decode = Mock(wraps=peer_port.decode_hello)
+    monkeypatch.setattr(peer_port, "decode_hello", decode)
+    other_cluster = asyncio.create_task(is_called(8, [called_url], PeerTls(), 60))
+    await until(lambda: decode.call_count >= 2 or other_cluster.done())
+    assert other_cluster.cancel(), "it has gone on listening after the first call"
+    await asyncio.wait([other_cluster])
+    assert not await is_called(8, [called_url], PeerTls(), 0)
     assert await is_called(7, [called_url], PeerTls(), 60)
     with pytest.raises(ConnectionRefusedError):
         await asyncio.open_connection(*called_url.removeprefix("http://").split(":"))
