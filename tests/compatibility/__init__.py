@@ -7,7 +7,7 @@ Each release has a folder here, named after its commit:
 ``settings.toml``                 a value for each setting of a server
 ``commands.txt``                  commands with their output (``transcript.py``)
 ``store.txt``, ``data.tar.xz``    the content of a store, and data directories and a backup with it (``stores.py``)
-``program.py``                    a program that uses the client as the documentation of that release describes
+``program.py``                    a program that uses what the release added to the client, as its manual describes
 
 ``python -m tests.compatibility.record COMMIT`` writes everything except the program.
 """

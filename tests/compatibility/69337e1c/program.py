@@ -1,144 +1,77 @@
-"""Uses the client, blocking and not, and the checker, as the documentation of this release says. Stays as it is."""
+"""Uses what this release added to the client, as its documentation says. Stays as it is."""
 
 import asyncio
 
+import grpc
 import pytest
 
-from paxos_rsm import AsyncClient, Client, Compacted, Compare, InvalidArgument, Op, OutOfRange
-from paxos_rsm.checker import Recorder, check, models
+from paxos_rsm import AsyncClient, Client, DeadlineExceeded, LeaseLost, Unavailable
+from paxos_rsm.grpcio import kv_pb2, kv_pb2_grpc
 
 
 async def main(endpoints: list[str]) -> None:
-    async with AsyncClient(endpoints, timeout_s=30, session_timeout_s=60, in_flight_max=100) as kv:
-        await keys(kv)
-        await transactions(kv)
-        await changes(kv)
-        await coordination(kv)
-        await errors(kv)
+    async with AsyncClient(endpoints, timeout_s=30) as kv:
+        await standard_errors(kv)
+        await locks(kv)
+        await cancelled_blocks(kv)
         await overview(kv)
     await asyncio.to_thread(blocking, endpoints)
-    linearizability()
+    await asyncio.to_thread(stubs, endpoints[0])
 
 
-async def keys(kv: AsyncClient) -> None:
-    first = await kv.put("fruit/apple", "red")
-    second = await kv.put("fruit/apple", "green", prev_kv=True)
-    assert second.prev.value == b"red"
-    assert second.revision == first.revision + 1
-
-    apple = await kv.get("fruit/apple")
-    assert (apple.value, apple.version, apple.create_revision) == (b"green", 2, first.revision)
-    assert (await kv.get("fruit/apple", revision=first.revision)).value == b"red"
-    assert not await kv.get("fruit/none", serializable=True)
-
-    await asyncio.gather(*(kv.put(f"fruit/{name}", name) for name in ("banana", "cherry", "date")))
-    found = await kv.range(prefix="fruit/", limit=2, sort_by="key", descending=True, keys_only=True)
-    assert [each.key for each in found] == [b"fruit/date", b"fruit/cherry"]
-    assert found.more
-    assert found.count == 4
-    assert len([each async for each in kv.scan(prefix="fruit/", page=3)]) == 4
-
-    assert await kv.compare_and_swap("fruit/apple", "green", "yellow")
-    assert not await kv.compare_and_swap("fruit/apple", "green", "brown")
-    assert (await kv.delete("fruit/date", prev_kv=True)).prev_kvs[0].value == b"date"
-    assert await kv.delete("fruit/b", "fruit/d") == 2
-
-    room = kv.namespace("room/")
-    await room.put("door", "open")
-    assert (await kv.get("room/door")).value == b"open"
-
-
-async def transactions(kv: AsyncClient) -> None:
-    done = await kv.txn(
-        [Compare.value("fruit/apple", "==", "yellow"), Compare.missing("fruit/none")],
-        [Op.put("basket", "full"), Op.get("basket"), Op.range(prefix="fruit/"), Op.delete("fruit/none")],
-        [Op.get("fruit/apple")],
-    )
-    assert done.succeeded
-    assert done.responses[1].value == b"full"
-    refused = await (
-        kv.txn()
-        .when(Compare.version("basket", ">", 9))
-        .then(Op.put("basket", ""))
-        .otherwise(Op.get("basket"))
-        .commit()
-    )
-    assert not refused
-    assert refused.responses[0].value == b"full"
-
-
-async def changes(kv: AsyncClient) -> None:
-    async with kv.watch(prefix="news/", prev_kv=True) as watch:
-        written = await kv.put("news/today", "sun")
-        event = await watch.next(30)
-        assert (event.kind, event.key, event.value, event.revision) == (
-            "put",
-            b"news/today",
-            b"sun",
-            written.revision,
-        )
-    async with kv.watch("news/today", start_revision=written.revision) as watch:
-        async for event in watch:
-            assert event.value == b"sun"
-            break
-
-
-async def coordination(kv: AsyncClient) -> None:
-    async with kv.lease(ttl_s=30) as lease:
-        await kv.put("workers/7", "here", lease=lease)
-        assert (await kv.time_to_live(lease, keys=True)).keys == (b"workers/7",)
-    assert not await kv.get("workers/7")
-
-    async with kv.lock("nightly", ttl_s=30) as lock:
-        assert lock.held
-        assert lock.fencing_token
-        assert not await kv.lock("nightly").try_acquire()
-        assert await lock.guard(asyncio.sleep(0, "done")) == "done"
-
-    async with kv.election("chair", ttl_s=30) as election:
-        await election.campaign("me")
-        await election.proclaim("still me")
-        assert (await election.leader()).value == b"still me"
-
-
-async def errors(kv: AsyncClient) -> None:
-    revision = (await kv.put("last", "")).revision
-    await kv.compact(revision)
-    with pytest.raises(Compacted):
-        await kv.get("last", revision=1)
-    with pytest.raises(OutOfRange):
-        await kv.get("last", revision=revision + 1_000)
-    with pytest.raises(InvalidArgument):
+async def standard_errors(kv: AsyncClient) -> None:
+    with pytest.raises(ValueError, match="key"):
         await kv.put("", "no key")
+    assert issubclass(Unavailable, ConnectionError)
+    assert issubclass(DeadlineExceeded, TimeoutError)
+
+
+async def locks(kv: AsyncClient) -> None:
+    async with kv.lock("jobs/1"):
+        jobs = kv.lock("jobs")
+        await jobs.acquire(timeout_s=0)
+        assert jobs.held
+        await jobs.release()
+
+    async def lose_the_lease() -> None:
+        async with kv.lock("nightly", ttl_s=60, raise_if_lost=True) as lock:
+            assert lock.lease is not None
+            await kv.revoke(lock.lease.id)
+            assert await lock.lease.remaining() == 0
+
+    with pytest.raises(LeaseLost):
+        await lose_the_lease()
+
+
+async def cancelled_blocks(kv: AsyncClient) -> None:
+    async def hold() -> None:
+        async with asyncio.timeout(None) as limit, kv.lock("report", ttl_s=3_600):
+            limit.reschedule(0)
+            await asyncio.Event().wait()
+
+    with pytest.raises(TimeoutError):
+        await hold()
+    async with asyncio.timeout(30), kv.lock("report") as lock:
+        assert lock.held
 
 
 async def overview(kv: AsyncClient) -> None:
-    found = await kv.overview()
-    (server,) = found.servers
-    assert (found.asked, server.status.role) == ("n1", "leader")
-    assert server.keys > 0
+    await kv.put("last", "1")
+    revision = (await kv.put("last", "2")).revision
+    (server,) = (await kv.overview()).servers
+    assert server.revision >= revision
+    assert server.old_bytes > 0
 
 
 def blocking(endpoints: list[str]) -> None:
     with Client(endpoints, timeout_s=30) as kv:
-        with kv.watch(prefix="color") as watch:
-            kv.put("color", "blue")
-            assert next(watch).value == b"blue"
-        assert kv.get("color").value == b"blue"
-        assert [each.key for each in kv.range(prefix="color")] == [b"color"]
-        with kv.lock("nightly") as lock, kv.lease(30) as lease:
-            lock.check()
-            kv.put("color", "grey", lease=lease)
-        assert not kv.get("color")
-        assert [each.name for each in kv.members()] == ["n1"]
-        assert [each.role for each in kv.status()] == ["leader"]
+        kv.lock("left", ttl_s=3_600).acquire()
+    with Client(endpoints, timeout_s=30) as kv:
+        assert kv.lock("left").try_acquire(), "`close` has freed it"
 
 
-def linearizability() -> None:
-    times = iter(range(10))
-    recorder = Recorder(lambda: next(times))
-    recorder.ok(recorder.call("a", "write", "key", "1"))
-    recorder.ok(recorder.call("b", "read", "key"), "1")
-    assert check(recorder.operations, models.Register)
-    recorder.ok(recorder.call("c", "read", "key"), "0")
-    assert not check(recorder.operations, models.Register)
+def stubs(endpoint: str) -> None:
+    with grpc.insecure_channel(endpoint) as channel:
+        kv = kv_pb2_grpc.KVStub(channel)
+        kv.Put(kv_pb2.PutRequest(key=b"greeting", value=b"hello"))
+        assert kv.Range(kv_pb2.RangeRequest(key=b"greeting")).kvs[0].value == b"hello"
