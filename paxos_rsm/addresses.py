@@ -1,4 +1,7 @@
-"""Addresses of servers as people write them."""
+"""Addresses of servers as people write them.
+
+A parsed address is ``host:port``, or ``unix://path`` for a Unix socket. It does not say whether TLS is used.
+"""
 
 import re
 import socket
@@ -8,10 +11,24 @@ ADDRESS = re.compile(
     r"(\w(?:[\w.-]*[\w.])?|\[[0-9A-Fa-f:.]+(?:%[A-Za-z0-9_.-]+)?\])"  # host
     r"(?::([0-9]{0,5}))?/?"  # port
 )
+SOCKET = re.compile(r"(?i:unix(?P<secure>s)?):(?![0-9]*/?\Z)(?://)?(?P<path>.*)", re.DOTALL)
+"""The spellings of etcdctl: ``unix:///absolute``, ``unix://relative``, ``unix:path``. ``unix:2379`` is a host."""
 PORT_MAX = 65_535
 
 
 def parse_address(text: str, default_port: int = 0) -> str:
+    """Returns the address of a host or of a Unix socket. Raises ValueError with a message for the user."""
+    path = socket_path(text)
+    if path is None:
+        return parse_host_address(text, default_port)
+    if not path or not path.isprintable():
+        raise ValueError(
+            f"{text!r} is not the path of a socket: write it like unix:///run/paxos/clients.sock"
+        )
+    return f"unix://{path}"
+
+
+def parse_host_address(text: str, default_port: int = 0) -> str:
     """Returns ``host:port`` for ``host:port``, ``http://host:port`` or ``https://host:port``.
 
     IPv6 addresses stand in brackets. Raises ValueError with a message for the user.
@@ -27,9 +44,33 @@ def parse_address(text: str, default_port: int = 0) -> str:
     return f"{host.lower()}{percent}{zone}:{port}"
 
 
+def socket_path(url: str) -> str | None:
+    """Returns the file of a Unix socket, or None for the address of a host. As in etcd, ``unix://a:1`` is a file."""
+    match = SOCKET.fullmatch(url)
+    return None if match is None else match["path"].rstrip("/")
+
+
+def host_and_port(address: str) -> tuple[str, int]:
+    """Splits a parsed address. The host has no brackets, and is the name that the server's certificate must have.
+
+    As in etcdctl, the host of a socket is the name of its file up to a colon. Its port is 0.
+    """
+    if (path := socket_path(address)) is not None:
+        return path.rpartition("/")[2].partition(":")[0] or "localhost", 0
+    host, _, port = address.rpartition(":")
+    return host.strip("[]"), int(port)
+
+
+def secure_url(address: str) -> str:
+    """Returns the URL that asks for TLS at a parsed address."""
+    path = socket_path(address)
+    return f"https://{address}" if path is None else f"unixs://{path}"
+
+
 def is_secure(url: str) -> bool:
     """Whether a URL asks for TLS."""
-    return url[:8].lower() == "https://"
+    match = SOCKET.fullmatch(url)
+    return url[:8].lower() == "https://" if match is None else bool(match["secure"])
 
 
 def is_loopback(url: str) -> bool:
@@ -37,6 +78,8 @@ def is_loopback(url: str) -> bool:
     from ipaddress import ip_address  # clients do not need these
     from urllib.parse import urlsplit
 
+    if socket_path(url) is not None:
+        return True
     host = urlsplit(url).hostname or ""
     try:
         return ip_address(host.partition("%")[0]).is_loopback

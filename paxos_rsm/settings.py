@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from paxos_rsm.addresses import is_secure, parse_address
+from paxos_rsm.addresses import is_secure, parse_address, parse_host_address, socket_path
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.structs import frozen
 from paxos_rsm.units import parse_duration_ms
@@ -86,8 +86,8 @@ check_tls_version = texts(partial(re.fullmatch, r"(TLS1\.[23])?"), "is not one o
 
 
 def url_address(url: str) -> str:
-    """Returns ``host:port`` of ``http://host:port`` or ``https://host:port``. Raises ConfigError for other forms."""
-    if "://" not in url:
+    """Returns the address of a URL with http://, https://, unix: or unixs:. Raises ConfigError for other forms."""
+    if "://" not in url and socket_path(url) is None:
         raise ConfigError(
             f"{url!r} has no http:// or https:// in front; a URL looks like http://127.0.0.1:2379"
         )
@@ -101,7 +101,7 @@ class Port(NamedTuple):
     """A port to listen on."""
 
     address: str
-    """``host:port``."""
+    """``host:port`` or ``unix://path``."""
     url: str
     is_secure: bool
     is_mixed: bool
@@ -557,7 +557,7 @@ class ServerConfig:
     )
     distributed_tracing_address: str = setting(
         "",
-        parse_address,
+        parse_host_address,
         "address of the collector, for OTLP over gRPC; default: OTEL_EXPORTER_OTLP_ENDPOINT, or localhost:4317",
     )
     distributed_tracing_service_name: str = setting(
@@ -817,7 +817,7 @@ def _check_certificate(
 
 def _check_reachable(flag: str, urls: tuple[str, ...]) -> None:
     for url in urls:
-        if urlsplit(url).hostname in UNSPECIFIED_HOSTS:
+        if not socket_path(url) and urlsplit(url).hostname in UNSPECIFIED_HOSTS:
             raise ConfigError(
                 f"other machines cannot connect to {url}; give the address of this server with {flag}"
             )

@@ -32,6 +32,7 @@ from typing import Any, Self, TypeVar
 
 import paxos_rsm
 from paxos_rsm import system
+from paxos_rsm.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.client.endpoints import Endpoint, advertised, parse_endpoints
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError, StorageError
@@ -40,6 +41,7 @@ from paxos_rsm.server.shared_process import SOCKET_NAME, settings_of
 from paxos_rsm.storage.files import RealFiles
 from paxos_rsm.storage.identity import coming_identity
 from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.unix_sockets import short_path
 
 PAUSE_S = 0.05
 """Seconds between two attempts to reach or to start the server."""
@@ -53,8 +55,6 @@ OUTPUT_NAME = "stderr"
 """File in the data directory for what the server says when no worker listens, and when it crashes."""
 OUTPUT_BYTES_MAX = 1 << 20
 """Size of this file at which the next server begins it anew."""
-ADDRESS_BYTES_MAX = 100
-"""Maximum length of a socket's path. Linux has room for 107 bytes, macOS for 103."""
 REMEDY = "If that is not Python, name one with multiprocessing.set_executable"
 OF_SYSTEMD = ("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 """Environment variables that are meant for the application only."""
@@ -242,7 +242,7 @@ class _Supervisor(threading.Thread):
         """Connects to the server, and stays until it has ended. Returns False if none listens."""
         with _held(socket.socket(socket.AF_UNIX)) as connection:
             try:
-                with _address(self._config.data_dir) as address:
+                with short_path(f"{self._config.data_dir}/{SOCKET_NAME}") as address:
                     connection.connect(address)
             except (FileNotFoundError, ConnectionRefusedError):
                 return False
@@ -315,7 +315,10 @@ class _Supervisor(threading.Thread):
                     return
                 self._not_ready()
                 lock.truncate(0)  # the process id of an earlier server
-                with _held(socket.socket(socket.AF_UNIX)) as listener, _address(directory) as address:
+                with (
+                    _held(socket.socket(socket.AF_UNIX)) as listener,
+                    short_path(f"{directory}/{SOCKET_NAME}") as address,
+                ):
                     with suppress(FileNotFoundError):
                         os.unlink(address)  # of an earlier server
                     listener.bind(address)
@@ -326,9 +329,14 @@ class _Supervisor(threading.Thread):
 
     def _is_served(self) -> bool:
         """Whether a server runs that is not shared, such as ``paxos-rsm server``. All processes can use it, too."""
-        host, _, port = parse_endpoints(self._config.client_urls[0])[0].address.rpartition(":")
+        address = parse_address(self._config.client_urls[0])
         try:
-            socket.create_connection((host.strip("[]"), int(port)), 1.0).close()
+            if (path := socket_path(address)) is None:
+                socket.create_connection(host_and_port(address), 1.0).close()
+            else:
+                with socket.socket(socket.AF_UNIX) as probe, short_path(path) as short:
+                    probe.settimeout(1.0)
+                    probe.connect(short)
         except OSError:
             return False
         return True
@@ -385,20 +393,6 @@ def _log(fields: Mapping[str, Any]) -> None:
     text = " ".join([fields["msg"], *(f"{name}={value}" for name, value in more.items())])
     logger = logging.getLogger(f"{paxos_rsm.__name__}.{fields['logger']}")
     logger.log(getattr(logging, fields["level"].upper()), "%s", text, extra=more)
-
-
-@contextmanager
-def _address(directory: str) -> Iterator[str]:
-    """Provides the address of the socket in a data directory. A long path does not fit, but one in /proc does."""
-    path = f"{directory}/{SOCKET_NAME}"
-    if len(os.fsencode(path)) <= ADDRESS_BYTES_MAX:
-        yield path
-        return
-    folder = os.open(directory, os.O_RDONLY)
-    try:
-        yield f"/proc/self/fd/{folder}/{SOCKET_NAME}"
-    finally:
-        os.close(folder)
 
 
 # ---- forks and the end of the process ------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from paxos_rsm._version import __version__, source_of
 from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import describe
-from paxos_rsm.client.endpoints import Endpoint
+from paxos_rsm.client.endpoints import Endpoint, address_of
 from paxos_rsm.client.members import status_of
 from paxos_rsm.errors import ClientError, Unavailable
 from paxos_rsm.server.problems import CLOCKS_S, OUT_OF_DATE, REMEDIES, RENEW, differences, problems_of
@@ -126,14 +126,14 @@ def _unreachable(
     servers = list(servers)
     down = {server.status.member_id for server in servers if server.error}
     addresses = {
-        url.partition("://")[2]
+        address_of(url.removeprefix("http://"))
         for server in servers
         for member in server.status.members
         if member.member_id in down
         for url in member.client_urls
     }
     for endpoint, error in errors.items():
-        if endpoint.removeprefix("https://") not in addresses:
+        if address_of(endpoint) not in addresses:
             yield pb.Problem(
                 text=f"{endpoint} does not answer this machine: {_reason(endpoint, error)}",
                 remedy=RENEW

@@ -11,11 +11,15 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
+from paxos_rsm.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
 from paxos_rsm.cli.options import Settings
 from paxos_rsm.errors import ClientError, DeadlineExceeded, Unavailable, UnknownOutcome
+from paxos_rsm.wire.unix_sockets import short_path
 
 if TYPE_CHECKING:
+    import ssl
+
     from paxos_rsm.client import AsyncClient, MemberStatus
 
 T = TypeVar("T")
@@ -63,12 +67,23 @@ async def dial(endpoints: Sequence[str], timeout_s: float) -> None:
         await asyncio.sleep(REDIAL_PAUSE_S)  # the server may be starting
 
 
+async def open_streams(
+    endpoint: str, tls: "ssl.SSLContext | None" = None
+) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connects to a host or a Unix socket. Raises OSError."""
+    address = parse_address(endpoint)
+    host, port = host_and_port(address)
+    if (path := socket_path(address)) is None:
+        return await asyncio.open_connection(host, port, ssl=tls)
+    with short_path(path) as short:
+        return await asyncio.open_unix_connection(short, ssl=tls, server_hostname=host if tls else None)
+
+
 async def _attempt(endpoint: str, deadline: float) -> str | None:
     """Returns why ``endpoint`` cannot be connected to, or None if it can."""
-    host, _, port = endpoint.removeprefix("https://").rpartition(":")
     try:
         async with asyncio.timeout(max(0.0, deadline - time.monotonic())):
-            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+            _, writer = await open_streams(endpoint)
     except TimeoutError:
         return f"{endpoint}: connection timed out"
     except ConnectionRefusedError:

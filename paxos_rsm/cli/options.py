@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from paxos_rsm.addresses import parse_address
+from paxos_rsm.addresses import is_secure, parse_address, secure_url
 from paxos_rsm.spelling import nearest
 from paxos_rsm.text_files import listed, unquoted
 
@@ -71,7 +71,11 @@ class Settings:
             tls = Tls(*files, insecure_skip_verify=self.insecure_skip_tls_verify).for_client()
         # As with etcdctl, --insecure-skip-tls-verify alone changes only what https:// means.
         is_for_all = options.keys() != {"insecure_skip_tls_verify"}
-        self.endpoints = tuple(parse_endpoints(self.endpoints if is_for_all else self.urls, tls, credentials))
+        parsed = (
+            parse_endpoints([each], tls if is_for_all or is_secure(each) else None, credentials)[0]
+            for each in self.endpoints
+        )
+        self.endpoints = tuple(dict.fromkeys(parsed))
 
     def _credentials(self) -> "Credentials | None":
         if not self.user:
@@ -123,8 +127,8 @@ def parse_endpoints(text: str) -> tuple[str, ...]:
     found = []
     for part in listed(text):
         address = parse_address(part, DEFAULT_PORT)
-        scheme, has_scheme, _ = part.lower().rpartition("://")
-        found.append(scheme + has_scheme + address)
+        scheme = "http://" if part.lower().startswith("http://") else ""
+        found.append(secure_url(address) if is_secure(part) else scheme + address)
     if not found:
         raise ValueError("it is empty: give at least one host:port")
     return tuple(dict.fromkeys(found))

@@ -9,6 +9,7 @@ import click
 from click.core import ParameterSource
 
 from paxos_rsm import system
+from paxos_rsm.addresses import is_secure, socket_path
 from paxos_rsm.cli.options import DEFAULT_ENDPOINT, DEFAULT_PORT, Settings, parse_endpoints
 
 if TYPE_CHECKING:
@@ -40,7 +41,7 @@ def use_service(settings: Settings) -> None:
         return
     click.echo(f"using the cluster of the service in {system.SERVICE_SETTINGS}", err=True)
     settings.endpoints = parse_endpoints(",".join([own, *_other_urls(service)]))
-    if own.startswith("https://"):
+    if is_secure(own):
         settings.ca_file = service.trusted_ca_file or service.peer_trusted_ca_file
         if service.trusted_ca_file:
             settings.cert_file, settings.key_file = service.cert_file, service.key_file
@@ -61,6 +62,8 @@ def _other_urls(service: "ServerConfig") -> list[str]:
 
     with suppress(OSError, UnicodeDecodeError):
         return (service.directory / OTHERS_NAME).read_text(encoding="utf-8").split()
+    if socket_path(service.client_urls[0]):
+        return []
     own = urlsplit(service.client_urls[0])
     hosts = (
         urlsplit(url).netloc.rpartition(":")[0]

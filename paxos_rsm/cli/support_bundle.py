@@ -23,9 +23,11 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
+from paxos_rsm.addresses import socket_path
+from paxos_rsm.cli.connect import open_streams
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import describe
-from paxos_rsm.client.endpoints import Endpoint, advertised
+from paxos_rsm.client.endpoints import Endpoint, address_of, advertised
 from paxos_rsm.errors import ClientError
 
 PACKAGES = ("grpcio", "protobuf", "hpack", "sortedcontainers", "prometheus-client", "h11", "cryptography")
@@ -106,7 +108,7 @@ def _by_name(overview: pb.OverviewResponse, given: Sequence[str]) -> dict[str, s
         for member in server.status.members:
             if member.member_id in running and (usable := advertised(member.client_urls, given)):
                 found[member.name] = usable[0]
-    return found or {each.removeprefix("https://"): each for each in given}
+    return found or {address_of(each): each for each in given}
 
 
 def _without_keys(overview: pb.OverviewResponse) -> dict[str, Any]:
@@ -129,14 +131,13 @@ def _without_keys(overview: pb.OverviewResponse) -> dict[str, Any]:
 async def _metrics(endpoint: str, timeout_s: float) -> bytes:
     """Returns the metrics of a server, or why there are none."""
     tls = endpoint.tls if isinstance(endpoint, Endpoint) else None
-    address = endpoint.removeprefix("https://")
-    host, _, port = address.rpartition(":")
+    host = "localhost" if socket_path(endpoint) else address_of(endpoint)
     if tls is not None:
         tls.set_alpn_protocols(["http/1.1"])  # calls to the servers have asked for HTTP/2
     try:
         async with asyncio.timeout(timeout_s):
-            reader, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=tls)
-            writer.write(f"GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n".encode())
+            reader, writer = await open_streams(endpoint, tls)
+            writer.write(f"GET /metrics HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
             answer = await reader.read(-1)
             writer.close()
     except (OSError, TimeoutError) as error:

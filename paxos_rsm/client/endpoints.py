@@ -16,7 +16,7 @@ from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING
 
-from paxos_rsm.addresses import is_secure, parse_address
+from paxos_rsm.addresses import is_secure, parse_address, secure_url, socket_path
 from paxos_rsm.client.credentials import Credentials, UserChannel
 from paxos_rsm.client.failures import INVALID_TOKEN, NO_USER, OLD_REVISION
 from paxos_rsm.client.outage import Outage
@@ -39,7 +39,7 @@ HOME_PAUSE_S = 30.0
 
 
 class Endpoint(str):
-    """The address of a server, ``host:port`` or ``https://host:port``, with all that :func:`open_channel` needs."""
+    """The address of a server, as a URL if it uses TLS, with all that :func:`open_channel` needs."""
 
     __slots__ = ("cluster_id", "credentials", "failures", "is_starting", "others", "tls")
     tls: ssl.SSLContext | None
@@ -62,7 +62,7 @@ class Endpoint(str):
         others: Callable[[], Iterable[str]] | None = None,
         cluster_id: int = 0,
     ) -> "Endpoint":
-        self = super().__new__(cls, address if tls is None else f"https://{address}")
+        self = super().__new__(cls, address if tls is None else secure_url(address))
         self.tls = tls
         self.credentials = credentials
         self.failures = failures
@@ -73,11 +73,17 @@ class Endpoint(str):
 
     @property
     def address(self) -> str:
-        """``host:port``."""
-        return self.removeprefix("https://")
+        """``host:port`` or ``unix://path``."""
+        return address_of(self)
 
     def __reduce__(self) -> tuple[type[str], tuple[str]]:
         return str, (str(self),)  # a copy, for example in ``dataclasses.asdict``, is only text
+
+
+def address_of(endpoint: str) -> str:
+    """Returns the address of a parsed endpoint, which is the same with and without TLS."""
+    path = socket_path(endpoint)
+    return endpoint.removeprefix("https://") if path is None else f"unix://{path}"
 
 
 def open_channel(endpoint: str) -> Channel:
@@ -127,7 +133,8 @@ def parse_endpoints(
 
     Accepts ``host:port`` with or without ``http://`` or ``https://``, IPv6 addresses in brackets, and several of them
     separated by commas. Quotes mean nothing. Without a scheme, an endpoint uses TLS if ``tls`` is given. With https://
-    and no ``tls``, the authorities of the system are trusted.
+    and no ``tls``, the authorities of the system are trusted. For a Unix socket, ``unix://path`` is like no scheme, as
+    in etcdctl, and ``unixs://path`` like https://.
     """
     given = None if tls is None else _context(tls)
     parsed: dict[Endpoint, None] = {}
@@ -161,16 +168,20 @@ def advertised(urls: Iterable[str], given: Sequence[str]) -> list[Endpoint]:
     """Returns the advertised ``urls`` that this client can use, with TLS and user of the ``given`` endpoints.
 
     Only a client with settings for TLS can use https://. A client whose endpoints all use TLS does not use http://.
+    Only a client that was given a Unix socket uses others, because it is on a machine of the cluster.
     """
     contexts = [each.tls if isinstance(each, Endpoint) else None for each in given]
     tls = next(filter(None, contexts), None)
     credentials = next(filter(None, map(credentials_of, given)), None)
+    has_socket = any(map(socket_path, given))
     found: list[Endpoint] = []
     for url in urls:
+        if socket_path(url) and not has_socket:
+            continue
         if tls is None if is_secure(url) else None not in contexts:
             continue
         with suppress(InvalidArgument):
-            found += parse_endpoints(url, tls, credentials)
+            found += parse_endpoints(url, tls if is_secure(url) else None, credentials)
     return found
 
 
@@ -230,7 +241,7 @@ class EndpointRing:
     def has_others(self) -> bool:
         """Whether the next attempt may reach another server."""
         host = self.current.rpartition(":")[0]
-        is_name = not host.endswith("]") and not host[-1:].isdigit()
+        is_name = not host.endswith("]") and not host[-1:].isdigit() and not socket_path(self.current)
         return is_name or self.knows_others
 
     @property

@@ -63,7 +63,6 @@ class HttpServer:
     _api: "JsonApi | None" = None
     _servers: list[asyncio.Server | TlsListener] = field(default_factory=list)
     _bound: list[socket.socket] = field(default_factory=list)
-    """Sockets of the ports with TLS."""
 
     def connect(self, *, has_api: bool = True) -> "HttpConnection":
         """Returns the protocol of a new connection."""
@@ -111,10 +110,10 @@ class HttpServer:
         for port in ports_of(urls):
             try:
                 for bound in bind(port.address):
+                    self._bound.append(bound)
                     if port.is_secure and tls is not None:
                         own = replace(tls, is_mixed=port.is_mixed)
                         self._servers.append(TlsListener(bound, own, connect, self.descriptor_max))
-                        self._bound.append(bound)
                     else:
                         self._servers.append(await loop.create_server(connect, sock=bound))
             except OSError as error:

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from paxos_rsm import system
+from paxos_rsm.addresses import socket_path
 from paxos_rsm.config import ServerConfig, ports_of, url_address
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.rpc import Methods, status_of_error
@@ -75,12 +76,18 @@ def require_free(urls: Iterable[str], flag: str, whom: str) -> None:
 
 def cannot_listen(error: OSError, url: str, flag: str, whom: str) -> ConfigError:
     port = url_address(url).rpartition(":")[2]
-    why = {
+    of_port = {
         errno.EADDRINUSE: f"port {port} is in use by another process (`ss -ltnp 'sport = :{port}'` shows which); stop "
         "that process, or",
         errno.EACCES: f"this user may not use port {port};",
         errno.EADDRNOTAVAIL: "this machine does not have that address;",
-    }.get(error.errno or 0, f"{error.strerror};")
+    }
+    of_socket = {
+        errno.EADDRINUSE: "another process listens on this socket; stop that process, or",
+        errno.EACCES: "this user may not write to the socket or its directory; allow that, or",
+        errno.ENOENT: "its directory does not exist; create it, or",
+    }
+    why = (of_socket if socket_path(url) else of_port).get(error.errno or 0, f"{error.strerror or error};")
     return ConfigError(f"cannot listen for {whom} on {url}: {why} change {flag}")
 
 

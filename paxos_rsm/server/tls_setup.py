@@ -11,7 +11,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from paxos_rsm.addresses import is_loopback, is_secure
+from paxos_rsm.addresses import is_loopback, is_secure, socket_path
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.tls import Tls, covers, names_of, own_certificate, revocation_lists
@@ -85,7 +85,8 @@ def _files(config: ServerConfig, whom: str, own_urls: Iterable[str]) -> Tls:
     names = (f"{prefix}trusted_ca_file", f"{prefix}cert_file", f"{prefix}key_file", f"{whom}_crl_file")
     ca_file, cert_file, key_file, crl_file = (_path(getattr(config, name)) for name in names)
     if _is_auto(getattr(config, f"{prefix}auto_tls"), cert_file):
-        cert_file, key_file = _self_signed(config, whom, map(host_of, own_urls))
+        hosts = ("localhost" if socket_path(url) else host_of(url) for url in own_urls)
+        cert_file, key_file = _self_signed(config, whom, hosts)
     return Tls(ca_file, cert_file, key_file, crl_file=crl_file, **_rules(config))
 
 
@@ -219,7 +220,7 @@ async def watch_certificates(
     ):
         if file:
             _, hosts = watched.setdefault(file, (key_file, set()))
-            hosts.update(map(host_of, urls))
+            hosts.update(host_of(url) for url in urls if is_secure(url) or not socket_path(url))
     told: dict[str, int] = {}
     is_start = True
     while watched:

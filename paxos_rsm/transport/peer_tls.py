@@ -11,7 +11,7 @@ from functools import cache
 from typing import Any
 from urllib.parse import urlsplit
 
-from paxos_rsm.addresses import is_secure
+from paxos_rsm.addresses import host_and_port, is_secure, socket_path
 from paxos_rsm.settings import url_address
 from paxos_rsm.structs import frozen
 from paxos_rsm.tls import Tls, common_name, covers, names_of
@@ -57,7 +57,7 @@ class PeerTls:
 
 def host_of(url: str) -> str:
     """Returns the host of a URL, without brackets."""
-    return urlsplit(url).hostname or ""
+    return host_and_port(url)[0] if socket_path(url) else urlsplit(url).hostname or ""
 
 
 @cache

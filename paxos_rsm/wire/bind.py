@@ -3,6 +3,9 @@
 import errno
 import socket
 
+from paxos_rsm.addresses import host_and_port, socket_path
+from paxos_rsm.wire.unix_sockets import SocketFile
+
 BACKLOG = 4096
 """Connections that the kernel queues until we accept them. Thousands of clients may reconnect at once."""
 ACCEPTED_AT_ONCE = 32
@@ -11,9 +14,13 @@ WILDCARDS = frozenset(["", "0.0.0.0", "::"])
 
 
 def bind(address: str) -> list[socket.socket]:
-    """Binds sockets to all addresses of ``host:port`` that this machine has, with the same port. Raises OSError."""
-    host, _, port_text = address.rpartition(":")
-    host, port = host.strip("[]"), int(port_text)
+    """Binds a Unix socket, or all addresses of ``host:port`` that this machine has, with one port. Raises OSError."""
+    if (path := socket_path(address)) is not None:
+        file = SocketFile(path)
+        file.listen(BACKLOG)
+        file.setblocking(False)
+        return [file]
+    host, port = host_and_port(address)
     found = socket.getaddrinfo(
         None if host in WILDCARDS else host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )

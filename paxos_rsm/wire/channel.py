@@ -14,6 +14,7 @@ from dataclasses import field
 from functools import cache
 from typing import Any
 
+from paxos_rsm.addresses import host_and_port, socket_path
 from paxos_rsm.structs import frozen
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch, code_of_http_status, code_of_reset
 from paxos_rsm.wire.handshake import mismatch
@@ -31,6 +32,7 @@ from paxos_rsm.wire.metadata import (
 )
 from paxos_rsm.wire.rpc_stream import RpcStream, prefixed
 from paxos_rsm.wire.socket_end import SocketEnd
+from paxos_rsm.wire.unix_sockets import short_path
 
 ADDRESS_PAUSE_S = 0.25
 """Seconds without an answer after which the next address of a name is tried in parallel (RFC 8305)."""
@@ -199,13 +201,13 @@ class _FirstWrite:
 
 
 class Channel:
-    """Calls to one target, ``host:port``. Belongs to one event loop."""
+    """Calls to one target, ``host:port`` or ``unix://path``. Belongs to one event loop."""
 
     def __init__(self, target: str, options: ChannelOptions | None = None) -> None:
         self.target = target
         self.options = options or _default_options()
-        host, _, port = target.rpartition(":")
-        self._host, self._port = host.strip("[]"), int(port)
+        self._host, self._port = host_and_port(target)
+        self._path = socket_path(target)
         self._is_address = self._host[-1:].isdigit() or ":" in self._host
         self._end: SocketEnd | None = None
         self._ends: set[SocketEnd] = set()
@@ -269,8 +271,9 @@ class Channel:
         if head is None:
             scheme = HTTP if self.options.tls is None else HTTPS
             head = REQUEST + scheme + encode_field(b":path", method.encode("ascii"))
+            name = self.target if self._path is None else "localhost"
             try:
-                authority = self.target.encode("ascii" if self.target.isascii() else "idna")
+                authority = name.encode("ascii" if name.isascii() else "idna")
             except UnicodeError as error:
                 raise self._unreachable(str(error)) from None
             head += encode_field(b":authority", authority)
@@ -364,15 +367,16 @@ class Channel:
         tls, loop = self.options.tls, asyncio.get_running_loop()
         if tls is not None:
             tls.set_alpn_protocols(["h2"])
+        name = None if tls is None else self.options.tls_host or self._host
+        if self._path is not None:
+            with short_path(self._path) as path:
+                await loop.create_unix_connection(lambda: end, path, ssl=tls, server_hostname=name)
+            return
         pause: dict[str, Any] = {}
         if not self._is_address and isinstance(loop, asyncio.BaseEventLoop):  # uvloop has no such option
             pause["happy_eyeballs_delay"] = ADDRESS_PAUSE_S
         await loop.create_connection(
-            lambda: end,
-            *await self._address(),
-            ssl=tls,
-            server_hostname=None if tls is None else self.options.tls_host or self._host,
-            **pause,
+            lambda: end, *await self._address(), ssl=tls, server_hostname=name, **pause
         )
 
     async def _address(self) -> tuple[str, int]:

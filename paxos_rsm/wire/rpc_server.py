@@ -43,14 +43,15 @@ class Server:
     # ---- start and stop ------------------------------------------------------------------------------------
 
     def add_port(self, address: str, tls: PortTls | ssl.SSLContext | None = None) -> int:
-        """Binds ``host:port`` and returns the port. Raises OSError."""
+        """Binds an address and returns its port, which is 0 for a Unix socket. Raises OSError."""
         if isinstance(tls, ssl.SSLContext):
             tls = PortTls(tls)
         if tls is not None:
             tls.context.set_alpn_protocols(["h2", "http/1.1"] if self._fallback else ["h2"])
         bound = bind(address)
         self._bound.extend((each, tls) for each in bound)
-        return int(bound[0].getsockname()[1])
+        where = bound[0].getsockname()
+        return int(where[1]) if isinstance(where, tuple) else 0
 
     async def start(self) -> None:
         for each, tls in self._bound:

@@ -101,7 +101,9 @@ class TlsListener:
             if connection.fileno() > self._descriptor_max:
                 connection.close()
                 continue
-            self._spawn(self._greet(connection, str(address[0])))
+            self._spawn(
+                self._greet(connection, str(address[0]) if isinstance(address, tuple) else "a Unix socket")
+            )
 
     async def _greet(self, connection: socket.socket, host: str) -> None:
         handshake, context = _Handshake(self._tls.context), self._tls.context

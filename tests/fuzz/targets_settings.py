@@ -180,7 +180,7 @@ TARGETS = (
     ),
     _setting(
         "address",
-        ("addresses:parse_address",),
+        ("addresses:parse_address", "addresses:parse_host_address"),
         _make_address,
         lambda data: parse_address(fsdecode(data)),
         (ValueError,),

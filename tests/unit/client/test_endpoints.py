@@ -90,6 +90,13 @@ def test_settings_for_tls_that_are_none(tmp_path, subtests):
         parse_endpoints("a:1", Tls(ca_file=tmp_path / "no.crt"))
 
 
+def test_advertised_sockets_are_for_clients_that_were_given_one():
+    tls = ssl.create_default_context()
+    urls = ["unix:/a", "unixs:/b"]
+    assert advertised(urls, parse_endpoints("http://x:1,https://x:1", tls)) == []
+    assert advertised(urls, parse_endpoints("http://x:1,unix:/x", tls)) == ["unix:///a", "unixs:///b"]
+
+
 def test_advertised_addresses_are_used_like_the_given_ones():
     urls = ["http://a:1", "https://b:1", "unix:/x"]
     tls = ssl.create_default_context()

@@ -1,0 +1,70 @@
+"""The files of Unix sockets: long paths, files that a killed server has left, and their removal.
+
+A socket's file gets its permissions from the umask, as in etcd. A client needs the permission to write to it.
+"""
+
+import errno
+import os
+import socket
+import stat
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+ADDRESS_BYTES_MAX = 100
+"""Maximum length of a socket's path. Linux has room for 107 bytes, macOS for 103."""
+
+
+@contextmanager
+def short_path(path: str) -> Iterator[str]:
+    """Provides the address of a socket. A long path does not fit, but one in /proc does. Raises OSError."""
+    directory, name = os.path.split(path)
+    if len(os.fsencode(path)) <= ADDRESS_BYTES_MAX or not directory or not hasattr(os, "O_PATH"):
+        yield path
+        return
+    folder = os.open(directory, os.O_PATH)
+    try:
+        yield min(path, f"/proc/self/fd/{folder}/{name}", key=len)
+    finally:
+        os.close(folder)
+
+
+class SocketFile(socket.socket):
+    """A Unix socket that is bound to a file. Closing it removes the file, unless another socket has taken its place."""
+
+    def __init__(self, path: str) -> None:
+        """Raises OSError."""
+        super().__init__(socket.AF_UNIX)
+        self._path = os.path.join(os.getcwd(), path) if not os.path.isabs(path) else path
+        self._file: os.stat_result | None = None
+        try:
+            with short_path(path) as address:
+                _remove_if_stale(address)
+                self.bind(address)
+            self._file = os.lstat(path)
+        except OSError:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        file, self._file = self._file, None
+        with suppress(OSError):
+            if file is not None and os.path.samestat(file, os.lstat(self._path)):
+                os.unlink(self._path)
+        super().close()
+
+
+def _remove_if_stale(path: str) -> None:
+    """Removes a socket on which no process listens. Raises OSError for a socket in use, and for any other file."""
+    if not os.path.lexists(path):
+        return
+    if not stat.S_ISSOCK(os.lstat(path).st_mode):
+        raise OSError(errno.EEXIST, "a file that is not a socket has this name")
+    with socket.socket(socket.AF_UNIX) as probe:
+        probe.setblocking(False)
+        try:
+            with suppress(BlockingIOError):  # the listener's queue is full
+                probe.connect(path)
+        except ConnectionRefusedError:
+            os.unlink(path)
+            return
+    raise OSError(errno.EADDRINUSE, "another process listens on this socket")
