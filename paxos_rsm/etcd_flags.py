@@ -57,7 +57,7 @@ SAME = """
     peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file peer-trusted-ca-file peer-client-cert-auth
     peer-cert-allowed-cn peer-cert-allowed-hostname peer-crl-file peer-auto-tls
     self-signed-cert-validity tls-min-version tls-max-version cipher-suites
-    heartbeat-interval election-timeout max-request-bytes quota-backend-bytes
+    heartbeat-interval election-timeout max-request-bytes max-txn-ops quota-backend-bytes
     auto-compaction-mode auto-compaction-retention auth-token auth-token-ttl bcrypt-cost
 """
 """Flags that are ours under the same name."""
@@ -72,7 +72,6 @@ RENAMED = {
 # In the lists below, "?" follows a switch.
 
 WITHOUT_EFFECT = {
-    "max-txn-ops": "a transaction has at most 128 operations",
     "snapshot-count snapshot-catchup-entries": "snapshots follow the size of the log (--snapshot-log-bytes)",
     "max-snapshots max-wals": "old files are deleted after each snapshot",
     "wal-dir": "the log is in --data-dir",

@@ -362,6 +362,9 @@ class Tuning:
         auth_token_options,
         "tokens of access control: simple, or signed: jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m",
     )
+    max_txn_ops: int = number(
+        128, 1, 2**31 - 1, "maximum number of conditions, or of operations in a branch, of a transaction"
+    )
 
     def validate(self) -> None:
         """Raises ConfigError if a value or a relation is invalid. The message names the flag."""
@@ -629,6 +632,7 @@ class ServerConfig:
         store_alone = {
             "--object": self.objects,
             "--quota-backend-bytes": self.tuning.quota_backend_bytes,
+            "--max-txn-ops": self.tuning.max_txn_ops != Tuning().max_txn_ops,
             "--auto-compaction-retention": self.tuning.auto_compaction_retention != "0",
         }
         for flag, is_given in store_alone.items():

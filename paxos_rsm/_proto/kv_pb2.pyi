@@ -41,6 +41,7 @@ class KvCommand(_message.Message):
     LEASE_KEEP_ALIVE_FIELD_NUMBER: _builtins.int
     SET_QUOTA_FIELD_NUMBER: _builtins.int
     SET_ALARM_FIELD_NUMBER: _builtins.int
+    SET_RULES_FIELD_NUMBER: _builtins.int
     AUTH_ENABLE_FIELD_NUMBER: _builtins.int
     AUTH_DISABLE_FIELD_NUMBER: _builtins.int
     USER_ADD_FIELD_NUMBER: _builtins.int
@@ -74,6 +75,10 @@ class KvCommand(_message.Message):
     @_builtins.property
     def set_alarm(self) -> Global___SetAlarmRequest:
         """only servers send it, from protocol level 4 on"""
+
+    @_builtins.property
+    def set_rules(self) -> Global___SetRulesRequest:
+        """only servers send it, from protocol level 6 on; answered like set_quota"""
 
     @_builtins.property
     def auth_enable(self) -> _access_pb2.AuthEnableRequest:
@@ -114,6 +119,7 @@ class KvCommand(_message.Message):
         lease_keep_alive: Global___LeaseKeepAliveRequest | None = ...,
         set_quota: Global___SetQuotaRequest | None = ...,
         set_alarm: Global___SetAlarmRequest | None = ...,
+        set_rules: Global___SetRulesRequest | None = ...,
         auth_enable: _access_pb2.AuthEnableRequest | None = ...,
         auth_disable: _access_pb2.AuthDisableRequest | None = ...,
         user_add: _access_pb2.AuthUserAddRequest | None = ...,
@@ -127,11 +133,11 @@ class KvCommand(_message.Message):
         role_revoke_permission: _access_pb2.AuthRoleRevokePermissionRequest | None = ...,
         auth_token: _access_pb2.AuthToken | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["auth_disable", b"auth_disable", "auth_enable", b"auth_enable", "auth_token", b"auth_token", "compact", b"compact", "delete_range", b"delete_range", "lease_grant", b"lease_grant", "lease_keep_alive", b"lease_keep_alive", "lease_revoke", b"lease_revoke", "put", b"put", "range", b"range", "request", b"request", "role_add", b"role_add", "role_delete", b"role_delete", "role_grant_permission", b"role_grant_permission", "role_revoke_permission", b"role_revoke_permission", "set_alarm", b"set_alarm", "set_quota", b"set_quota", "txn", b"txn", "user_add", b"user_add", "user_change_password", b"user_change_password", "user_delete", b"user_delete", "user_grant_role", b"user_grant_role", "user_revoke_role", b"user_revoke_role"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["auth_disable", b"auth_disable", "auth_enable", b"auth_enable", "auth_token", b"auth_token", "compact", b"compact", "delete_range", b"delete_range", "lease_grant", b"lease_grant", "lease_keep_alive", b"lease_keep_alive", "lease_revoke", b"lease_revoke", "put", b"put", "range", b"range", "request", b"request", "role_add", b"role_add", "role_delete", b"role_delete", "role_grant_permission", b"role_grant_permission", "role_revoke_permission", b"role_revoke_permission", "set_alarm", b"set_alarm", "set_quota", b"set_quota", "set_rules", b"set_rules", "txn", b"txn", "user_add", b"user_add", "user_change_password", b"user_change_password", "user_delete", b"user_delete", "user_grant_role", b"user_grant_role", "user_revoke_role", b"user_revoke_role"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["auth_disable", b"auth_disable", "auth_enable", b"auth_enable", "auth_token", b"auth_token", "compact", b"compact", "delete_range", b"delete_range", "lease_grant", b"lease_grant", "lease_keep_alive", b"lease_keep_alive", "lease_revoke", b"lease_revoke", "put", b"put", "range", b"range", "request", b"request", "role_add", b"role_add", "role_delete", b"role_delete", "role_grant_permission", b"role_grant_permission", "role_revoke_permission", b"role_revoke_permission", "set_alarm", b"set_alarm", "set_quota", b"set_quota", "txn", b"txn", "user_add", b"user_add", "user_change_password", b"user_change_password", "user_delete", b"user_delete", "user_grant_role", b"user_grant_role", "user_revoke_role", b"user_revoke_role"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["auth_disable", b"auth_disable", "auth_enable", b"auth_enable", "auth_token", b"auth_token", "compact", b"compact", "delete_range", b"delete_range", "lease_grant", b"lease_grant", "lease_keep_alive", b"lease_keep_alive", "lease_revoke", b"lease_revoke", "put", b"put", "range", b"range", "request", b"request", "role_add", b"role_add", "role_delete", b"role_delete", "role_grant_permission", b"role_grant_permission", "role_revoke_permission", b"role_revoke_permission", "set_alarm", b"set_alarm", "set_quota", b"set_quota", "set_rules", b"set_rules", "txn", b"txn", "user_add", b"user_add", "user_change_password", b"user_change_password", "user_delete", b"user_delete", "user_grant_role", b"user_grant_role", "user_revoke_role", b"user_revoke_role"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_request: _TypeAlias = _typing.Literal["range", "put", "delete_range", "txn", "compact", "lease_grant", "lease_revoke", "lease_keep_alive", "set_quota", "set_alarm", "auth_enable", "auth_disable", "user_add", "user_delete", "user_change_password", "user_grant_role", "user_revoke_role", "role_add", "role_delete", "role_grant_permission", "role_revoke_permission", "auth_token"]  # noqa: Y015
+    _WhichOneofReturnType_request: _TypeAlias = _typing.Literal["range", "put", "delete_range", "txn", "compact", "lease_grant", "lease_revoke", "lease_keep_alive", "set_quota", "set_alarm", "set_rules", "auth_enable", "auth_disable", "user_add", "user_delete", "user_change_password", "user_grant_role", "user_revoke_role", "role_add", "role_delete", "role_grant_permission", "role_revoke_permission", "auth_token"]  # noqa: Y015
     _WhichOneofArgType_request: _TypeAlias = _typing.Literal["request", b"request"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_request) -> _WhichOneofReturnType_request | None: ...
 
@@ -222,6 +228,43 @@ class SetQuotaRequest(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SetQuotaRequest: _TypeAlias = SetQuotaRequest  # noqa: Y015
+
+@_typing.final
+class SetRulesRequest(_message.Message):
+    """The quota, and the other settings that all servers must apply alike. It takes the place of SetQuotaRequest."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    QUOTA_BYTES_FIELD_NUMBER: _builtins.int
+    RESERVE_BYTES_FIELD_NUMBER: _builtins.int
+    TXN_OPS_MAX_FIELD_NUMBER: _builtins.int
+    KEPT_REVISIONS_FIELD_NUMBER: _builtins.int
+    EXPIRED_REVISION_FIELD_NUMBER: _builtins.int
+    quota_bytes: _builtins.int
+    """0: no limit"""
+    reserve_bytes: _builtins.int
+    """above the quota, for overwriting keys"""
+    txn_ops_max: _builtins.int
+    kept_revisions: _builtins.int
+    """a full store keeps only this many revisions; 0: all"""
+    expired_revision: _builtins.int
+    """a full store is compacted at this revision; 0: none"""
+    def __init__(
+        self,
+        *,
+        quota_bytes: _builtins.int = ...,
+        reserve_bytes: _builtins.int = ...,
+        txn_ops_max: _builtins.int = ...,
+        kept_revisions: _builtins.int = ...,
+        expired_revision: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expired_revision", b"expired_revision", "kept_revisions", b"kept_revisions", "quota_bytes", b"quota_bytes", "reserve_bytes", b"reserve_bytes", "txn_ops_max", b"txn_ops_max"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___SetRulesRequest: _TypeAlias = SetRulesRequest  # noqa: Y015
 
 @_typing.final
 class SetAlarmRequest(_message.Message):

@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 BATCH_KEYS_MAX = 127
-"""Maximum number of keys in a transaction. Of its 128 operations, this leaves one for each nested transaction."""
+"""Maximum number of keys in a transaction. Of its 128 operations, this leaves one for each nested transaction.
+Servers with a lower --max-txn-ops get smaller ones."""
 BATCH_BYTES = 256 * 1024
 """Intended size of a transaction. A larger key gets a separate one."""
 SILENCE_S = 60.0
@@ -140,7 +141,15 @@ class Undeletion:
             reads = [
                 {"request_range": {"key": key, "revision": at - 1, "keys_only": True}} for key, at in batch
             ]
-            answer = await execute(self._client, "txn", {"success": reads})
+            try:
+                answer = await execute(self._client, "txn", {"success": reads})
+            except InvalidArgument as error:
+                if len(batch) == 1 or not _has_too_many_operations(error):
+                    raise
+                for half in _halves(batch):
+                    async for found in self._before(half):
+                        yield found
+                continue
             for (_, at), read in zip(batch, answer.responses, strict=True):
                 for kv in read.response_range.kvs:
                     yield kv, at
@@ -222,12 +231,12 @@ class Undeletion:
             result = await self._client.txn([], puts)
         except ClientError as error:
             outcome = _outcome_of(error)
-            if outcome is None:
-                raise
-            if len(batch) == 1:
+            if outcome is not None and len(batch) == 1:
                 batch[0].outcome = outcome
                 return
-            for half in (batch[: len(batch) // 2], batch[len(batch) // 2 :]):
+            if len(batch) == 1 or (outcome is None and not _has_too_many_operations(error)):
+                raise
+            for half in _halves(batch):
                 async for done in self._put(half):
                     yield done
             return
@@ -240,6 +249,14 @@ class Undeletion:
 
         await self._client.txn([Compare.mod_revision(old.kv.key, "==", revision)], [Op.delete(old.kv.key)])
         old.outcome = Outcome.DELETED_SINCE
+
+
+def _halves(batch: list[T]) -> tuple[list[T], list[T]]:
+    return batch[: len(batch) // 2], batch[len(batch) // 2 :]
+
+
+def _has_too_many_operations(error: ClientError) -> bool:
+    return "too many operations" in str(error)
 
 
 def _outcome_of(error: ClientError) -> Outcome | None:

@@ -58,8 +58,8 @@ _new: Callable[..., Any] = tuple.__new__
 # ---- commands ------------------------------------------------------------------------------------------------
 
 
-def decode_command(data: bytes) -> Command | KvError:
-    """Returns the command in a serialized KvCommand, or BAD_COMMAND. Never raises."""
+def decode_command(data: bytes, txn_ops_max: int = TXN_OPS_MAX) -> Command | KvError:
+    """Returns the command in a serialized KvCommand, or BAD_COMMAND. Never raises. See :func:`request_from_pb`."""
     size = len(data)
     if size > 4:
         decode, length, at = _PLAIN.get(data[0]), data[1], 2
@@ -75,7 +75,7 @@ def decode_command(data: bytes) -> Command | KvError:
     except DecodeError:
         return t.BAD_COMMAND
     kind = message.WhichOneof("request")
-    return t.BAD_COMMAND if kind is None else request_from_pb(getattr(message, kind))
+    return t.BAD_COMMAND if kind is None else request_from_pb(getattr(message, kind), txn_ops_max)
 
 
 def _plain_put(data: bytes, at: int) -> Put | None:
@@ -121,8 +121,10 @@ def plain_request(field: int, data: bytes) -> Put | Range | None:
     return None if plain is None else plain(data, 0)
 
 
-def request_from_pb(message: Request) -> Command:
-    """Converts one of etcd's requests to a command."""
+def request_from_pb(message: Request, txn_ops_max: int = TXN_OPS_MAX) -> Command:
+    """Converts one of etcd's requests to a command. Of a transaction, it reads only enough to exceed the limit."""
+    if type(message) is pb.TxnRequest:
+        return _txn(message, txn_ops_max)
     command: Command = _FROM_PB[type(message)](message)
     return command
 
@@ -134,19 +136,19 @@ def _flat_decoder(command: type[Any], names: list[str]) -> Callable[[Any], Comma
     return lambda message: command(*values(message))
 
 
-def _txn(m: pb.TxnRequest) -> Txn:
+def _txn(m: pb.TxnRequest, ops_max: int) -> Txn:
     # One more than `check` allows, which is enough for it to refuse the command.
-    most = TXN_OPS_MAX + 1
+    most = ops_max + 1
     return Txn(
         tuple([_compare(each) for each in m.compare[:most]]),
-        tuple([_operation(each) for each in m.success[:most]]),
-        tuple([_operation(each) for each in m.failure[:most]]),
+        tuple([_operation(each, ops_max) for each in m.success[:most]]),
+        tuple([_operation(each, ops_max) for each in m.failure[:most]]),
     )
 
 
-def _operation(m: pb.RequestOp) -> t.Operation:
+def _operation(m: pb.RequestOp, ops_max: int) -> t.Operation:
     kind = m.WhichOneof("request")
-    operation: Any = None if kind is None else request_from_pb(getattr(m, kind))
+    operation: Any = None if kind is None else request_from_pb(getattr(m, kind), ops_max)
     return operation  # type: ignore[no-any-return]
 
 
@@ -187,6 +189,7 @@ _FLAT: dict[type, tuple[type[Any], list[str]]] = {
         (t.LeaseRevoke, pb.LeaseRevokeRequest),
         (t.LeaseKeepAlive, pb.LeaseKeepAliveRequest),
         (t.SetQuota, pb.SetQuotaRequest),
+        (t.SetRules, pb.SetRulesRequest),
         (t.SetAlarm, pb.SetAlarmRequest),
         (access.DeleteUser, access_pb.AuthUserDeleteRequest),
         (access.GrantRole, access_pb.AuthUserGrantRoleRequest),
@@ -200,7 +203,6 @@ _FLAT: dict[type, tuple[type[Any], list[str]]] = {
 """Commands with the same fields as their request, in the same order: the request and the names of its fields."""
 
 _FROM_PB: dict[type, Callable[[Any], Command]] = {
-    pb.TxnRequest: _txn,
     access_pb.AuthEnableRequest: lambda _: access.SwitchAccessControl(True),
     access_pb.AuthDisableRequest: lambda _: access.SwitchAccessControl(False),
     access_pb.AuthUserAddRequest: _add_user,

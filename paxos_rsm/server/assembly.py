@@ -5,11 +5,13 @@ import logging
 import random
 import secrets
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TypeAlias
 
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.errors import ConfigError, LogDamaged
 from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.paxos.membership import Member
 from paxos_rsm.paxos.node import Node
 from paxos_rsm.paxos.settings import Settings
@@ -19,6 +21,7 @@ from paxos_rsm.replica.forming import InitialCluster
 from paxos_rsm.replica.founding import recovered_node
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.replica_settings import ReplicaSettings
+from paxos_rsm.server.etcd.housekeeping import RULES_LEVEL
 from paxos_rsm.server.joining import check_founder, first_members
 from paxos_rsm.server.logging import waiting_for
 from paxos_rsm.server.tls_setup import peer_tls
@@ -29,6 +32,7 @@ from paxos_rsm.storage.files import FileSystem, RealFiles
 from paxos_rsm.storage.segments import SegmentLog
 from paxos_rsm.storage.writer import StorageThread
 from paxos_rsm.structs import frozen
+from paxos_rsm.transport.handshake import Hello
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.transport import Transport
 
@@ -84,7 +88,7 @@ async def make_replica(
     def connect(loop: ReplicaLoop) -> Transport:
         return Transport(
             me=me,
-            hello=lambda: loop.turns.hello(),
+            hello=lambda: _with_level_min(loop.turns.hello(), machine),
             durable_record=lambda: directory.log.durable_record,
             peers=first,
             listen_urls=config.listen_peer_urls,
@@ -106,6 +110,12 @@ async def make_replica(
     loop = ReplicaLoop(blueprint, connect, open_log)
     host.watch(loop, directory)
     return loop
+
+
+def _with_level_min(hello: Hello, machine: StateMachine) -> Hello:
+    """Makes a Hello refuse the peers that do not know the rules of the store, once the log has set any."""
+    has_rules = isinstance(machine, KeyValueMachine) and machine.rules is not None
+    return replace(hello, level_min=RULES_LEVEL) if has_rules else hello
 
 
 async def _make_node(tuning: Tuning, directory: DataDirectory, machine: StateMachine) -> Node:

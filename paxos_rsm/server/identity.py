@@ -50,7 +50,7 @@ LOG_IN = KvError(StatusCode.UNAVAILABLE, "paxos_rsm: access control was enabled;
 """Ends calls that began without a user. Clients that have a password continue with another call."""
 
 SERVER = Caller("", 1, is_relayed=True)
-"""The caller of a server's own commands. It may only set the quota, compact, and make tokens valid."""
+"""The caller of a server's own commands. It may only set the rules, compact, and make tokens valid."""
 
 _NOBODY = NOBODY._replace(is_relayed=True)
 

@@ -14,7 +14,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.frames import Frame
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import Compact, SetQuota
+from paxos_rsm.machines.kv.types import Compact, SetQuota, SetRules
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import Batch, ConfigChange, split_frames
 from paxos_rsm.storage.directory import DataDirectory
@@ -65,5 +65,6 @@ def _may_have_data(directory: DataDirectory, machine: StateMachine) -> bool:
     frames = (decode_frame(each) for batch in batches for each in split_frames(batch.data))
     commands = (command for frame in frames if isinstance(frame, Frame) for command in frame.commands)
     codec, has_store = KvCodec(), isinstance(machine, KeyValueMachine)
-    # The server of a store sends these two itself (etcd/housekeeping.py).
-    return not all(has_store and isinstance(codec.decode(each), SetQuota | Compact) for each in commands)
+    # The server of a store sends these itself (etcd/housekeeping.py).
+    own = SetQuota | SetRules | Compact
+    return not all(has_store and isinstance(codec.decode(each), own) for each in commands)

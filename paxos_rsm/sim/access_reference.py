@@ -87,6 +87,8 @@ class AccessReference:
 
     def execute(self, caller: Caller | None, command: Any) -> t.Result:
         """Executes a command, or returns the error for which it is refused."""
+        if isinstance(command, t.Txn) and (malformed := self._store.shape_error(command)) is not None:
+            return malformed
         error = self._refusal(caller, command) if caller is not None and self._is_enabled else None
         if error is not None:
             self.refused += 1
@@ -97,6 +99,8 @@ class AccessReference:
 
     def _refusal(self, caller: Caller, command: Any) -> t.KvError | None:
         roles = self._users.get(caller.user)
+        if isinstance(command, t.SetRules):
+            return None  # only servers send it
         if isinstance(command, a.AccessCommand | t.Compact):
             return NO_USER if roles is None else None if ROOT in roles else DENIED
         needs = list(self._needs(command, is_root=roles is not None and ROOT in roles))

@@ -23,6 +23,7 @@ from paxos_rsm.machines.kv.types import (
     PutResult,
     Range,
     RangeResult,
+    SetRules,
     Txn,
     TxnResult,
 )
@@ -78,9 +79,9 @@ def operations(history: Iterable[Asked]) -> Iterator[Operation]:
     """
     for number, asked in enumerate(history):
         command = decode_command(asked.request)
-        if isinstance(command, KvError | Compact | LeaseGrant | LeaseRevoke | LeaseKeepAlive) or isinstance(
-            asked.result, KvError | AccessResult
-        ):
+        if isinstance(
+            command, KvError | Compact | SetRules | LeaseGrant | LeaseRevoke | LeaseKeepAlive
+        ) or isinstance(asked.result, KvError | AccessResult):
             continue  # an error, or not an operation on keys. _ends has the ends of leases.
         op, key, given = _request(command)
         output = _output(op, _result(asked))

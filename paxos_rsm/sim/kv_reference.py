@@ -13,7 +13,7 @@ from paxos_rsm.machines.kv import types as t
 INVALID_ARGUMENT, NOT_FOUND, RESOURCE_EXHAUSTED, FAILED_PRECONDITION, OUT_OF_RANGE = 3, 5, 8, 9, 11
 TTL_MIN_S, TTL_MAX_S = 2, 9_000_000_000
 RECORD_BYTES, LEASE_BYTES = 300, 600
-OPS_MAX = 128
+OPS_MAX, OPS_OF_LOCKS = 128, 3
 
 Plan = tuple[bool, list[Any]]
 """Whether the conditions of a transaction hold, and the operations of its branch. Nested transactions are plans too."""
@@ -47,6 +47,8 @@ class KvReference:
         self.revision = 1
         self.compacted = -1
         self.quota = 0
+        self.rules: t.SetRules | None = None
+        self.reserve_left = 0
         self.events: list[t.KeyValue] = []
         """All changes, in order. Version 0 is a deletion."""
         self._versions: dict[bytes, list[t.KeyValue]] = {}
@@ -90,15 +92,26 @@ class KvReference:
     def execute(self, command: t.Command) -> t.Result:
         """Executes a command, or returns the error for which it is refused."""
         try:
-            return self._command(command)
+            result = self._command(command)
         except _Refused as refused:
             return refused.error
+        self._drop_expired()
+        return result
+
+    def shape_error(self, txn: t.Txn) -> t.KvError | None:
+        """Returns the error of a malformed or too large transaction, which comes before any other."""
+        try:
+            _expect_well_formed(txn, self._ops_max())
+        except _Refused as refused:
+            return refused.error
+        return None
 
     def time_out(self, timeouts: Iterable[Timeout]) -> None:
         """Ends leases whose timers have expired, except for those that were armed again."""
         for lease, armed in timeouts:
             if lease in self.leases and self.leases[lease].armed == armed:
                 self._end(lease)
+        self._drop_expired()
 
     def _command(self, command: t.Command) -> t.Result:
         if isinstance(command, t.Compact):
@@ -106,6 +119,8 @@ class KvReference:
         if isinstance(command, t.SetQuota):
             self.quota = command.quota_bytes
             return t.SetQuotaResult(self.revision, self.state_bytes())
+        if isinstance(command, t.SetRules):
+            return self._set_rules(command)
         if isinstance(command, t.LeaseGrant):
             return self._grant(command)
         if isinstance(command, t.LeaseKeepAlive):
@@ -117,39 +132,81 @@ class KvReference:
             self._expect_lease(command.id)
             self._end(command.id)
             return t.LeaseRevokeResult(self.revision)
-        _expect_well_formed(command)
+        _expect_well_formed(command, self._ops_max())
         if isinstance(command, t.Txn):
             _written(command.success)
             _written(command.failure)
-            self._expect_space(command)
             plan = self._plan(command)
+            taken = self._expect_space(command, [each for each in _flat(plan) if isinstance(each, t.Put)])
             self._expect_possible(list(_flat(plan)))
+            self.reserve_left -= taken
             return self._run_plan(plan, self.revision + 1)
         if isinstance(command, t.Put):
-            self._expect_space(command)
+            taken = self._expect_space(command, [command])
             self._expect_lease(command.lease)
             self._expect_old_version(command)
+            self.reserve_left -= taken
         result: t.Result = self._run(command, self.revision + 1)
         return result
-
-    def _expect_space(self, command: t.Command) -> None:
-        if any(isinstance(each, t.Put | t.LeaseGrant) for each in _everything(command)) and (
-            0 < self.quota <= self.state_bytes()
-        ):
-            raise _Refused(RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
 
     def _compact(self, revision: int) -> t.CompactResult:
         if revision <= self.compacted:
             raise _Refused(OUT_OF_RANGE, "mvcc: required revision has been compacted")
         if revision > self.revision:
             raise _Refused(OUT_OF_RANGE, "mvcc: required revision is a future revision")
+        before = self.state_bytes()
         self.compacted = revision
+        if self.rules is not None:
+            self.reserve_left = min(self.reserve_left + before - self.state_bytes(), self.rules.reserve_bytes)
         return t.CompactResult(self.revision)
+
+    # ---- rules -----------------------------------------------------------------------------------------------
+
+    def _set_rules(self, rules: t.SetRules) -> t.SetQuotaResult:
+        self.quota = rules.quota_bytes
+        if self.rules is None or not self._is_full() or self.reserve_left > rules.reserve_bytes:
+            self.reserve_left = rules.reserve_bytes
+        self.rules = rules
+        return t.SetQuotaResult(self.revision, self.state_bytes())
+
+    def _ops_max(self) -> int:
+        return OPS_MAX if self.rules is None else max(self.rules.txn_ops_max, OPS_OF_LOCKS)
+
+    def _is_full(self) -> bool:
+        return 0 < self.quota <= self.state_bytes()
+
+    def _expect_space(self, command: t.Command, puts: list[t.Put]) -> int:
+        """Returns what a command that would execute ``puts`` takes from the reserve."""
+        if (
+            not any(isinstance(each, t.Put | t.LeaseGrant) for each in _everything(command))
+            or not self._is_full()
+        ):
+            return 0
+        full = _Refused(RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
+        if self.rules is None or isinstance(command, t.LeaseGrant):
+            raise full
+        taken = 0
+        for put in puts:
+            old = self.at(put.key, self.revision)
+            taken += len(put.key) + len(old.value if put.ignore_value and old else put.value) + RECORD_BYTES
+        others = [put.key for put in puts if put.key != b"compact_rev_key"]
+        is_new = any(self.at(key, self.revision) is None for key in others)
+        if is_new or taken > (self.reserve_left // 16 if others else self.reserve_left):
+            raise full
+        return taken
+
+    def _drop_expired(self) -> None:
+        if self.rules is None or not self._is_full():
+            return
+        kept, expired = self.rules.kept_revisions, self.rules.expired_revision
+        revision = self.revision - kept if kept else min(expired, self.revision)
+        if revision > 1 and revision > self.compacted:
+            self._compact(revision)
 
     # ---- leases ----------------------------------------------------------------------------------------------
 
     def _grant(self, command: t.LeaseGrant) -> t.LeaseGrantResult:
-        self._expect_space(command)
+        self._expect_space(command, [])
         if command.ttl_s > TTL_MAX_S:
             raise _Refused(OUT_OF_RANGE, "too large lease TTL")
         if command.id in self.leases:
@@ -305,7 +362,7 @@ def _flat(plan: Plan) -> Iterator[Any]:
             yield each
 
 
-def _expect_well_formed(operation: Any, ops_max: int = OPS_MAX) -> None:
+def _expect_well_formed(operation: Any, ops_max: int) -> None:
     if operation is None:
         raise _Refused(INVALID_ARGUMENT, "key not found")
     if isinstance(operation, t.Txn):

@@ -28,6 +28,7 @@ QUIET: Mapping[str, Any] = {
     "fifo": True,
     "streams_carry": False,
     "clients": 1,
+    "rules": 0.0,
     "unary_clients": 0,
     "calm": 0.0,
     "restored": False,

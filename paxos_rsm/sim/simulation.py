@@ -75,6 +75,7 @@ class Simulation:
         self.executions = Executions(self.workload)
         if isinstance(self.workload, KvWorkload):
             self.workload.has_users = self.world.users > 0
+            self.workload.has_rules = self.world.rules > 0
             self.workload.clock = lambda: stage.now
             self.workload.units_per_s = 1000 / self.world.replica.tick_ms * min(self.world.tick_units)
         self._healed_in_ticks = 0

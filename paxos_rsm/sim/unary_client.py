@@ -7,6 +7,7 @@ So each command must be executed at most once, and not at all if the server refu
 from typing import Any
 
 from paxos_rsm.errors import ResourceExhausted, UnknownOutcome
+from paxos_rsm.machines.base import Caller
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.network import Network
@@ -16,6 +17,8 @@ from paxos_rsm.sim.world import TICK_UNITS
 
 COMMANDS_MAX = 3
 """Maximum number of commands that arrive at a server at once, and so share a frame."""
+SERVER = Caller("", 1, is_relayed=True)
+"""The caller of a server's own commands."""
 
 
 class _Call:
@@ -26,6 +29,8 @@ class _Call:
         self._server = server
         self._life = server.life
         self.command = command
+        self.caller: Caller | None = None
+        """Set for the commands that a server sends by itself."""
         self.called_at = called_at
         self.is_answered = False
         self.error: BaseException | None = None
@@ -97,13 +102,19 @@ class UnaryClient:
                 self._call(server)
 
     def _call(self, server: SimServer) -> None:
-        calls = [
-            _Call(self, server, self._command(), self._stage.now)
-            for _ in range(self._random.randint(1, COMMANDS_MAX))
-        ]
+        calls = [self._draw(server) for _ in range(self._random.randint(1, COMMANDS_MAX))]
         self._calls += calls
         self._awaited += calls
         server.call(self._send, server, calls)
+
+    def _draw(self, server: SimServer) -> _Call:
+        workload, share = self._executions.workload, self._network.world.rules
+        if share and isinstance(workload, KvWorkload) and self._random.random() < share:
+            self._made += 1
+            call = _Call(self, server, workload.rules(self._random, self.number, self._made), self._stage.now)
+            call.caller = SERVER
+            return call
+        return _Call(self, server, self._command(), self._stage.now)
 
     def _command(self) -> bytes:
         """Draws a command that no other one equals, because it writes a unique value."""
@@ -117,7 +128,7 @@ class UnaryClient:
         workload = self._executions.workload
         access = workload.access if isinstance(workload, KvWorkload) and workload.has_users else None
         for call in calls:
-            caller = access.caller(self._random) if access is not None else None
+            caller = call.caller or (access.caller(self._random) if access is not None else None)
             try:
                 server.own_sessions.send(call.command, call, caller)
             except ResourceExhausted as error:

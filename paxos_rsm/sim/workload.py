@@ -8,6 +8,7 @@ from paxos_rsm.codec.kv import KvCodec, decode_command, encode_command, encode_r
 from paxos_rsm.key_ranges import ALL_FROM
 from paxos_rsm.machines.base import Caller, StateMachine, Timeout
 from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
     Compact,
     Compare,
@@ -19,6 +20,7 @@ from paxos_rsm.machines.kv.types import (
     LeaseRevoke,
     Put,
     Range,
+    SetRules,
     Txn,
 )
 from paxos_rsm.sim.access_reference import AccessReference
@@ -75,6 +77,8 @@ class KvWorkload:
         self.access = AccessReference(self._reference)
         self.has_users = False
         """Whether commands have users, who change permissions."""
+        self.has_rules = False
+        """Whether servers set rules, so that the store gets full and some transactions are too large."""
         self._armed: dict[int, tuple[int, int, int]] = {}
         """By lease: its time, its last arming, and when the first server executed that."""
         self.clock: Callable[[], int] = lambda: 0
@@ -97,6 +101,9 @@ class KvWorkload:
         """Draws a command. More than half of them are puts, and all values are unique."""
         key, value = self._key(rnd), b"%d/%d" % (client, number)
         draw = rnd.random()
+        if self.has_rules and rnd.random() < 0.1:
+            large = Txn(success=(Range(key), Range(key), Range(key), Put(key, value)))
+            return encode_command(large if draw < 0.5 else Put(COMPACTOR_KEY, value))
         if draw < 0.55:
             lease = rnd.randint(1, LEASES) if draw < 0.15 else 0
             return encode_command(Put(key, value, lease, prev_kv=draw < 0.1))
@@ -116,6 +123,14 @@ class KvWorkload:
         if draw < 0.98:
             return encode_command(Range(key, ALL_FROM))
         return encode_command(Compact(max(1, self._revision - rnd.randint(0, 20))))
+
+    def rules(self, rnd: Random, client: int, number: int) -> bytes:
+        """Draws rules, which no others equal. A quota takes some dozens of versions, and a reserve a few more."""
+        quota_bytes = rnd.choice((5_000, 10_000, 20_000, 1_000_000)) + client
+        retention = rnd.choice(
+            ((0, 0), (rnd.randint(1, 40), 0), (0, max(0, self._revision - rnd.randint(0, 20))))
+        )
+        return encode_command(SetRules(quota_bytes, 6_000 + number, rnd.choice((1, 3, 4, 128)), *retention))
 
     def _of_a_lease(self, rnd: Random, draw: float) -> LeaseGrant | LeaseKeepAlive | LeaseRevoke:
         lease = rnd.randint(1, LEASES)

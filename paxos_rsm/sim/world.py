@@ -167,6 +167,9 @@ class World:
     unary_clients: Annotated[int, 0, 20] = 0
     """Number of further clients, which make unary calls."""
 
+    rules: Share = 0.0
+    """Share of the unary calls by which a server sets the rules of the store: quota, reserve, retention."""
+
     @classmethod
     def draw(cls, rnd: Random) -> "World":
         servers = rnd.choice((1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7))
@@ -280,7 +283,8 @@ class World:
 
     def with_unary_clients(self, rnd: Random) -> "World":
         """Returns this world with or without clients that make unary calls, drawn from ``rnd``."""
-        return replace(self, unary_clients=rnd.choice((0, 0, 0, 1, 2)))
+        clients = rnd.choice((0, 0, 0, 1, 2))
+        return replace(self, unary_clients=clients, rules=rnd.choice((0.0, 0.0, 0.1)) if clients else 0.0)
 
     def settings_at_start(self, rnd: Random) -> Settings:
         """Returns the settings for a start of a server."""

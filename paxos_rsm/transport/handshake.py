@@ -44,12 +44,12 @@ from paxos_rsm.structs import frozen, mutable
 PROTOCOL_VERSIONS = (1,)
 """Versions of the peer protocol that this code supports."""
 
-LEVEL = 5
+LEVEL = 6
 """Extensions of the protocol that this code supports. Each level includes those below it. Level 1: the message
 StateDigest, and the command that sets the quota of the key-value store. Level 2: users of frames, and access control.
 Level 3: TimerRequest and TimerReply. Level 4: alarms that people set. Level 5: rules that make the commands of objects
-independent of the process, and the marks of twins in time-outs. A server uses an extension only if all servers
-concerned support it."""
+independent of the process, and the marks of twins in time-outs. Level 6: the command that sets the rules of the
+key-value store. A server uses an extension only if all servers concerned support it."""
 
 LEVEL_OF: Mapping[type, int] = MappingProxyType(
     {StateDigest: 1, TimerRequest: 3, TimerReply: 3, ReplaceMember: 5, BeginStrict: 5}
@@ -97,6 +97,8 @@ class Hello:
     """Number of the last durable record of its log."""
     heard_records: Mapping[NodeId, int] = field(default_factory=dict)
     """The highest such number that each peer has reported to it; the transport sets it."""
+    level_min: int = 0
+    """The level that a peer needs to execute this server's log. It is not sent."""
 
 
 class Reason(IntEnum):
@@ -284,6 +286,13 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
             f"{mine.member.name!r} speaks {_listed(mine.versions)}: upgrade the older of the two, first to a "
             "release that speaks both",
             False,
+        )
+    if theirs.level < mine.level_min:
+        return Refusal(
+            Reason.VERSION,
+            f"{who} runs an earlier release (protocol level {theirs.level}) than the cluster's log needs (level "
+            f"{mine.level_min}), so its state would differ: upgrade paxos-rsm there, and start it again",
+            True,
         )
     if member.member_id == mine.member.member_id:
         return Refusal(

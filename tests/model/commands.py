@@ -12,6 +12,7 @@ from random import Random
 from hypothesis import strategies as st
 
 from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
     Compact,
     Compare,
@@ -23,6 +24,7 @@ from paxos_rsm.machines.kv.types import (
     Put,
     Range,
     SetQuota,
+    SetRules,
     Txn,
 )
 
@@ -144,6 +146,23 @@ def renewal(random):
 def quota(random):
     """A version counts for some hundred bytes."""
     return SetQuota(random.choice([0, 0, 0, 1, 1500, 3000, 6000, 12_000]))
+
+
+def rules(random):
+    """The reserves allow no overwriting at all, only the compactor's, or a few others, too."""
+    return SetRules(
+        random.choice([0, 1, 1500, 1500, 3000, 6000]),
+        random.choice([0, 700, 5500, 12_000]),
+        random.choice([1, 3, 4, 128, 1000]),
+        random.choice([0, 0, 0, 1, 4]),
+        random.choice([0, 0, 2, 5, 1000]),
+    )
+
+
+def compactor(random):
+    """Returns the transaction with which Kubernetes begins a compaction."""
+    is_mine = Compare(COMPACTOR_KEY, operand=random.randrange(3))
+    return Txn((is_mine,), (Put(COMPACTOR_KEY, b"7"),), (Range(COMPACTOR_KEY),))
 
 
 # ---- for Hypothesis ------------------------------------------------------------------------------------------

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 
 from paxos_rsm.codec.kv import KvCodec, encode_command, encode_result, response_from_bytes, result_to_pb
-from paxos_rsm.machines.base import Position, Timeout, Timer
+from paxos_rsm.machines.base import Caller, Position, Timeout, Timer
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import (
     BAD_COMMAND,
@@ -21,6 +21,7 @@ from paxos_rsm.machines.kv.types import (
     LeaseKeepAliveResult,
     Put,
     Range,
+    SetRules,
 )
 from paxos_rsm.machines.kv.validation import is_read_only
 from paxos_rsm.sim.kv_reference import KvReference, Lease
@@ -65,6 +66,14 @@ class MachineBesideModel:
         for command, result, answer in zip(frame, results, expected, strict=True):
             same(result, answer, command)
         self.take_timers([lease for lease in armed if lease in self.model.leases])
+
+    def set_rules(self, rules: SetRules):
+        """Sets rules, as only a server can."""
+        self.slot += 1
+        frame, at = [encode_command(rules)], Position(self.slot, 0)
+        assert self.machine.apply_batch(frame, at) == [BAD_COMMAND]
+        (result,) = self.machine.apply_as(Caller("", 1, is_relayed=True), frame, at)
+        same(result, self.model.execute(rules), rules)
 
     def take_timers(self, armed):
         """Checks the new timers: one for each lease that was granted or renewed, in the order of the last change."""
@@ -134,6 +143,10 @@ class MachineBesideModel:
         assert self.machine.compacted_revision == self.model.compacted
         assert self.machine.lease_ids() == sorted(self.model.leases)
         assert self.machine.quota_bytes == self.model.quota
+        assert (self.machine.rules, self.machine._store.reserve_left) == (
+            self.model.rules,
+            self.model.reserve_left,
+        )
         assert self.machine.state_bytes == self.model.state_bytes()
         assert self.machine.is_over_quota == (0 < self.model.quota <= self.model.state_bytes())
         require_invariants(self.machine._store)
@@ -198,7 +211,7 @@ def same_changes(machine, model, first_revision, records_max):
 BAD_BYTES = [b"", b"\x00", b"\xff" * 7, b"\x12\x05\x0a\x09", b"\x3a\x02"]
 SINGLE = (
     *(commands.put, commands.delete, commands.txn, commands.range_, commands.compaction, commands.quota),
-    *(commands.grant, commands.renewal, commands.revocation),
+    *(commands.grant, commands.renewal, commands.revocation, commands.compactor),
 )
 FRAME = *[commands.put] * 4, commands.delete, commands.txn, commands.txn, commands.grant, commands.revocation
 
@@ -212,6 +225,7 @@ KINDS = (
     ("execute", lambda rnd: several([commands.plain_put], rnd, 2, 6)),
     # Commands of one frame must give the same results as separate ones.
     ("execute", lambda rnd: several(FRAME, rnd, 2, 5)),
+    ("set_rules", lambda rnd: [commands.rules(rnd)]),
     ("query", lambda rnd: [commands.txn(rnd)]),
     ("query", lambda rnd: [commands.range_(rnd)]),
     ("garbage", lambda rnd: [rnd.choice(BAD_BYTES)]),

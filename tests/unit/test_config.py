@@ -93,7 +93,7 @@ def test_every_option_can_be_set_from_every_source(tmp_path):
     words = {"auto_compaction_mode": "revision", "auto_compaction_retention": "0"}
     words["auth_token"] = "jwt,sign-method=HS256,priv-key=Secret,ttl=1m"
     # The settings of the store stay unchanged, because the example names another state machine.
-    tuning = words | {"quota_backend_bytes": 0}
+    tuning = words | {"quota_backend_bytes": 0, "max_txn_ops": 128}
     tuning |= {o.field: o.default + 1 for o in OPTIONS if o.tuning and o.field not in tuning}
     wanted = ServerConfig(**examples, tuning=Tuning(**tuning))
     values = examples | tuning
@@ -236,6 +236,7 @@ def test_invalid_flags_are_named():
             {"auto_compaction_mode": "revision", "auto_compaction_retention": "10m"},
             ["--auto-compaction-retention 10m", "--auto-compaction-mode is revision"],
         ),
+        ({"machine": "m:C", "max_txn_ops": 5}, ["--max-txn-ops", "--machine names another"]),
         ({"machine": "m:C", "quota_backend_bytes": 5}, ["--quota-backend-bytes", "--machine names another"]),
         (
             {"machine": "m:C", "auto_compaction_retention": "1"},

@@ -4,6 +4,9 @@
 - *periodic* keeps what was written in the given number of latest milliseconds. It notes the revision ten times an hour,
   or ten times a period if that is shorter. Once an hour, or a period, it compacts at the revision noted a period
   before. A new leader first compacts after a whole period.
+
+A full store does not wait for these times (``SetRules``). Followers note revisions, too, so a new leader knows at once
+which ones have expired.
 """
 
 import re
@@ -63,27 +66,32 @@ class AutoCompaction:
     """Milliseconds between calls of :meth:`observe`. More frequent calls do no harm."""
 
     def forget(self) -> None:
-        """Forgets the revisions noted so far. Call it when this server stops being the leader."""
-        self._notes.clear()
+        """Forgets when the next compaction is due. Call it when this server stops being the leader."""
         self._next_ms = None
+
+    @property
+    def kept_revisions(self) -> int:
+        """The retention if it is a number of revisions, otherwise 0."""
+        return self._retention if self._mode is CompactionMode.REVISION else 0
+
+    def note(self, now_ms: int, revision: int) -> int:
+        """Notes the revision if that is due. Returns the latest revision noted at least a period ago, or 0."""
+        if self._mode is CompactionMode.REVISION:
+            return 0
+        if not self._notes or now_ms - self._notes[-1][0] >= self.interval_ms:
+            self._notes.append((now_ms, revision))
+        while len(self._notes) > 1 and self._notes[1][0] <= now_ms - self._retention:
+            self._notes.popleft()
+        return self._notes[0][1] if self._notes[0][0] <= now_ms - self._retention else 0
 
     def observe(self, now_ms: int, revision: int, compacted_revision: int) -> int | None:
         """Returns the revision at which to compact now, or None. ``now_ms`` is from any monotonic clock."""
         if self._next_ms is None:
             wait_ms = self._every_ms if self._mode is CompactionMode.REVISION else self._retention
             self._next_ms = now_ms + wait_ms
-        if self._mode is CompactionMode.PERIODIC and (
-            not self._notes or now_ms - self._notes[-1][0] >= self.interval_ms
-        ):
-            self._notes.append((now_ms, revision))
+        noted = self.note(now_ms, revision)
         if now_ms < self._next_ms:
             return None
         self._next_ms = now_ms + self._every_ms
-        at = revision - self._retention if self._mode is CompactionMode.REVISION else self._noted(now_ms)
+        at = revision - self._retention if self._mode is CompactionMode.REVISION else noted
         return at if at > max(compacted_revision, 1) else None
-
-    def _noted(self, now_ms: int) -> int:
-        """Returns the latest revision noted at least a period ago, or 0, and drops older notes."""
-        while len(self._notes) > 1 and self._notes[1][0] <= now_ms - self._retention:
-            self._notes.popleft()
-        return self._notes[0][1] if self._notes[0][0] <= now_ms - self._retention else 0

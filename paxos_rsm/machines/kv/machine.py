@@ -19,6 +19,7 @@ from paxos_rsm.machines.kv.large_range import LargeRange, LargeTxn
 from paxos_rsm.machines.kv.leases import Lease
 from paxos_rsm.machines.kv.permission_checks import lease_refusal, refusal
 from paxos_rsm.machines.kv.records import Record
+from paxos_rsm.machines.kv.reserve import bytes_from_reserve
 from paxos_rsm.machines.kv.running_hash import RunningHash
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.txn import begin_txn, execute_txn
@@ -34,7 +35,7 @@ from paxos_rsm.machines.kv.types import (
     Txn,
     TxnResult,
 )
-from paxos_rsm.machines.kv.validation import check, is_read_only, needs_room
+from paxos_rsm.machines.kv.validation import LOCK_OPS, TXN_OPS_MAX, check, is_read_only, needs_room
 from paxos_rsm.machines.kv.view import StoreView
 from paxos_rsm.machines.slices import SliceReader, Slices
 
@@ -53,8 +54,11 @@ NOBODY = Caller("", 0)
 class CommandCodec(Protocol):
     """Converts between bytes and commands or results. The servers use the one in ``paxos_rsm.codec.kv``."""
 
-    def decode(self, data: bytes) -> Command | KvError:
-        """Returns the command in ``data``, or the error that is its result. Never raises."""
+    def decode(self, data: bytes, txn_ops_max: int = ...) -> Command | KvError:
+        """Returns the command in ``data``, or the error that is its result. Never raises.
+
+        A transaction above the limit may be cut short, but stays above it.
+        """
 
     def encode_result(self, result: Result) -> bytes:
         """Returns the bytes of a result."""
@@ -87,6 +91,8 @@ class KeyValueMachine:
         """Users, roles and permissions. Callers must not change it."""
         self._settings_hash = b""
         """Hash of :attr:`access` and :attr:`alarms`. Empty if there are none."""
+        self._ops_max = TXN_OPS_MAX
+        """:attr:`txn_ops_max`, or what locks need if that is more."""
 
     @property
     def revision(self) -> int:
@@ -114,8 +120,19 @@ class KeyValueMachine:
 
     @property
     def is_over_quota(self) -> bool:
-        """Whether puts are refused with NO_SPACE."""
+        """Whether puts are refused with NO_SPACE, except for those that the reserve allows."""
         return self._store.room <= 0
+
+    @property
+    def rules(self) -> t.SetRules | None:
+        """The latest rules. None until the log has set any."""
+        return self._store.rules
+
+    @property
+    def txn_ops_max(self) -> int:
+        """Maximum number of operations in a transaction: see ``validation.py``."""
+        rules = self._store.rules
+        return TXN_OPS_MAX if rules is None else rules.txn_ops_max
 
     def __len__(self) -> int:
         return len(self._store)
@@ -167,10 +184,12 @@ class KeyValueMachine:
             store.tidy(TIDY_RECORDS + len(commands))
         results: list[Result] = []
         for data in commands:
-            command = decode(data)
+            command = decode(data, self._ops_max)
             # A put that cannot fail any check is by far the most common command.
             if type(command) is Put and command[0] and not (command[4] or command[5]) and store.room > 0:
                 results.append(put(command))
+                if store.room <= 0:
+                    self._drop_expired()
             elif isinstance(command, KvError):
                 results.append(command)
             else:
@@ -183,7 +202,7 @@ class KeyValueMachine:
         self._store.tidy(TIDY_RECORDS + len(commands))
         results: list[Result] = []
         for data in commands:
-            command = decode(data)
+            command = decode(data, self._ops_max)
             results.append(
                 command if isinstance(command, KvError) else self.execute(command, caller, at.slot)
             )
@@ -191,11 +210,12 @@ class KeyValueMachine:
 
     def execute(self, command: Command, caller: Caller | None = None, slot: int = 0) -> Result:
         """Executes one command from the log. Without a caller, no permission is checked."""
-        error = check(command)
+        error = check(command, self._ops_max)
         if error is not None:
             return error
         store = self._store
-        if store.room <= 0 and needs_room(command):
+        needs_reserve = store.room <= 0 and needs_room(command)
+        if needs_reserve and store.rules is None:
             return t.NO_SPACE
         if caller is not None:
             error = self.refusal(caller, command, slot)
@@ -203,6 +223,29 @@ class KeyValueMachine:
                 return error
         if self.alarms and (error := self._alarm_refusal(command)) is not None:
             return error
+        # The reserve comes after the permissions, because its answer tells whether keys exist.
+        result = self._run_on_reserve(command) if needs_reserve else self._run(command, caller)
+        if store.room <= 0:
+            self._drop_expired()
+        return result
+
+    def _run_on_reserve(self, command: Command) -> Result:
+        taken_bytes = bytes_from_reserve(self._store, command)
+        if taken_bytes is None:
+            return t.NO_SPACE
+        result = self._run(command, None)
+        if not isinstance(result, KvError):
+            self._store.reserve_left -= taken_bytes
+        return result
+
+    def _drop_expired(self) -> None:
+        """Compacts the history that is beyond the retention. Call it whenever a change leaves the store full."""
+        revision = self._store.expired_revision
+        if revision > max(self._store.compacted_revision, 1):
+            self._run(t.Compact(revision), None)
+
+    def _run(self, command: Command, caller: Caller | None) -> Result:
+        store = self._store
         match command:  # frequent ones come first
             case Put():
                 return store.put(command)
@@ -233,13 +276,17 @@ class KeyValueMachine:
             case t.SetQuota(quota_bytes):
                 store.set_quota(quota_bytes)
                 return t.SetQuotaResult(store.revision, store.state_bytes)
+            case t.SetRules() if caller is not None and caller.is_server:
+                store.set_rules(command)
+                self._ops_max = max(self.txn_ops_max, LOCK_OPS)
+                return t.SetQuotaResult(store.revision, store.state_bytes)
             case t.SetAlarm() if caller is not None and caller.is_relayed:
                 self.alarms = (
                     (self.alarms | {command[:2]}) if command.is_set else (self.alarms - {command[:2]})
                 )
                 self._hash_settings()
                 return AccessResult(store.revision)
-            case t.SetAlarm():
+            case t.SetAlarm() | t.SetRules():
                 return t.BAD_COMMAND
         return self._change_access(command, caller)
 
@@ -306,28 +353,34 @@ class KeyValueMachine:
             lease, armed = store.leases.get(timer), marked & ~FOR_TWIN
             if lease is not None and lease.armed == armed:
                 store.revoke(timer)
+        if store.room <= 0:
+            self._drop_expired()
 
     # ---- queries -----------------------------------------------------------------------------------------
 
     def query_refusal(self, caller: Caller, request: bytes) -> bytes | None:
         """Returns the encoded error that refuses this caller a query, or None."""
-        command = self._codec.decode(request)
-        if isinstance(command, KvError) or check(command) is not None:
+        command = self._codec.decode(request, self._ops_max)
+        if isinstance(command, KvError) or check(command, self._ops_max) is not None:
             return None  # the query itself returns the error
         error = self.refusal(caller, command)
         return None if error is None else self._codec.encode_result(error)
 
     def query(self, request: bytes) -> bytes:
         """Answers an encoded Range, or a Txn of Ranges. Any other command gets an encoded KvError."""
-        command = self._codec.decode(request)
+        command = self._codec.decode(request, self._ops_max)
         return self._codec.encode_result(
             command if isinstance(command, KvError) else self.execute_query(command)
         )
 
     def begin_query(self, request: bytes) -> bytes | Iterator[bytes]:
         """Like :meth:`query`, but returns a large answer in parts. Empty parts let the server do other work."""
-        command = self._codec.decode(request)
-        if isinstance(command, KvError) or check(command) is not None or not is_read_only(command):
+        command = self._codec.decode(request, self._ops_max)
+        if (
+            isinstance(command, KvError)
+            or check(command, self._ops_max) is not None
+            or not is_read_only(command)
+        ):
             return self.query(request)
         result = self.begin_read(command)
         if isinstance(result, LargeRange | LargeTxn):
@@ -342,7 +395,7 @@ class KeyValueMachine:
 
     def execute_query(self, command: Command) -> RangeResult | TxnResult | KvError:
         """Answers a Range, or a Txn of Ranges, from the present state. Any other command gets a KvError."""
-        error = check(command)
+        error = check(command, self._ops_max)
         if error is not None:
             return error
         return self.read(command) if is_read_only(command) else t.NOT_A_QUERY
@@ -375,6 +428,7 @@ class KeyValueMachine:
         self._store = store = restored.store
         self._running = RunningHash(store.log.end - restored.uncounted, restored.checksum)
         self.access, self.alarms = restored.access, restored.alarms
+        self._ops_max = max(self.txn_ops_max, LOCK_OPS)
         self._hash_settings()
 
     def tidy(self, records_max: int) -> bool:
@@ -399,4 +453,4 @@ class KeyValueMachine:
         leases = store.leases
         sums = (len(store), len(leases), leases.armings, store.state_bytes, store.quota_bytes)
         hashed = self._running.take(store.log, (store.revision, store.compacted_revision), sums)
-        return hashed + self._settings_hash
+        return hashed + self._settings_hash + store_snapshot.packed_rules(store)

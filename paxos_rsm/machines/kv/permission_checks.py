@@ -16,6 +16,7 @@ from paxos_rsm.machines.kv.types import (
     Put,
     Range,
     SetQuota,
+    SetRules,
     Txn,
 )
 
@@ -55,6 +56,8 @@ def refusal(
             return lease_refusal(access, store, caller, command.id)
         case SetQuota():
             return None if caller.is_server else PERMISSION_DENIED
+        case SetRules():
+            return None  # from a client it is an unknown command, as in earlier versions
         case Compact() if caller.is_server:
             return None
         case Authenticate():

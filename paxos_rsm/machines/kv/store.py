@@ -67,6 +67,7 @@ from paxos_rsm.machines.kv.types import (
     PutResult,
     Range,
     RangeResult,
+    SetRules,
 )
 from paxos_rsm.machines.kv.view import StoreView
 
@@ -114,8 +115,10 @@ class MultiVersionStore:
         "leases",
         "log",
         "quota_bytes",
+        "reserve_left",
         "revision",
         "room",
+        "rules",
     )
 
     deleted_at_once_max = 2_000
@@ -138,7 +141,11 @@ class MultiVersionStore:
         self.quota_bytes = 0
         """The maximum of :attr:`state_bytes`. 0: no limit."""
         self.room = _UNLIMITED
-        """Bytes left in the quota. Puts are refused unless it is above 0, so at most one command makes it negative."""
+        """Bytes left in the quota. Unless it is above 0, puts are refused or use the reserve."""
+        self.rules: SetRules | None = None
+        """The latest rules. None until the log has set any."""
+        self.reserve_left = 0
+        """Bytes left in the reserve above the quota (``reserve.py``)."""
         # The position in the log up to which it is compacted.
         self._tidy_to = 0
         # The result of `old_bytes` for the log up to a position.
@@ -317,6 +324,27 @@ class MultiVersionStore:
         """Sets the maximum size of the state. 0: no limit."""
         self.room += (quota_bytes or _UNLIMITED) - (self.quota_bytes or _UNLIMITED)
         self.quota_bytes = quota_bytes
+
+    def set_rules(self, rules: SetRules) -> None:
+        """Sets the quota and the other rules. New rules for a store that stays full do not refill the reserve."""
+        self.set_quota(rules.quota_bytes)
+        is_refilled = self.room > 0 or self.rules is None
+        self.rules = rules
+        self._refill(rules.reserve_bytes if is_refilled else 0)
+
+    def _refill(self, freed_bytes: int) -> None:
+        if self.rules is not None:
+            self.reserve_left = min(self.reserve_left + freed_bytes, self.rules.reserve_bytes)
+
+    @property
+    def expired_revision(self) -> int:
+        """The revision at which the rules allow a compaction of a full store. 0 or less: none."""
+        rules = self.rules
+        if rules is None:
+            return 0
+        if rules.kept_revisions:
+            return self.revision - rules.kept_revisions
+        return min(rules.expired_revision, self.revision)
 
     # ---- reading -----------------------------------------------------------------------------------------
 
@@ -500,7 +528,9 @@ class MultiVersionStore:
             return FUTURE_REVISION
         self.compacted_revision = revision
         end = self.log.after(revision)
-        self.room += self._freed_between(self._tidy_to, end)
+        freed_bytes = self._freed_between(self._tidy_to, end)
+        self.room += freed_bytes
+        self._refill(freed_bytes)
         self._tidy_to = end
         self._old_bytes, self._old_to = 0, end
         self.tidy(TIDY_RECORDS)

@@ -1,9 +1,10 @@
 """The key-value store as a snapshot. Equal states give equal bytes, even if a server still has records to drop.
 
-The format is MAGIC, HEADER, MORE (not in version 2), the alarms (only in version 5), the access control (in version 4,
-and in version 5 after HAS_ACCESS), a LEASE for each lease, the records at the latest compaction in key order, END, and
-those of the log after it, END. The whole is sealed (see ``slices.py``). Version 4 is only written if there is access
-control, and version 5 if people have set alarms, so that older servers can read the others.
+The format is MAGIC, HEADER, MORE (not in version 2), RULES (in version 6), the alarms (from version 5 on), the access
+control (in version 4, and later after HAS_ACCESS), a LEASE for each lease, the records at the latest compaction in key
+order, END, and those of the log after it, END. The whole is sealed (see ``slices.py``). Version 4 is only written if
+there is access control, version 5 if people have set alarms, and version 6 if the log has set rules, so that older
+servers can read the others.
 """
 
 from collections.abc import Collection, Iterator
@@ -16,7 +17,7 @@ from paxos_rsm.machines.kv.access_snapshot import packed_access, read_access
 from paxos_rsm.machines.kv.leases import Leases
 from paxos_rsm.machines.kv.records import PACKED, Record, packed
 from paxos_rsm.machines.kv.store import MultiVersionStore
-from paxos_rsm.machines.kv.types import Compact
+from paxos_rsm.machines.kv.types import Compact, SetRules
 from paxos_rsm.machines.kv.view import BATCH_RECORDS, StoreView
 from paxos_rsm.machines.slices import SliceReader, Slices, sealed
 
@@ -24,12 +25,14 @@ MAGIC = b"paxos_rsm key-value 3\n"
 MAGIC_2 = b"paxos_rsm key-value 2\n"
 MAGIC_4 = b"paxos_rsm key-value 4\n"
 MAGIC_5 = b"paxos_rsm key-value 5\n"
+MAGIC_6 = b"paxos_rsm key-value 6\n"
 MAGIC_OBJECTS = b"\0objects\n"
 """Begins a snapshot that also has replicated objects (``with_objects.py``)."""
 OBJECTS_MISSING = "the cluster has replicated objects that this server lacks; start it with the same --object"
 HEADER = Struct(">qqQQ")  # revision, compacted revision, armings of leases so far, leases
 # quota_bytes, and the running hash's number of uncounted records and checksum
 MORE = Struct(">QQI")
+RULES = Struct(">QQQQQQ")  # the fields of SetRules, bytes left in the reserve
 ALARM_COUNT = Struct(">I")
 ALARM = Struct(">Qi")  # id of the member, kind
 HAS_ACCESS = Struct(">?")
@@ -91,10 +94,16 @@ def slices_of(content: Restored) -> Slices:
     view, leases = store.view(), store.leases
     packed = packed_access(access)
     magic = MAGIC_4 if packed else MAGIC
-    if alarms:
-        magic, packed = MAGIC_5, packed_alarms(alarms) + HAS_ACCESS.pack(bool(packed)) + packed
-    more = MORE.pack(store.quota_bytes, uncounted, checksum) + packed
+    if alarms or store.rules is not None:
+        magic = MAGIC_5 if store.rules is None else MAGIC_6
+        packed = (packed_alarms(alarms) or ALARM_COUNT.pack(0)) + HAS_ACCESS.pack(bool(packed)) + packed
+    more = MORE.pack(store.quota_bytes, uncounted, checksum) + packed_rules(store) + packed
     return Slices(sealed(_pieces(magic, view, leases.view(), leases.armings, more)), view.close)
+
+
+def packed_rules(store: MultiVersionStore) -> bytes:
+    """Returns the bytes of the rules and of what is left in the reserve. Empty if there are no rules."""
+    return b"" if store.rules is None else RULES.pack(*store.rules, store.reserve_left)
 
 
 def packed_alarms(alarms: Collection[tuple[int, int]]) -> bytes:
@@ -109,15 +118,16 @@ def read(reader: SliceReader) -> Restored:
     magic = reader.read(len(MAGIC))
     if magic.startswith(MAGIC_OBJECTS):
         raise MachineFailed(OBJECTS_MISSING)
-    if magic not in (MAGIC, MAGIC_2, MAGIC_4, MAGIC_5):
+    if magic not in (MAGIC, MAGIC_2, MAGIC_4, MAGIC_5, MAGIC_6):
         raise reader.damaged("it is not one of this version of paxos_rsm")
     revision, compacted, armings, lease_count = HEADER.unpack(reader.read(HEADER.size))
     quota_bytes = uncounted = checksum = 0
     if magic != MAGIC_2:
         quota_bytes, uncounted, checksum = MORE.unpack(reader.read(MORE.size))
+    rules = RULES.unpack(reader.read(RULES.size)) if magic == MAGIC_6 else None
     alarms: frozenset[tuple[int, int]] = frozenset()
     has_access = magic == MAGIC_4
-    if magic == MAGIC_5:
+    if magic in (MAGIC_5, MAGIC_6):
         (count,) = ALARM_COUNT.unpack(reader.read(ALARM_COUNT.size))
         alarms = frozenset([ALARM.unpack(reader.read(ALARM.size)) for _ in range(count)])
         (has_access,) = HAS_ACCESS.unpack(reader.read(HAS_ACCESS.size))
@@ -134,6 +144,8 @@ def read(reader: SliceReader) -> Restored:
     if uncounted > store.change_count:
         raise reader.damaged(f"it has {store.change_count} changes, but {uncounted} are marked as uncounted")
     store.set_quota(quota_bytes)
+    if rules is not None:
+        store.rules, store.reserve_left = SetRules(*rules[:-1]), rules[-1]
     reader.finish()
     return Restored(store, access, uncounted, checksum, alarms)
 

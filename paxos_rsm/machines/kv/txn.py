@@ -71,6 +71,11 @@ def begin_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | LargeTxn | KvEr
     return _error(store, plan) or _begin(store, plan)
 
 
+def planned_puts(store: MultiVersionStore, txn: Txn) -> list[Put]:
+    """Returns the puts that a transaction would execute now."""
+    return [step for step in _leaves(_plan(store, txn)) if isinstance(step, Put)]
+
+
 def _begin(store: MultiVersionStore, plan: _Plan) -> TxnResult | LargeTxn:
     responses: list[Any] = []
     for step in plan.steps:

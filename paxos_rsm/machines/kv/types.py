@@ -176,6 +176,21 @@ class SetQuota(NamedTuple):
     """0: no limit."""
 
 
+class SetRules(NamedTuple):
+    """Sets the quota and the other rules that every server must apply alike. The store keeps the latest ones."""
+
+    quota_bytes: int
+    """0: no limit."""
+    reserve_bytes: int
+    """Size of the reserve above the quota (``reserve.py``)."""
+    txn_ops_max: int
+    """Maximum number of conditions, or of operations in a branch, of a transaction."""
+    kept_revisions: int = 0
+    """Number of latest revisions that a full store keeps. 0: all."""
+    expired_revision: int = 0
+    """A revision that is older than the retention. A full store is compacted there. 0: none."""
+
+
 class SetAlarm(NamedTuple):
     """Sets or ends an alarm in the name of a person."""
 
@@ -198,6 +213,7 @@ Command: TypeAlias = (
     | LeaseRevoke
     | LeaseKeepAlive
     | SetQuota
+    | SetRules
     | SetAlarm
     | AccessCommand
 )
@@ -273,7 +289,7 @@ class LeaseKeepAliveResult(NamedTuple):
 
 
 class SetQuotaResult(NamedTuple):
-    """The quota was set."""
+    """The quota was set, alone or with the other rules."""
 
     revision: int
     state_bytes: int

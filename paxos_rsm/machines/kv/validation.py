@@ -1,4 +1,4 @@
-"""Refuses invalid commands, whatever the state, with the texts and in the order of etcd's own checks.
+"""Refuses invalid commands, whatever the keys, with the texts and in the order of etcd's own checks.
 
 A server checks a unary request before it goes into the log. The state machine checks every command from the log.
 
@@ -36,7 +36,11 @@ from paxos_rsm.machines.kv.types import (
 )
 
 TXN_OPS_MAX = 128
-"""Maximum number of conditions, or of operations in a branch. A nested transaction may use what its parent leaves."""
+"""Maximum number of conditions, or of operations in a branch, until ``SetRules`` sets another one. A nested transaction
+may use what its parent leaves."""
+
+LOCK_OPS = 3
+"""Operations that the transactions of locks and elections need. The state machine allows them under every limit."""
 
 TXN_DEPTH_MAX = 32
 """Maximum depth of nested transactions, below protobuf's own limit."""
@@ -47,10 +51,10 @@ _COMPARE_RESULTS = len(CompareResult)
 _COMPARE_TARGETS = len(CompareTarget)
 
 
-def check(command: Command) -> KvError | None:
+def check(command: Command, txn_ops_max: int = TXN_OPS_MAX) -> KvError | None:
     """Returns the error that refuses the command, or None. The state may still cause another error."""
     if isinstance(command, Txn):
-        error = _check_shape(command, TXN_OPS_MAX, 1)
+        error = _check_shape(command, txn_ops_max, 1)
         if error is None and (_writes(command.success) is None or _writes(command.failure) is None):
             return DUPLICATE_KEY
         return error
@@ -69,7 +73,7 @@ def is_read_only(command: Command | Operation) -> TypeGuard[Range | Txn]:
 
 
 def needs_room(command: Command | Operation) -> bool:
-    """Whether the command is refused at the quota. As in etcd, this is so if any branch of a transaction has a put."""
+    """Whether the quota concerns the command. As in etcd, this is so if any branch of a transaction has a put."""
     if isinstance(command, Txn):
         return any(map(needs_room, command.success)) or any(map(needs_room, command.failure))
     return isinstance(command, Put | LeaseGrant)
@@ -131,7 +135,8 @@ def _writes(branch: tuple[Operation, ...]) -> tuple[set[bytes], list[Span]] | No
             if not puts.isdisjoint(either) or (deletes and any(covers(deletes, span(key)) for key in either)):
                 return None
             puts |= either
-            deletes = joined([*deletes, *success[1], *failure[1]])
+            if success[1] or failure[1]:
+                deletes = joined([*deletes, *success[1], *failure[1]])
     for operation in branch:
         if isinstance(operation, Put):
             if operation.key in puts or (deletes and covers(deletes, span(operation.key))):

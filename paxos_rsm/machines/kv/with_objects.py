@@ -144,7 +144,7 @@ class StoreWithObjects(KeyValueMachine):
             txn, calls = msgspec.msgpack.decode(data, type=tuple[bytes, list[bytes]])
         except msgspec.DecodeError as error:
             return refusal(f"this is no transaction with objects: {error}")
-        command = self._codec.decode(txn)
+        command = self._codec.decode(txn, self._ops_max)
         if not calls or not isinstance(command, Txn):
             return refusal("calls of objects can only be part of a transaction")
         machines: list[ObjectMachine] = []
@@ -157,7 +157,7 @@ class StoreWithObjects(KeyValueMachine):
                 return outdated  # The client repeats the transaction.
             machines.append(machine)
         if (
-            check(command) is not None
+            check(command, self._ops_max) is not None
             or (caller is not None and self.refusal(caller, command, at.slot, is_repeated=True) is not None)
             or not conditions_hold(self._store, command)
         ):

@@ -1,24 +1,25 @@
-"""Regular work for the key-value store: quota, automatic compaction, and freeing memory.
+"""Regular work for the key-value store: its rules, automatic compaction, and freeing memory.
 
-The leader proposes ``SetQuota`` if the quota in the state differs from its settings, and ``Compact`` when automatic
+The leader proposes ``SetRules`` if the rules in the state differ from its settings, and ``Compact`` when automatic
 compaction is due. Two leaders in turn may propose them without harm. Every server frees memory that compactions and
 large deletions have left, while nothing is applied.
 
-Earlier versions answer ``SetQuota`` with an error, so their state would differ. It is only proposed while every member
-is connected and supports it (:data:`QUOTA_LEVEL`). During a rolling upgrade the cluster gets its quota after the last
-server was upgraded. After that no server can go back to an earlier version.
+Earlier versions answer ``SetRules`` with an error, so their state would differ. The first one is only proposed while
+every member is connected and supports it (:data:`RULES_LEVEL`). From then on, servers refuse peers of earlier versions.
+Until then the leader proposes ``SetQuota``, under the same condition (:data:`QUOTA_LEVEL`).
 """
 
 import asyncio
 import logging
-from typing import Any
+from typing import Any, TypeAlias
 
 from paxos_rsm.codec.kv import encode_command
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.machines.kv.autocompaction import AutoCompaction, CompactionMode, parse_retention
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import Compact, KvError, SetQuota
+from paxos_rsm.machines.kv.types import Compact, KvError, SetQuota, SetRules
+from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.identity import SERVER
@@ -27,9 +28,19 @@ log = logging.getLogger(__name__)
 
 LOOK_S = 1.0
 UNSET_LOOK_S = 0.05
-"""Seconds between checks while the quota is not set, as in a new cluster. Data written until then is accepted."""
+"""Seconds between checks while the rules are not set, as in a new cluster. Data written until then is accepted."""
 QUOTA_LEVEL = 1
 """Protocol level (transport/handshake.py) from which servers support SetQuota."""
+RULES_LEVEL = 6
+"""Protocol level from which servers support SetRules."""
+
+RESERVE_PERCENT = 1
+RESERVE_BYTES_MIN = 64 * 1024
+"""Size of the reserve above the quota: a share of the quota, but at least these bytes."""
+
+NO_RULES = SetRules(quota_bytes=0, reserve_bytes=0, txn_ops_max=TXN_OPS_MAX)
+"""What a new store does before the log has set anything."""
+OwnCommand: TypeAlias = SetRules | SetQuota | Compact
 
 TIDY_RECORDS = 1000
 """Records in one step, which takes about a millisecond."""
@@ -44,6 +55,7 @@ class Housekeeping:
         self._machine = machine
         self._own = own
         self._quota_bytes = tuning.quota_bytes
+        self._txn_ops_max = tuning.max_txn_ops
         self._request_bytes_max = tuning.request_bytes_max
         mode = CompactionMode(tuning.auto_compaction_mode)
         retention = parse_retention(mode, tuning.auto_compaction_retention)
@@ -55,6 +67,8 @@ class Housekeeping:
         self._installing = False
         self._applied_slot = -1
         self._was_full = False
+        self._expired_revision = 0
+        """The latest revision that is known to be older than a periodic retention."""
         replica.watch_install(self._install)
 
     def start(self) -> None:
@@ -78,7 +92,8 @@ class Housekeeping:
     # ---- checks ----------------------------------------------------------------------------------------------
 
     def _look(self) -> None:
-        unset = self._machine.quota_bytes != self._quota_bytes
+        machine = self._machine
+        unset = (machine.quota_bytes, machine.txn_ops_max) != (self._quota_bytes, self._txn_ops_max)
         self._timer = self._loop.call_later(UNSET_LOOK_S if unset else LOOK_S, self._look)
         status = self._replica.status()
         if self._installing:
@@ -89,12 +104,15 @@ class Housekeeping:
         old_bytes = self._machine.old_bytes()  # so that no overview has to count millions of versions at once
         if self._machine.is_over_quota != self._was_full:
             self._say_full(old_bytes)
+        now_ms = int(self._loop.time() * 1000)
+        if self._compaction is not None:
+            self._expired_revision = self._compaction.note(now_ms, self._machine.revision)
         if status.role != "leader":
             if self._compaction is not None:
                 self._compaction.forget()
             return
         if self._pending is None or self._pending.done():
-            command = self._due()
+            command = self._due(now_ms)
             if command is not None:
                 self._propose(command)
 
@@ -115,27 +133,50 @@ class Housekeeping:
         else:
             log.info("the store is below its quota again", extra=sizes)
 
-    def _due(self) -> SetQuota | Compact | None:
-        machine = self._machine
-        if machine.quota_bytes != self._quota_bytes and self._replica.network.least_level() >= QUOTA_LEVEL:
-            return SetQuota(self._quota_bytes)
-        if self._compaction is None:
-            return None
-        now_ms = int(self._loop.time() * 1000)
-        revision = self._compaction.observe(now_ms, machine.revision, machine.compacted_revision)
-        return Compact(revision) if revision is not None else None
+    def _rules(self) -> SetRules:
+        """Returns the rules that follow from this server's settings."""
+        if not self._quota_bytes:
+            return NO_RULES._replace(txn_ops_max=self._txn_ops_max)
+        return SetRules(
+            self._quota_bytes,
+            max(self._quota_bytes * RESERVE_PERCENT // 100, RESERVE_BYTES_MIN),
+            self._txn_ops_max,
+            0 if self._compaction is None else self._compaction.kept_revisions,
+            self._expired_revision,
+        )
 
-    def _propose(self, command: SetQuota | Compact) -> None:
+    def _due(self, now_ms: int) -> OwnCommand | None:
+        """Returns the most urgent command: changed settings, a compaction, or a revision that has expired."""
+        machine, level, rules = self._machine, self._replica.network.least_level(), self._rules()
+        present = (machine.rules or NO_RULES)._replace(quota_bytes=machine.quota_bytes)
+        # Once there are rules, all members know them, and a member that is down must not keep them from changing.
+        may_set_rules = machine.rules is not None or level >= RULES_LEVEL
+        if may_set_rules and not _same_settings(present, rules):
+            return rules
+        if machine.quota_bytes != self._quota_bytes and level >= QUOTA_LEVEL:
+            return SetQuota(self._quota_bytes)
+        if self._compaction is not None:
+            revision = self._compaction.observe(now_ms, machine.revision, machine.compacted_revision)
+            if revision is not None:
+                return Compact(revision)
+        frees_versions = max(present.expired_revision, rules.expired_revision) > max(
+            machine.compacted_revision, 1
+        )
+        return rules if may_set_rules and frees_versions and present != rules else None
+
+    def _propose(self, command: OwnCommand) -> None:
+        needs_caller = isinstance(command, SetRules) or self._machine.access.is_enabled
+        before = self._machine.rules
         try:
             pending = self._pending = self._own.submit(
-                encode_command(command), SERVER if self._machine.access.is_enabled else None
+                encode_command(command), SERVER if needs_caller else None
             )
         except PaxosRsmError as error:
             log.debug("put off: %s", error)
             return
-        pending.add_done_callback(lambda done: self._done(command, done))
+        pending.add_done_callback(lambda done: self._done(command, before, done))
 
-    def _done(self, command: SetQuota | Compact, done: "asyncio.Future[Any]") -> None:
+    def _done(self, command: OwnCommand, before: SetRules | None, done: "asyncio.Future[Any]") -> None:
         error = None if done.cancelled() else done.exception()
         if done.cancelled() or error is not None:
             log.info("the outcome of %s is unknown: %s", command, error or "this server stops")
@@ -143,8 +184,11 @@ class Housekeeping:
             log.info("%s failed: %s", command, result.message)
         elif isinstance(command, SetQuota):
             log.info("set the quota", extra={"bytes": command.quota_bytes, "state_bytes": result.state_bytes})
-        else:
+        elif isinstance(command, Compact):
             log.info("compacted by itself", extra={"revision": command.revision})
+        elif before is None or not _same_settings(before, command):
+            limits = {"bytes": command.quota_bytes, "max_txn_ops": command.txn_ops_max}
+            log.info("set the quota", extra={**limits, "state_bytes": result.state_bytes})
 
     def _tidy(self) -> None:
         if self._tidying is not None:
@@ -157,3 +201,8 @@ class Housekeeping:
         self._tidying = None
         if self._replica.status().applied_slot == self._applied_slot:
             self._tidy()
+
+
+def _same_settings(one: SetRules, other: SetRules) -> bool:
+    """Whether two rules differ at most in the expired revision, which moves on with time."""
+    return one._replace(expired_revision=0) == other._replace(expired_revision=0)

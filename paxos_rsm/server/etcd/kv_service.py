@@ -33,6 +33,7 @@ METHODS: dict[str, tuple[int, type[Request]]] = {
 
 class KvService:
     def __init__(self, machine: KeyValueMachine, calls: EtcdCalls) -> None:
+        self._machine = machine
         self._read = machine.read
         self._begin_read = machine.begin_read
         self._calls = calls
@@ -46,8 +47,9 @@ class KvService:
         try:
             request: Command | None = plain_request(field, data)
             if request is None:
-                request = request_from_pb(parse(request_type, data))
-                refusal = check(request)
+                ops_max = self._machine.txn_ops_max
+                request = request_from_pb(parse(request_type, data), ops_max)
+                refusal = check(request, ops_max)
             calls.refuse(refusal, len(data))
         except Exception as error:
             call.fail(*status_of_error(error))

@@ -3,7 +3,7 @@
 import { fromBase64 } from "./bytes.js";
 import { call, reading, stream } from "./server_api.js";
 
-const KEYS_AT_ONCE = 100; // a transaction may have 128 operations
+const KEYS_AT_ONCE = 100; // a transaction may have 128 operations, unless --max-txn-ops is lower
 
 /** Returns the deletions in a range, `{key, range_end}` in base64, as `{key, mod_revision}`, the newest first.
  *
@@ -27,10 +27,20 @@ export async function deletedKeys(range, since, most) {
   const candidates = [...new Set((await deletions(range, since)).map((kv) => kv.key))];
   const found = [];
   for (let at = 0; at < candidates.length && found.length < most; at += KEYS_AT_ONCE) {
-    const some = candidates.slice(at, at + KEYS_AT_ONCE);
-    const reads = some.map((each) => ({ request_range: { ...reading, key: each, count_only: true } }));
-    const { responses } = await call("kv/txn", { success: reads });
-    found.push(...some.filter((_, index) => !responses[index].response_range.count));
+    found.push(...await missing(candidates.slice(at, at + KEYS_AT_ONCE)));
   }
   return found.slice(0, most).map(fromBase64);
+}
+
+/** Returns the keys that do not exist. Splits a transaction that has too many operations. */
+async function missing(keys) {
+  const reads = keys.map((each) => ({ request_range: { ...reading, key: each, count_only: true } }));
+  try {
+    const { responses } = await call("kv/txn", { success: reads });
+    return keys.filter((_, index) => !responses[index].response_range.count);
+  } catch (error) {
+    if (keys.length === 1 || !error.message.includes("too many operations")) throw error;
+    const half = keys.length >> 1;
+    return [...await missing(keys.slice(0, half)), ...await missing(keys.slice(half))];
+  }
 }

@@ -2,6 +2,8 @@
 
 from tests.mutants.mutant import Mutant
 
+WITH_RULES = (("unary_clients", 2), ("rules", 0.1))
+
 STORE = (
     Mutant(
         name="delete-without-revision",
@@ -54,5 +56,77 @@ STORE = (
         """,
         rule="equal logs, equal states",
         why="the order of deletions in a transaction depends on memory addresses",
+    ),
+    Mutant(
+        name="reserve-takes-new-keys",
+        at="machines.kv.reserve:bytes_from_reserve",
+        old="if old is None:",
+        new="if False:",
+        rule="the rules of the store",
+        why="a full store creates keys from its reserve",
+        world=WITH_RULES,
+    ),
+    Mutant(
+        name="reserve-keeps-nothing-back",
+        at="machines.kv.reserve:bytes_from_reserve",
+        old="parts = RESERVE_PARTS",
+        new="parts = 1",
+        rule="the rules of the store",
+        why="other writers empty the reserve, so Kubernetes cannot compact",
+        world=WITH_RULES,
+    ),
+    Mutant(
+        name="reserve-never-runs-out",
+        at="machines.kv.machine:KeyValueMachine._run_on_reserve",
+        old="-= taken_bytes",
+        new="-= 0",
+        rule="the rules of the store",
+        why="overwriting keys makes a full store grow without a bound",
+        world=WITH_RULES,
+    ),
+    Mutant(
+        name="compaction-does-not-refill",
+        at="machines.kv.store:MultiVersionStore.compact",
+        old="self._refill(freed_bytes)",
+        new="pass",
+        rule="the rules of the store",
+        why="the reserve helps only once",
+        world=WITH_RULES,
+    ),
+    Mutant(
+        name="snapshot-refills-the-reserve",
+        at="machines.kv.store_snapshot:read",
+        old="rules[-1]",
+        new="rules[1]",
+        rule="equal logs, equal states",
+        why="a server that has read a snapshot accepts puts that the others refuse",
+        world=WITH_RULES,
+    ),
+    Mutant(
+        name="snapshot-loses-txn-limit",
+        at="machines.kv.machine:KeyValueMachine.restore",
+        old="max(self.txn_ops_max, LOCK_OPS)",
+        new="TXN_OPS_MAX",
+        rule="equal logs, equal states",
+        why="a server that has read a snapshot executes transactions that the others refuse",
+        world=WITH_RULES,
+    ),
+    Mutant(
+        name="full-store-drops-kept-history",
+        at="machines.kv.store:MultiVersionStore.expired_revision",
+        old="self.revision - rules.kept_revisions",
+        new="self.revision",
+        rule="the rules of the store",
+        why="a full store drops versions that are within the retention",
+        world=WITH_RULES,
+    ),
+    Mutant(
+        name="plain-put-drops-nothing",
+        at="machines.kv.machine:KeyValueMachine.apply_batch",
+        old="self._drop_expired()",
+        new="pass",
+        rule="the rules of the store",
+        why="writes stop although versions beyond the retention could go",
+        world=WITH_RULES,
     ),
 )

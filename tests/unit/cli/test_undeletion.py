@@ -5,8 +5,10 @@ import pytest
 from paxos_rsm import Op
 from paxos_rsm.cli import undeletion as module
 from paxos_rsm.cli.undeletion import Outcome, Undeletion
-from paxos_rsm.errors import Unavailable
+from paxos_rsm.config import Tuning
+from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.testing import InProcessCluster
+from tests.unit.server.fakes import until
 
 
 @pytest.fixture
@@ -59,3 +61,19 @@ async def test_a_repeated_run_finds_the_same_deletion_and_writes_the_rest(client
         await undelete(5, fails=True)
     assert await undelete(6) == 300 - 127
     assert await values(client) == before
+
+
+async def test_a_low_limit_of_transactions_stops_neither_an_undeletion_nor_locks():
+    async with InProcessCluster(1, tuning=Tuning(max_txn_ops=1)) as cluster, cluster.client() as client:
+        for key in "abcdefg":
+            await client.put(key, "old")
+        await client.delete(prefix="")
+        await until(lambda: cluster["n1"].machine.txn_ops_max == 1)
+        with pytest.raises(InvalidArgument, match="too many operations"):
+            await client.txn([], [Op.get("a")] * 4)
+        async with Undeletion.between(client, b"", 0, 9) as undeletion:
+            (deletion,) = await undeletion.deletions(with_leases=False)
+            await undeletion.restore(await undeletion.plan(8, 9, overwritten=False, with_leases=False))
+        assert len(deletion.missing) == len(await values(client)) == 7
+        async with client.lock("door"):
+            pass

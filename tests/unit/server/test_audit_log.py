@@ -30,6 +30,7 @@ from paxos_rsm.machines.kv.types import (
     Put,
     Range,
     SetQuota,
+    SetRules,
     Txn,
 )
 from paxos_rsm.server import audit_log
@@ -99,6 +100,7 @@ def test_a_command_is_described_without_secrets():
         ),
         (LeaseKeepAlive(5), None),
         (SetQuota(5), None),
+        (SetRules(5, 1, 128), None),
         (Authenticate("ann", "secret", 3), None),
     ):
         assert described(command) == what

@@ -353,3 +353,12 @@ def test_a_hello_without_a_promise_is_malformed():
     message.ClearField("promised")
     with pytest.raises(MalformedMessage):
         hello_from_pb(message)
+
+
+def test_a_release_that_does_not_know_the_rules_in_the_log_is_told_to_upgrade():
+    earlier = replace(N2, level=5)
+    assert check_hello(ME, earlier, book(True)) is None
+    assert check_hello(replace(ME, level_min=6), N2, book(True)) is None
+    refusal = check_hello(replace(ME, level_min=6), earlier, book(True))
+    assert (refusal.reason, refusal.fatal) == (Reason.VERSION, True)
+    assert "upgrade paxos-rsm there" in refusal.message

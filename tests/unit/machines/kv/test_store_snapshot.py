@@ -110,7 +110,7 @@ def test_any_other_version_and_what_cannot_be_are_refused(machine):
     for data, reason in (
         (uncounted, "it has 0 changes, but 1 are marked as uncounted"),
         (b"paxos_rsm key-value 1\n" + bytes(200), "not one of this version"),
-        (b"paxos_rsm key-value 6\n" + bytes(200), "not one of this version"),
+        (b"paxos_rsm key-value 7\n" + bytes(200), "not one of this version"),
         (bytes(len(MAGIC) + 200), "not one of this version"),
     ):
         with pytest.raises(MachineFailed, match=reason):

@@ -7,10 +7,11 @@ import pytest
 
 from paxos_rsm.codec.kv import encode_command
 from paxos_rsm.errors import ResourceExhausted
-from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put
+from paxos_rsm.machines.kv.autocompaction import HOUR_MS
+from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, SetRules
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.etcd import housekeeping
-from paxos_rsm.server.etcd.housekeeping import QUOTA_LEVEL, TIDY_RECORDS, Housekeeping
+from paxos_rsm.server.etcd.housekeeping import QUOTA_LEVEL, RULES_LEVEL, TIDY_RECORDS, Housekeeping
 from tests.unit.server.fakes import FakeReplica, config, until
 
 LOOK_S = 0.005
@@ -23,11 +24,13 @@ def short_pauses(monkeypatch):
 
 
 class Stage:
-    def __init__(self, quota_bytes=0, retention="0"):
+    def __init__(self, quota_bytes=0, retention="0", **settings):
         self.replica = FakeReplica()
         machine = self.replica.kv
         self.machine = machine
-        tuning = config(quota_backend_bytes=quota_bytes or -1, auto_compaction_retention=retention).tuning
+        tuning = config(
+            quota_backend_bytes=quota_bytes or -1, auto_compaction_retention=retention, **settings
+        ).tuning
         self.own = OwnSessions(self.replica, tuning)
         self.keeper = Housekeeping(self.replica, machine, self.own, tuning)
         self.keeper.start()
@@ -164,4 +167,43 @@ async def test_nothing_is_done_while_the_state_is_replaced_nor_after_the_end():
     stage.keeper._quota_bytes = 7_000
     await stage.looks()
     assert stage.machine.quota_bytes == 5_000
+    stage.end()
+
+
+async def test_the_rules_begin_when_every_member_knows_them_and_then_change_without_all():
+    stage = Stage(quota_bytes=2**30, max_txn_ops=500)
+    stage.replica.level = RULES_LEVEL - 1
+    await until(lambda: stage.machine.quota_bytes == 2**30)
+    await stage.looks()
+    assert (stage.machine.rules, stage.machine.txn_ops_max) == (None, 128)
+    stage.replica.level = RULES_LEVEL
+    await until(lambda: stage.machine.rules == SetRules(2**30, 2**30 // 100, 500))
+    stage.replica.level = 0  # a member is down
+    stage.keeper._txn_ops_max = 20
+    await until(lambda: stage.machine.txn_ops_max == 20)
+    assert stage.commands == 3
+    stage.end()
+
+
+async def test_a_retention_in_revisions_is_a_rule_and_ends_with_a_leader_that_has_none():
+    stage = Stage(quota_bytes=5_000, retention="7", auto_compaction_mode="revision")
+    await until(lambda: stage.machine.rules is not None)
+    assert stage.machine.rules.kept_revisions == 7
+    stage.keeper._compaction = None
+    await until(lambda: stage.machine.rules.kept_revisions == 0)
+    stage.end()
+
+
+async def test_a_new_leader_makes_room_with_what_it_saw_expire_as_a_follower():
+    stage = Stage(quota_bytes=5_000, retention="1")
+    await until(lambda: stage.machine.rules is not None)
+    stage.replica.role = "follower"
+    while not stage.machine.is_over_quota:
+        stage.machine.execute(Put(b"k", b"v"))
+    stage.keeper._compaction.forget()
+    stage.keeper._compaction._notes.appendleft((int(asyncio.get_running_loop().time() * 1000) - HOUR_MS, 9))
+    stage.replica.role = "leader"
+    await until(lambda: not stage.machine.is_over_quota)
+    await stage.looks()
+    assert (stage.machine.compacted_revision, stage.commands) == (9, 2)
     stage.end()

@@ -2,9 +2,14 @@
 
 import asyncio
 
+import grpc
+import pytest
+
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.errors import LogIOError, ResourceExhausted, SessionExpired, Unavailable, UnknownOutcome
 from paxos_rsm.machines.kv.store import MultiVersionStore
+from paxos_rsm.machines.kv.types import SetRules
+from paxos_rsm.server.identity import SERVER
 from paxos_rsm.varint import length_delimited
 from paxos_rsm.wire.codes import StatusCode as Code
 from tests.unit.server.fakes import CLUSTER, FRAME_BYTES_MAX, MEMBER, until
@@ -62,6 +67,19 @@ async def test_requests_at_the_limits_are_taken(stage):
     await stage.call("KV/Put", request)
     puts = "".join(f" success {{ request_put {{ key: '{number}' }} }}" for number in range(128))
     assert len((await stage.call("KV/Txn" + puts)).responses) == 128
+
+
+async def test_the_limit_of_transactions_is_the_one_that_the_log_has_set(stage):
+    reads, puts = (
+        [f" success {{ request_{kind} {{ key: '{number}' }} }}" for number in range(200)]
+        for kind in ("range", "put")
+    )
+    for limit in (199, 1):
+        stage.machine.execute(SetRules(0, 0, limit), SERVER)
+        for operations in (reads, puts):
+            assert len((await stage.call("KV/Txn" + "".join(operations[:limit]))).responses) == limit
+            with pytest.raises(grpc.RpcError, match="too many operations"):
+                await stage.call("KV/Txn" + "".join(operations[: limit + 1]))
 
 
 # ---- errors, in etcd's words -------------------------------------------------------------------------------

@@ -1,0 +1,32 @@
+"""The reserve above the quota, which lets clients overwrite existing keys in a full store.
+
+A command may take only a part of what is left. So large writes stop first, and writers that never pause cannot empty
+the reserve. The rest is for the compactor of Kubernetes, which must write its key before it compacts. Each compaction
+gives the bytes that it frees back to the reserve.
+"""
+
+from paxos_rsm.machines.kv.records import RECORD_BYTES, VALUE
+from paxos_rsm.machines.kv.store import MultiVersionStore
+from paxos_rsm.machines.kv.txn import planned_puts
+from paxos_rsm.machines.kv.types import Command, Put, Txn
+
+COMPACTOR_KEY = b"compact_rev_key"
+"""The key of Kubernetes' compactor. It may be created, and may take all that is left. Part of the replicated rules."""
+RESERVE_PARTS = 16
+"""Other commands may take one of this many parts of what is left. Part of the replicated rules."""
+
+
+def bytes_from_reserve(store: MultiVersionStore, command: Command) -> int | None:
+    """Returns the bytes that a command takes from the reserve of a full store, or None if it must be refused."""
+    if not isinstance(command, Put | Txn):
+        return None
+    needed, parts = 0, 1
+    for put in planned_puts(store, command) if isinstance(command, Txn) else (command,):
+        old = store.get(put.key)
+        if put.key != COMPACTOR_KEY:
+            if old is None:
+                return None
+            parts = RESERVE_PARTS
+        value = old[VALUE] if put.ignore_value and old is not None else put.value
+        needed += len(put.key) + len(value) + RECORD_BYTES
+    return needed if needed * parts <= store.reserve_left else None
