@@ -93,7 +93,7 @@ def _is_signal_handler(frame: FrameType) -> bool:
 def noticing(run: Callable[[Any, bytes], bytes]) -> Callable[..., bytes]:
     """Returns what executes a command in place, and notices the accidents that the command catches.
 
-    After such an accident, it returns an empty answer, which asks for a repetition. It raises an accident that is fatal.
+    It raises such an accident if it is fatal. Otherwise it returns an empty answer, which asks for a repetition.
     """
     accidents: list[BaseException] = []
 
