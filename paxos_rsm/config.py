@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from paxos_rsm.errors import ConfigError, PaxosRsmError
 from paxos_rsm.etcd_flags import EtcdFlag, Refusal
-from paxos_rsm.setting_sources import Given, Sources, read_sources
+from paxos_rsm.setting_sources import ETCD_FILE_VARIABLE, Given, Sources, read_sources
 from paxos_rsm.setting_values import checked
 from paxos_rsm.settings import (
     ENVIRONMENT_PREFIX,
@@ -51,6 +51,9 @@ __all__ = [
 ]
 
 log = logging.getLogger(__name__)
+
+ETCD_ELECTION_TIMEOUT_MS = 1_000
+"""Default of etcd's --election-timeout, in milliseconds."""
 
 
 class Loaded(NamedTuple):
@@ -124,9 +127,12 @@ def _agrees(option: Option, given: Given, value: Any) -> bool:
 
 
 def _fitted(values: dict[str, Any]) -> Tuning:
-    """Shortens the default tick for a short heartbeat interval, because settings for etcd name no tick."""
-    tick_ms = min(Tuning.tick_ms, values.get("heartbeat_ms", Tuning.heartbeat_ms))
-    return Tuning(**{"tick_ms": tick_ms, **values})
+    """Adapts the defaults of tick and election time-out to a heartbeat interval that they do not allow."""
+    heartbeat_ms = values.get("heartbeat_ms", Tuning.heartbeat_ms)
+    defaults = {"tick_ms": min(Tuning.tick_ms, heartbeat_ms)}
+    if 5 * heartbeat_ms > Tuning.election_timeout_ms:
+        defaults["election_timeout_ms"] = max(ETCD_ELECTION_TIMEOUT_MS, 5 * heartbeat_ms)
+    return Tuning(**defaults | values)
 
 
 def _is_refused(flag: EtcdFlag, value: Any, config: ServerConfig) -> bool:
@@ -151,7 +157,7 @@ def _with_etcd_variables(sources: Sources) -> Loaded:
         given += sources.from_etcd_variables()
         loaded = _merged([*sources.given, *given])
     except ConfigError as error:
-        if earlier is None or not _has_run(earlier.config) or _may_guard(given, earlier.config):
+        if earlier is None or not _has_run(earlier.config) or _may_guard(sources, given, earlier.config):
             raise
         conflict = f"they would stop it ({error})"
     else:
@@ -193,9 +199,11 @@ def _has_run(config: ServerConfig) -> bool:
     return identity is not None and identity.name == config.name
 
 
-def _may_guard(given: list[Given], config: ServerConfig) -> bool:
-    """Whether a server without these values might accept connections that they are meant to refuse."""
+def _may_guard(sources: Sources, given: list[Given], earlier: ServerConfig) -> bool:
+    """Whether the variables may ask for certificates at a port with TLS. If so, a server needs them."""
     values = [(each.setting, each.value) for each in given if isinstance(each.setting, Option)]
-    urls = [*config.listen_client_urls, *config.listen_peer_urls, *config.listen_http_urls]
+    urls = [*earlier.listen_client_urls, *earlier.listen_peer_urls, *earlier.listen_http_urls]
     urls += (str(value) for option, value in values if option.flag.startswith("listen-"))
-    return any(option.tls for option, _ in values) and "https://" in ",".join(urls).lower()
+    urls += (value for name, (value, _) in sources.etcd_variables.items() if "_LISTEN_" in name)
+    may_ask = ETCD_FILE_VARIABLE in sources.etcd_variables or any(option.tls for option, _ in values)
+    return may_ask and "https://" in ",".join(urls).lower()

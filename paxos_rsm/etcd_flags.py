@@ -84,11 +84,11 @@ WITHOUT_EFFECT = {
     "corrupt-check-time compact-hash-check-time experimental-initial-corrupt-check? "
     "experimental-compact-hash-check-enabled?": "servers always check their files and compare their states",
     "experimental-enable-lease-checkpoint? experimental-enable-lease-checkpoint-persist?": (
-        "leases have no checkpoints to configure"
+        "leases have no checkpoints"
     ),
     "feature-gates": "the gates switch parts of etcd; servers always check their files and compare their states",
     "pre-vote? initial-election-tick-advance?": "elections always begin with a pre-vote and depose no healthy leader",
-    "strict-reconfig-check? max-learners": "changes of members have fixed rules",
+    "strict-reconfig-check? max-learners": "changes of members are always checked, and allow one learner",
     "force-new-cluster?": "it counts only on the command line, with --yes",
     "downgrade-check-time next-cluster-version-compatible?": "members agree on a protocol level when they connect",
     "raft-read-timeout raft-write-timeout grpc-keepalive-min-time socket-reuse-address? socket-reuse-port?": (

@@ -74,7 +74,7 @@ class Sources:
         """Returns the values of etcd's variables, after those of the file that they name. Raises ConfigError."""
         variables, named = dict(self.etcd_variables), Sources(warnings=self.warnings)
         if file := variables.pop(ETCD_FILE_VARIABLE, None):
-            named.read_file(Path(unquoted(file[0])).expanduser())
+            named._read_table_file(Path(unquoted(file[0])).expanduser())
         given = [_of_etcd(_BY_ETCD_VARIABLE[name], *each) for name, each in variables.items()]
         return [*named.given, *_without_unstarted(given)]
 

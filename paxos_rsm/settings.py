@@ -641,7 +641,8 @@ class ServerConfig:
                     f"{flag} is for the key-value store, and --machine names another: leave it out"
                 )
         self._validate_tls()
-        _check_reachable("--advertise-client-urls", self.client_urls)
+        if not self.advertise_client_urls:  # commands for etcd often advertise 0.0.0.0; the log warns of it
+            _check_reachable("--advertise-client-urls", self.client_urls)
         if len(self.initial_advertise_peer_urls) > 1:
             raise ConfigError("--initial-advertise-peer-urls names more than one URL; a member has one")
         self._validate_cluster()
@@ -688,7 +689,8 @@ class ServerConfig:
             raise ConfigError(
                 f"--initial-cluster names {', '.join(members)}, but not this member, --name {self.name}"
             )
-        _check_reachable("--initial-advertise-peer-urls", (self.peer_url,))
+        if len(members) > 1 or not self.initial_advertise_peer_urls:
+            _check_reachable("--initial-advertise-peer-urls", (self.peer_url,))
         advertised = [url.rstrip("/") for url in self.initial_advertise_peer_urls]
         if advertised and advertised != [members[self.name]]:
             raise ConfigError(

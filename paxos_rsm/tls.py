@@ -471,24 +471,28 @@ def covers(certificate: Mapping[str, Any], host: str) -> bool:
     return host in patterns or f"*.{host.partition('.')[2]}" in patterns
 
 
-def own_certificate(tls: Tls) -> Mapping[str, Any]:
+def own_certificate(tls: Tls, is_client: bool = False) -> Mapping[str, Any]:
     """Returns the certificate in ``cert_file`` in the form of ``SSLObject.getpeercert``.
 
-    Raises ConfigError if a server cannot use it. The standard library decodes only a peer's certificate, so this is a
-    handshake with ourselves.
+    Raises ConfigError if a server, or with ``is_client`` a client, cannot use it. The standard library decodes only a
+    peer's certificate, so this is a handshake with ourselves.
     """
-    server = Tls(cert_file=tls.cert_file, key_file=tls.key_file).for_server()
-    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    client.check_hostname = False
-    client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    client.load_verify_locations(tls.cert_file)
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = client.wrap_bio(to_client, to_server), server.wrap_bio(to_server, to_client, server_side=True)
+    own = Tls(cert_file=tls.cert_file, key_file=tls.key_file, insecure_skip_verify=is_client)
+    shown = own.for_client() if is_client else own.for_server()
+    judge = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_client else ssl.PROTOCOL_TLS_CLIENT)
+    judge.check_hostname, judge.verify_mode = False, ssl.CERT_REQUIRED
+    judge.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    judge.load_verify_locations(tls.cert_file)
+    if is_client:
+        judge.load_cert_chain(tls.cert_file, tls.key_file or None)
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = judge.wrap_bio(back, there, is_client), shown.wrap_bio(there, back, not is_client)
     try:
         for _ in range(3):
             for end in ends:
                 with suppress(ssl.SSLWantReadError):
                     end.do_handshake()
     except ssl.SSLCertVerificationError as error:
-        raise ConfigError(f"no client will accept {tls.cert_file}: {error.verify_message}") from None
+        other = "server" if is_client else "client"
+        raise ConfigError(f"no {other} will accept {tls.cert_file}: {error.verify_message}") from None
     return ends[0].getpeercert() or {}

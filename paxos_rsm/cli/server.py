@@ -17,6 +17,7 @@ from paxos_rsm.cli.etcd_options import EtcdCommand, by_flag, show_versions
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import SectionOption, UserPath, option, subcommand
 from paxos_rsm.cli.service import as_owner, repair_config, warn
+from paxos_rsm.cli.variables import misspelled_for_etcd
 from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
 from paxos_rsm.errors import ConfigError, DirectoryLocked
 from paxos_rsm.settings import IDENTITY
@@ -141,6 +142,8 @@ def server(
     for each in OPTIONS:
         if flags.get(each.field) == "":  # the variable of a script may be unset
             warn(f"--{each.flag} is empty and has no effect")
+    for sentence in misspelled_for_etcd(os.environ):
+        warn(sentence)
     if force_new_cluster:
         config = repair_config(by_flag(flags), config_file, needs_data=True)
     else:

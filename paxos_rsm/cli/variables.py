@@ -1,4 +1,4 @@
-"""Warns of environment variables that have our prefix and no effect."""
+"""Warns of environment variables that have our prefix, or etcd's, and no effect."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -37,6 +37,18 @@ def without_effect(root: click.Group, given: Iterable[str], *, name_all: bool) -
             yield f"the variable {PREFIX}{name} has no effect; {PREFIX}{right} has"
         elif name_all and not prefix:  # `lock` and `watch` set variables for the programs that they run
             yield f"the variable {PREFIX}{name} has no effect"
+
+
+def misspelled_for_etcd(given: Iterable[str]) -> Iterator[str]:
+    """Yields a sentence for each variable that resembles one of etcd's server. Clients of etcd have many others."""
+    from paxos_rsm.etcd_flags import VARIABLE_PREFIX  # only servers need them
+    from paxos_rsm.setting_sources import ETCD_VARIABLES
+
+    known = {name.removeprefix(VARIABLE_PREFIX) for name in ETCD_VARIABLES}
+    names = {name.removeprefix(VARIABLE_PREFIX) for name in given if name.startswith(VARIABLE_PREFIX)}
+    for name in sorted(names - known):
+        if not SET_BY_OTHERS.fullmatch(name) and (right := nearest(name, known, LIKENESS)):
+            yield f"the variable {VARIABLE_PREFIX}{name} has no effect; did you mean {VARIABLE_PREFIX}{right}?"
 
 
 def _variables(command: click.Command, prefix: str) -> Iterator[str]:

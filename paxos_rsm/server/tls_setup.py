@@ -14,6 +14,7 @@ from typing import Any
 from paxos_rsm.addresses import is_loopback, is_secure, socket_path
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.settings import UNSPECIFIED_HOSTS
 from paxos_rsm.tls import Tls, covers, names_of, own_certificate, revocation_lists
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
@@ -162,6 +163,13 @@ def _warnings(config: ServerConfig) -> Iterator[str]:
             f"clients reach this member at {','.join(config.client_urls)}, so only from this machine: set "
             "--listen-client-urls for others"
         )
+    for flag, urls in (
+        ("advertise-client", config.client_urls),
+        ("initial-advertise-peer", [config.peer_url]),
+    ):
+        for url in urls:
+            if host_of(url) in UNSPECIFIED_HOSTS:
+                yield f"other machines cannot connect to {url}: give the address of this server with --{flag}-urls"
     for key_file in {
         config.key_file or config.cert_file,
         config.peer_key_file or config.peer_cert_file,
@@ -226,8 +234,9 @@ async def watch_certificates(
     while watched:
         for file, (key_file, hosts) in watched.items():
             tls = Tls(cert_file=_path(file), key_file=_path(key_file))
+            is_client = file not in (config.cert_file, config.peer_cert_file)
             try:
-                certificate = await asyncio.to_thread(own_certificate, tls)  # takes 10 ms
+                certificate = await asyncio.to_thread(own_certificate, tls, is_client)  # takes 10 ms
             except ConfigError as error:
                 if told.get(file) != -1:
                     log.error("%s", error)

@@ -54,6 +54,11 @@ def test_variables_of_etcd_count():
     assert not said
 
 
+def test_values_that_only_the_defaults_of_etcd_allow():
+    config, _ = loaded(ETCD_HEARTBEAT_INTERVAL="150", ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL="0s")
+    assert (config.tuning.election_timeout_ms, config.tuning.watch_progress_notify_ms) == (1_000, 600_000)
+
+
 def test_ours_win_and_contradictions_are_named(folder):
     config, said = loaded(
         {"log_level": "debug"},
@@ -157,6 +162,8 @@ def test_a_slip_in_one_variable_does_not_turn_off_the_check_of_certificates(fold
     flags = {"listen_client_urls": "https://127.0.0.1:2379", "cert_file": "server.pem"}
     with pytest.raises(ConfigError, match="ETCD_ELECTION_TIMEOUT"):
         loaded(flags, ETCD_TRUSTED_CA_FILE="ca.pem", ETCD_ELECTION_TIMEOUT="soon")
+    with pytest.raises(ConfigError, match="cannot read"):
+        loaded(flags, ETCD_CONFIG_FILE="missing.yml")
 
 
 # ---- YAML --------------------------------------------------------------------------------------------------

@@ -322,3 +322,9 @@ def test_a_certificate_that_no_client_would_accept(authority):
         own_certificate(authority.server("old", days=EXPIRED_DAYS))
     with pytest.raises(ConfigError, match="purpose"):
         own_certificate(authority.client())
+
+
+def test_our_own_certificate_as_a_client(authority):
+    assert common_name(own_certificate(authority.client(), is_client=True)) == "app"
+    with pytest.raises(ConfigError, match=r"no server will accept .* expired"):
+        own_certificate(authority.client("former", days=EXPIRED_DAYS), is_client=True)

@@ -1,7 +1,7 @@
 """Variables with our prefix that have no effect."""
 
 from paxos_rsm.cli.app import cli
-from paxos_rsm.cli.variables import without_effect
+from paxos_rsm.cli.variables import misspelled_for_etcd, without_effect
 
 RIGHT = [
     "PAXOS_RSM_ENDPOINTS",
@@ -34,3 +34,17 @@ def test_a_server_names_every_variable_without_effect():
     given = [*RIGHT, "PAXOS_RSM_FOLDER"]
     assert list(without_effect(cli, given, name_all=False)) == []
     assert list(without_effect(cli, given, name_all=True)) == ["the variable PAXOS_RSM_FOLDER has no effect"]
+
+
+def test_a_misspelled_variable_of_etcd_is_named():
+    given = [
+        "ETCD_DATADIR",
+        "ETCD_NAME",
+        "ETCD_ENDPOINTS",
+        "ETCD_PORT",
+        "ETCD_METRICS_SERVICE_HOST",
+        "DATADIR",
+    ]
+    assert list(misspelled_for_etcd(given)) == [
+        "the variable ETCD_DATADIR has no effect; did you mean ETCD_DATA_DIR?"
+    ]

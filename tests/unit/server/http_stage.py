@@ -52,7 +52,7 @@ class HttpStage:
 
 
 @asynccontextmanager
-async def http_stage(*, leader=True, origins=frozenset(), hosts=()):
+async def http_stage(*, leader=True, origins=frozenset(), hosts=(), has_gateway=True):
     async with staged(leader=leader, request_bytes_max=REQUEST_BYTES_MAX) as stage:
         monitoring = Monitoring(stage.etcd.maintenance, Metrics, overview)
         server = HttpServer(
@@ -61,6 +61,7 @@ async def http_stage(*, leader=True, origins=frozenset(), hosts=()):
             partial(InnerChannel, stage.server),
             REQUEST_BYTES_MAX,
             Intake(1 << 20, 1 << 20),
+            has_gateway,
         )
         with PortHolder() as ports:
             port, metrics_port = ports.take(2)

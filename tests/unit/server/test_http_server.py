@@ -36,3 +36,11 @@ async def test_a_name_that_the_server_does_not_have_is_refused():
 async def test_a_port_that_is_taken_is_a_sentence(http):
     with pytest.raises(ConfigError, match=r"cannot listen for HTTP on .* --listen-http-urls"):
         await http.server.listen([f"http://127.0.0.1:{http.port}"])
+
+
+async def test_the_json_api_can_be_turned_off():
+    async with http_stage(has_gateway=False) as http:
+        assert (await http.said(LAST % b"/version")).startswith(OK)
+        answer = await http.said(b"POST /v3/kv/range HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}")
+        assert answer.startswith(b"HTTP/1.1 404 ")
+        assert b"--enable-grpc-gateway" in answer

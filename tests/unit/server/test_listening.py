@@ -7,7 +7,7 @@ import socket
 
 import pytest
 from h2.connection import H2Connection
-from h2.events import DataReceived, StreamEnded
+from h2.events import DataReceived, PingReceived, StreamEnded
 
 from paxos_rsm import system
 from paxos_rsm.config import ServerConfig
@@ -110,3 +110,23 @@ async def test_the_log_warns_once_until_it_is_over(monkeypatch, caplog):
     assert said == [0, 0, 1, 1, 1, 2, 2, 3]
     assert "run out" in caplog.messages[0]
     assert "enough" in caplog.messages[1]
+
+
+async def test_a_client_learns_the_limit_of_streams_and_gets_pings(port):
+    urls = (f"http://127.0.0.1:{port}",)
+    server = client_server(
+        ServerConfig(listen_client_urls=urls, max_concurrent_streams=7, keepalive_interval_ms=1), ECHO
+    )
+    await server.start()
+    client = H2Connection()
+    client.initiate_connection()
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    writer.write(client.data_to_send())
+    async with asyncio.timeout(9):  # the default interval is longer
+        while not any(
+            isinstance(each, PingReceived) for each in client.receive_data(await reader.read(4096))
+        ):
+            assert not reader.at_eof()
+    assert client.remote_settings.max_concurrent_streams == 7
+    writer.close()
+    await server.stop(0)

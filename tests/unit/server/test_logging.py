@@ -7,6 +7,7 @@ import logging
 
 import pytest
 
+from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.logging import LEVELS, configure_logging, waiting_for
 
 
@@ -90,3 +91,16 @@ async def test_a_slow_step_of_the_start_says_what_it_waits_for(caplog, monkeypat
         while not caplog.messages:  # noqa: ASYNC110
             await asyncio.sleep(0)
     assert caplog.messages == ["not serving yet: waiting for a member"]
+
+
+def test_the_log_goes_to_each_output_and_follows_a_rotation(stream, tmp_path, capsys):
+    file, log = tmp_path / "server.log", logging.getLogger("paxos_rsm.server")
+    configure_logging("info", "text", outputs=["default", "stderr", "stdout", str(file)])
+    log.info("first")
+    rotated = file.rename(tmp_path / "server.log.1")
+    log.info("second")
+    logging.getLogger().handlers[-1].close()
+    assert [text.count("msg=") for text in capsys.readouterr()] == [2, 2]
+    assert (rotated.read_text().split()[-1], file.read_text().split()[-1]) == ("msg=first", "msg=second")
+    with pytest.raises(ConfigError, match=r"cannot write the log to .* --log-outputs"):
+        configure_logging("info", "text", outputs=[str(tmp_path / "missing" / "server.log")])

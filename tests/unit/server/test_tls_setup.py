@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import time
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -11,6 +12,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server import tls_setup
 from paxos_rsm.server.tls_setup import client_tls, log_security, peer_tls, watch_certificates
+from paxos_rsm.tls import common_name
 from tests.certificates import EXPIRED_DAYS, Authority
 from tests.unit.server.fakes import until
 
@@ -195,3 +197,30 @@ async def test_an_expired_revocation_list_and_a_foreign_one_are_announced(author
     foreign, expired = caplog.messages
     assert f"has signed the revocation list of CN=stranger in {file}" in foreign
     assert f"{file} expired on {end:%Y-%m-%d}" in expired
+
+
+def test_a_cluster_of_one_may_advertise_every_address_with_a_warning(caplog):
+    peer = "http://0.0.0.0:2380"
+    config = ServerConfig(advertise_client_urls=("http://0.0.0.0:2379",), initial_advertise_peer_urls=(peer,))
+    config.validate()
+    assert told(config, caplog).count("other machines cannot connect to http://0.0.0.0") == 2
+    with pytest.raises(ConfigError, match="cannot connect"):
+        replace(config, initial_cluster=f"default={peer},n2=http://127.0.0.1:2382").validate()
+
+
+async def test_peers_get_the_certificate_for_outgoing_connections(authority):
+    own = authority.server("outgoing")
+    config = secure(
+        authority, peer_client_cert_file=str(own.cert_file), peer_client_key_file=str(own.key_file)
+    )
+    tls, shown = peer_tls(config), asyncio.Queue()
+
+    def accept(_reader, writer):
+        shown.put_nowait(common_name(writer.get_extra_info("peercert")))
+        writer.close()
+
+    async with await asyncio.start_server(accept, "127.0.0.1", 0, ssl=tls.incoming) as port:
+        _, writer = await asyncio.open_connection(*port.sockets[0].getsockname(), ssl=tls.outgoing)
+        assert common_name(writer.get_extra_info("peercert")) == "server"
+        assert await shown.get() == "outgoing"
+        writer.close()

@@ -96,6 +96,7 @@ async def test_spans_go_to_a_collector(config, monkeypatch, by):
             config,
             distributed_tracing_address=address,
             distributed_tracing_service_name=service,
+            distributed_tracing_instance_id="first",
             distributed_tracing_sampling_rate=1_000_000,
         )
         address, service = config.listen_peer_urls[0], "other"
@@ -110,7 +111,10 @@ async def test_spans_go_to_a_collector(config, monkeypatch, by):
         collector.stop(None)
     (resource,) = received.result(0).resource_spans
     attributes = {each.key: each.value.string_value for each in resource.resource.attributes}
-    assert (attributes["service.name"], attributes["service.instance.id"]) == ("store", "default")
+    assert (attributes["service.name"], attributes["service.instance.id"]) == (
+        "store",
+        "first" if by == "settings" else "default",
+    )
     names = {span.name for span in resource.scope_spans[0].spans}
     assert names >= {"Cluster/MemberList", "Session/Submit"}, "requests of clients that do not trace"
 
