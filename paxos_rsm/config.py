@@ -8,7 +8,6 @@
 import logging
 import os
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -52,6 +51,8 @@ __all__ = [
 
 log = logging.getLogger(__name__)
 
+PEER_FIELDS = ("listen_peer_urls", "initial_advertise_peer_urls", "initial_cluster")
+"""Settings that have the peer URL of a server."""
 ETCD_ELECTION_TIMEOUT_MS = 1_000
 """Default of etcd's --election-timeout, in milliseconds."""
 
@@ -149,25 +150,43 @@ def _with_etcd_variables(sources: Sources) -> Loaded:
 
     Earlier releases ignored these variables, so their units and containers may have some that are meant for an etcd.
     """
-    earlier = None
-    with suppress(ConfigError):
+    try:
         earlier = _merged(sources.given)
+    except ConfigError:
+        return _merged([*sources.given, *sources.from_etcd_variables()])
     given: list[Given] = []
     try:
         given += sources.from_etcd_variables()
+        if _are_for_another(given, sources.given, earlier.config):
+            return _without_variables(sources, earlier, "they name another member, directory and peer URL")
         loaded = _merged([*sources.given, *given])
     except ConfigError as error:
-        if earlier is None or not _has_run(earlier.config) or _may_guard(sources, given, earlier.config):
+        if not _has_run(earlier.config) or _may_guard(sources, given, earlier.config):
             raise
-        conflict = f"they would stop it ({error})"
-    else:
-        if earlier is None or not (conflict := _conflict(earlier.config, loaded.config)):
-            return loaded
+        return _without_variables(sources, earlier, f"they would stop it: {error}")
+    if conflict := _conflict(earlier.config, loaded.config):
+        return _without_variables(sources, earlier, f"{conflict}. To use them, give --data-dir and --name")
+    return loaded
+
+
+def _without_variables(sources: Sources, earlier: Loaded, reason: str) -> Loaded:
     warning = (
         f"etcd's variables have no effect ({', '.join(sources.etcd_variables)}): this server has its data in "
-        f"{os.path.abspath(earlier.config.directory)}, and {conflict}. To use them, give --data-dir and --name"
+        f"{os.path.abspath(earlier.config.directory)}, and {reason}"
     )
     return Loaded(earlier.config, [*earlier.warnings, warning])
+
+
+def _are_for_another(theirs: list[Given], ours: list[Given], config: ServerConfig) -> bool:
+    """Whether etcd's variables contradict the other sources in everything that identifies a server."""
+    given = {each.setting for each in ours}
+    contradicted = {
+        option.field
+        for each in theirs
+        if isinstance(option := each.setting, Option) and option in given and not option.tuning
+        if not _agrees(option, each, getattr(config, option.field))
+    }
+    return {"name", "data_dir"} <= contradicted and not contradicted.isdisjoint(PEER_FIELDS)
 
 
 def _conflict(earlier: ServerConfig, config: ServerConfig) -> str:

@@ -1,6 +1,7 @@
 """Lets ``paxos-rsm server`` read the command line of etcd: its flags, also with one dash."""
 
 from collections.abc import Iterator, Mapping
+from textwrap import TextWrapper
 from typing import Any
 
 import click
@@ -45,9 +46,11 @@ class EtcdCommand(SectionCommand):
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         super().format_options(ctx, formatter)
+        # click would break lines inside of flags.
+        wrapper = TextWrapper(formatter.width, "  ", "      ", break_long_words=False, break_on_hyphens=False)
         with formatter.section(SECTION):
             for names, effect in summary():
-                formatter.write_text(f"{', '.join(names)}: {effect}.")
+                formatter.write(wrapper.fill(f"{', '.join(names)}: {effect}.") + "\n")
 
 
 def _with_two_dashes(args: list[str], options: Mapping[str, click.Parameter]) -> Iterator[str]:

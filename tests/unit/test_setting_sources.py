@@ -144,6 +144,19 @@ def test_variables_for_another_server_do_not_stop_one_that_has_data(folder, vari
     assert all(name in warning for name in variables)
 
 
+def test_the_variables_of_a_neighbour_do_not_fill_the_gaps_in_our_settings():
+    flags = {"name": "n1", "data_dir": "ours", "listen_peer_urls": PEER}
+    config, (warning,) = loaded(
+        flags,
+        ETCD_NAME="etcd1",
+        ETCD_DATA_DIR="theirs",
+        ETCD_LISTEN_PEER_URLS=OTHER_PEER,
+        ETCD_LISTEN_METRICS_URLS="http://127.0.0.1:2381",
+    )
+    assert config == ServerConfig("n1", "ours")
+    assert "another member" in warning
+
+
 def test_variables_count_at_every_start_of_a_server_that_was_founded_with_them(folder):
     put_data(folder / "data", "db1")
     variables = {"PAXOS_RSM_DATA_DIR": "data", "ETCD_NAME": "db1"}
@@ -201,6 +214,11 @@ def test_the_file_of_etcd(folder, name):
     assert config.peer_cert_allowed_cn == ("member",)
     named = ["'peer-transport-security.auto-tsl'", "environment", "'snapshot-count'"]
     assert [line.split()[0] for line in said] == named
+
+
+def test_the_limit_of_transactions_is_read_from_variables_and_yaml(folder):
+    assert loaded(ETCD_MAX_TXN_OPS="500")[0].tuning.max_txn_ops == 500
+    assert loaded(file=written(folder / "etcd.yml", "max-txn-ops: 600"))[0].tuning.max_txn_ops == 600
 
 
 def test_a_variable_names_the_file_of_etcd(folder):
