@@ -405,7 +405,7 @@ async def test_a_signal_ends_it_in_order(place, clients):
 def here(monkeypatch, caplog):
     """Lets ``run_server`` run in this process, whose log and interpreter stay as they are."""
     for name in ("configure_logging", "tune_process", "show_on_signal"):
-        monkeypatch.setattr(app, name, lambda *_: None)
+        monkeypatch.setattr(app, name, lambda *_, **__: None)
     monkeypatch.setattr(gc, "freeze", lambda: None)
     caplog.set_level(logging.INFO, "paxos_rsm")
 
