@@ -39,6 +39,11 @@ class KVStub(object):
                 request_serializer=paxos__rsm_dot_v1_dot_kv__pb2.RangeRequest.SerializeToString,
                 response_deserializer=paxos__rsm_dot_v1_dot_kv__pb2.RangeResponse.FromString,
                 _registered_method=True)
+        self.RangeStream = channel.unary_stream(
+                '/paxos_rsm.v1.KV/RangeStream',
+                request_serializer=paxos__rsm_dot_v1_dot_kv__pb2.RangeRequest.SerializeToString,
+                response_deserializer=paxos__rsm_dot_v1_dot_kv__pb2.RangeStreamResponse.FromString,
+                _registered_method=True)
         self.Put = channel.unary_unary(
                 '/paxos_rsm.v1.KV/Put',
                 request_serializer=paxos__rsm_dot_v1_dot_kv__pb2.PutRequest.SerializeToString,
@@ -66,6 +71,13 @@ class KVServicer(object):
 
     def Range(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def RangeStream(self, request, context):
+        """The response of Range in chunks, all of one revision. Refuses sort orders and filters on revisions.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -101,6 +113,11 @@ def add_KVServicer_to_server(servicer, server):
                     servicer.Range,
                     request_deserializer=paxos__rsm_dot_v1_dot_kv__pb2.RangeRequest.FromString,
                     response_serializer=paxos__rsm_dot_v1_dot_kv__pb2.RangeResponse.SerializeToString,
+            ),
+            'RangeStream': grpc.unary_stream_rpc_method_handler(
+                    servicer.RangeStream,
+                    request_deserializer=paxos__rsm_dot_v1_dot_kv__pb2.RangeRequest.FromString,
+                    response_serializer=paxos__rsm_dot_v1_dot_kv__pb2.RangeStreamResponse.SerializeToString,
             ),
             'Put': grpc.unary_unary_rpc_method_handler(
                     servicer.Put,
@@ -150,6 +167,33 @@ class KV(object):
             '/paxos_rsm.v1.KV/Range',
             paxos__rsm_dot_v1_dot_kv__pb2.RangeRequest.SerializeToString,
             paxos__rsm_dot_v1_dot_kv__pb2.RangeResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def RangeStream(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/paxos_rsm.v1.KV/RangeStream',
+            paxos__rsm_dot_v1_dot_kv__pb2.RangeRequest.SerializeToString,
+            paxos__rsm_dot_v1_dot_kv__pb2.RangeStreamResponse.FromString,
             options,
             channel_credentials,
             insecure,

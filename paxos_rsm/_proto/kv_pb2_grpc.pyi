@@ -35,6 +35,8 @@ class KVStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> KVAsyncStub: ...
     Range: _grpc.UnaryUnaryMultiCallable[_kv_pb2.RangeRequest, _kv_pb2.RangeResponse]
+    RangeStream: _grpc.UnaryStreamMultiCallable[_kv_pb2.RangeRequest, _kv_pb2.RangeStreamResponse]
+    """The response of Range in chunks, all of one revision. Refuses sort orders and filters on revisions."""
     Put: _grpc.UnaryUnaryMultiCallable[_kv_pb2.PutRequest, _kv_pb2.PutResponse]
     DeleteRange: _grpc.UnaryUnaryMultiCallable[_kv_pb2.DeleteRangeRequest, _kv_pb2.DeleteRangeResponse]
     Txn: _grpc.UnaryUnaryMultiCallable[_kv_pb2.TxnRequest, _kv_pb2.TxnResponse]
@@ -44,6 +46,8 @@ class KVStub:
 class KVAsyncStub(KVStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Range: _aio.UnaryUnaryMultiCallable[_kv_pb2.RangeRequest, _kv_pb2.RangeResponse]  # type: ignore[assignment]
+    RangeStream: _aio.UnaryStreamMultiCallable[_kv_pb2.RangeRequest, _kv_pb2.RangeStreamResponse]  # type: ignore[assignment]
+    """The response of Range in chunks, all of one revision. Refuses sort orders and filters on revisions."""
     Put: _aio.UnaryUnaryMultiCallable[_kv_pb2.PutRequest, _kv_pb2.PutResponse]  # type: ignore[assignment]
     DeleteRange: _aio.UnaryUnaryMultiCallable[_kv_pb2.DeleteRangeRequest, _kv_pb2.DeleteRangeResponse]  # type: ignore[assignment]
     Txn: _aio.UnaryUnaryMultiCallable[_kv_pb2.TxnRequest, _kv_pb2.TxnResponse]  # type: ignore[assignment]
@@ -56,6 +60,14 @@ class KVServicer(metaclass=_abc_1.ABCMeta):
         request: _kv_pb2.RangeRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_kv_pb2.RangeResponse, _abc.Awaitable[_kv_pb2.RangeResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def RangeStream(
+        self,
+        request: _kv_pb2.RangeRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_kv_pb2.RangeStreamResponse], _abc.AsyncIterator[_kv_pb2.RangeStreamResponse]]:
+        """The response of Range in chunks, all of one revision. Refuses sort orders and filters on revisions."""
 
     @_abc_1.abstractmethod
     def Put(

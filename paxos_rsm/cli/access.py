@@ -254,7 +254,7 @@ def _range_of(permission: "access_pb2.Permission") -> bytes:
     if not end:
         return b"\t" + key
     shown = b"\t[%s, %s" % (key, b"<open ended>" if end == ALL_FROM else end + b")")
-    return shown + (b" (prefix %s)" % key if end == prefix_end(key) else b"")
+    return shown + (b" (prefix %s)" % key if key and end == prefix_end(key) else b"")
 
 
 @subcommand("list", role)
@@ -343,7 +343,7 @@ def auth() -> None:
     Examples:
       paxos-rsm user add root
       paxos-rsm auth enable
-      paxos-rsm --user root auth status
+      paxos-rsm auth status
     """
 
 

@@ -232,7 +232,7 @@ def status(settings: Settings, file: Path) -> None:
     """Verify the backup FILE. Shows its hash, revision, number of keys and size.
 
     Only backups of the key-value store have keys and a revision. FILE may also be a backup of etcd. Then the figures
-    are those of etcdutl, which also counts old versions.
+    are those of its etcdutl, which before 3.6 also counts old versions.
 
     Examples:
       paxos-rsm snapshot status backup.db
@@ -244,7 +244,8 @@ def status(settings: Settings, file: Path) -> None:
     with opened(file) as source:
         if is_etcd_backup(source):
             found = check_etcd_backup(source, str(file))
-            _show_status(settings, f"{found.hash:x}", found.revision, found.keys, found.size, {})
+            version: dict[str, object] = {"version": found.version} if found.version else {}
+            _show_status(settings, f"{found.hash:x}", found.revision, found.keys, found.size, version)
             return
         backup = check_backup(source, str(file))
     head = backup.head
@@ -268,7 +269,8 @@ def _show_status(
         print_json({"hash": number, "revision": revision, "totalKey": keys, "totalSize": size, **more})
     elif settings.write_out == "fields":
         shown = {"Hash": number, "Revision": revision, "Keys": keys, "Size": size}
-        print_fields(shown | ({"SHA256": more["sha256"], "Machine": more["machine"]} if more else {}))
+        names = {"sha256": "SHA256", "machine": "Machine"} if "sha256" in more else {"version": "Version"}
+        print_fields(shown | {name: more[key] for key, name in names.items() if key in more})
     elif settings.write_out == "table":
         columns = ("hash", "revision", "total keys", "total size")
         row = (digest, str(revision), "" if keys is None else str(keys), human_bytes(size))

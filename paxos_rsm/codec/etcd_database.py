@@ -8,7 +8,7 @@
     meta         the last compaction, and the position in etcd's log
 
 The buckets ``alarm``, ``cluster``, ``members`` and ``members_removed`` belong to one cluster, so they are written empty
-and not read. All this is the same in etcd 3.4 to 3.6. Later versions add values to ``meta`` and ``cluster`` by
+and not read. All this is the same in etcd 3.4 to 3.7. Later versions add values to ``meta`` and ``cluster`` by
 themselves.
 
 If the servers have replicated objects, these are in a bucket that etcd ignores. So a file of ``etcdctl`` restores the
@@ -46,10 +46,12 @@ DELETED = b"t"
 KEYS, LEASES, ACCESS, USERS, ROLES, META = b"key", b"lease", b"auth", b"authUsers", b"authRoles", b"meta"
 OBJECTS = b"paxos_rsm objects"
 """The slices of a snapshot that come before those of the store, by number."""
-OF_THE_CLUSTER = (b"alarm", b"cluster", b"members", b"members_removed")
+CLUSTER = b"cluster"
+OF_THE_CLUSTER = (b"alarm", CLUSTER, b"members", b"members_removed")
 
 COMPACTIONS = (b"scheduledCompactRev", b"finishedCompactRev")
 ENABLED, ACCESS_REVISION = b"authEnabled", b"authRevision"
+STORAGE_VERSION, CLUSTER_VERSION = b"storageVersion", b"clusterVersion"
 LOG_POSITION = (b"consistent_index", b"term")
 
 Warn: TypeAlias = Callable[[str], object]
@@ -111,6 +113,29 @@ def read_objects(database: Database) -> Iterator[bytes]:
     for items in database.items(OBJECTS):
         for _, piece in items:
             yield piece
+
+
+def storage_version(database: Database) -> str:
+    """Returns the version of a database's format. Only etcd 3.6 and later write one; otherwise it is empty."""
+    return _small(database, META).get(STORAGE_VERSION, b"").decode(errors="replace")
+
+
+def is_of_old_etcd(database: Database) -> bool:
+    """Whether an etcd before 3.6 has written a database. Our servers write no version at all."""
+    return CLUSTER_VERSION in _small(database, CLUSTER) and not storage_version(database)
+
+
+def count_keys(database: Database) -> int:
+    """Returns the number of keys whose last version is no deletion. Raises ValueError if a version is invalid."""
+    keys: set[bytes] = set()
+    try:
+        for items in database.items(KEYS):
+            for name, value in items:
+                change = keys.discard if name[REVISION.size :] == DELETED else keys.add
+                change(kv_pb2.KeyValue.FromString(value).key)
+    except DecodeError as error:
+        raise ValueError(f"a value is not one of etcd's: {error}") from None
+    return len(keys)
 
 
 def revision_of(item: Item) -> int:

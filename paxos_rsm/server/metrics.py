@@ -182,6 +182,16 @@ class Metrics(Collector):
             ("etcd_network_client_grpc_sent_bytes", "Bytes sent to clients.", sent),
         ):
             yield CounterMetricFamily(name, meaning, value)
+        if self._etcd.store is not None:
+            counts = self._etcd.store.counts
+            yield CounterMetricFamily("etcd_mvcc_put", "Puts that this server has applied.", counts.puts)
+            yield CounterMetricFamily(
+                "etcd_mvcc_delete", "Deletions that this server has applied.", counts.deletes
+            )
+            yield CounterMetricFamily("etcd_mvcc_range", "Ranges that this server has read.", counts.ranges)
+            yield CounterMetricFamily(
+                "etcd_mvcc_txn", "Transactions that this server has executed.", counts.txns
+            )
         syncs = HistogramMetricFamily("etcd_disk_wal_fsync_duration_seconds", "Durations of the log's syncs.")
         _add(syncs, [], self._replica.writer.syncs)
         yield syncs

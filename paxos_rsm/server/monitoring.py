@@ -41,7 +41,12 @@ if TYPE_CHECKING:
 READ_TIMEOUT_S = 1.0
 """Seconds after which a linearizable read counts as failed."""
 
-VERSIONS = {"etcdserver": ETCD_VERSION, "etcdcluster": CLUSTER_VERSION, "paxos_rsm": __version__}
+VERSIONS = {
+    "etcdserver": ETCD_VERSION,
+    "etcdcluster": CLUSTER_VERSION,
+    "storage": CLUSTER_VERSION,
+    "paxos_rsm": __version__,
+}
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 ASKER: Any = SimpleNamespace(time_remaining=lambda: READ_TIMEOUT_S, invocation_metadata=tuple)

@@ -8,7 +8,17 @@ from itertools import chain
 from paxos_rsm.codec.bbolt import Database, is_database
 from paxos_rsm.codec.crc32c import BLOCK_BYTES as CRC_BYTES
 from paxos_rsm.codec.crc32c import crc32c
-from paxos_rsm.codec.etcd_database import KEYS, BrokenHistory, Warn, read_objects, read_store, revision_of
+from paxos_rsm.codec.etcd_database import (
+    KEYS,
+    BrokenHistory,
+    Warn,
+    count_keys,
+    is_of_old_etcd,
+    read_objects,
+    read_store,
+    revision_of,
+    storage_version,
+)
 from paxos_rsm.machines.kv.store_snapshot import Restored
 from paxos_rsm.storage.backup_format import (
     BLOCK_BYTES,
@@ -27,8 +37,10 @@ class EtcdBackup:
     hash: int
     revision: int
     keys: int
-    """Number of items in the database, with old versions, leases and users."""
+    """Number of keys. For etcd 3.4 and 3.5, what their tools count: all items, with old versions, leases and users."""
     size: int
+    version: str
+    """Version of the format; empty unless etcd 3.6 or later has written the file."""
 
 
 def is_etcd_backup(file: File) -> bool:
@@ -69,7 +81,9 @@ def check_etcd_backup(file: File, path: str) -> EtcdBackup:
                 data += b"".join(chain.from_iterable(items))
                 while len(data) >= CRC_BYTES:
                     checksum, data = crc32c(data[:CRC_BYTES], checksum), data[CRC_BYTES:]
-        return EtcdBackup(crc32c(data, checksum), revision, keys, database.bytes)
+        if not is_of_old_etcd(database):
+            keys = count_keys(database)
+        return EtcdBackup(crc32c(data, checksum), revision, keys, database.bytes, storage_version(database))
     except ValueError as error:
         raise damaged_backup(path, str(error)) from None
 

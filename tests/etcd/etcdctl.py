@@ -38,7 +38,6 @@ class Etcdctl:
         self._environment = {
             name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL")
         }
-        self._environment["ETCDCTL_API"] = "3"
 
     def at(self, *endpoints: str) -> "Etcdctl":
         """Returns the same command with other endpoints."""

@@ -16,7 +16,9 @@ TIMEOUT_S = 60.0
 # Ids of the cluster and the server, and the ballot. They do not depend on the content of the store.
 DIFFERENT_HEADERS = ("cluster_id", "member_id", "raft_term")
 
-METHOD_OF = {method.input_type.full_name: name for name, method in METHODS.items()}
+METHOD_OF = {
+    method.input_type.full_name: name for name, method in METHODS.items() if name != "KV/RangeStream"
+}
 """By type of request."""
 
 

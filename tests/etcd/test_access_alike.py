@@ -27,8 +27,10 @@ ALL_FROM = r"\000"
 ENDS = {"a": "c", "b": "", "c": ALL_FROM, "d": "c"}
 """Ranges of permissions, by their first key. Each has one end, because we treat several unlike etcd (docs/ETCD.md)."""
 KEYS = list(ENDS)
-OPEN_IN_34 = ("Auth/AuthStatus", "KV/Compact", "Lease/", "Maintenance/Alarm")
-"""Methods that etcd 3.4 lacks, or that need no permission there."""
+OPEN_IN_34 = ("KV/Compact", "Lease/", "Maintenance/Alarm")
+"""Methods that need no permission in etcd 3.4."""
+CHANGED_IN = {"Auth/RoleGet role: 'root'": (3, 6, 0), "Auth/AuthStatus": (3, 7, 0)}
+"""Calls that we answer as etcd does since this version."""
 OPERATIONS = {
     "request_range": "KV/Range",
     "request_put": "KV/Put",
@@ -185,14 +187,15 @@ def test_random_calls_of_different_users_are_answered_alike(
     sides: tuple[Side, Side], tell: Callable[[str], None]
 ) -> None:
     rnd = random.Random(SEED)
-    is_old = etcd_version() < (3, 5, 0)
+    version = etcd_version()
+    is_old = version < (3, 5, 0)
     draw = Draw(rnd, is_old)
     said: dict[str, int] = {}
     history: list[str] = []
     for number in range(CALLS):
         user = rnd.choice(["root"] * 5 + ["ann"] * 4 + ["bob"] * 2 + ["", "" if is_old else "nonsense"])
         line = draw.line()
-        if is_old and line.startswith(OPEN_IN_34):
+        if (is_old and line.startswith(OPEN_IN_34)) or version < CHANGED_IN.get(line, version):
             continue
         theirs, ours = (side.call(line, user) for side in sides)
         history.append(f"{number}: {user or 'nobody'} {line} -> {theirs}")

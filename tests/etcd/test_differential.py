@@ -18,9 +18,10 @@ from paxos_rsm._proto import kv_pb2 as kv
 from paxos_rsm._proto import lease_pb2 as lease
 from paxos_rsm.codec.kv import encode_command, result_to_pb
 from paxos_rsm.key_ranges import ALL_FROM
-from paxos_rsm.machines.kv.types import Command, DeleteRange, KvError, LeaseRevoke, Put, Txn
+from paxos_rsm.machines.kv.types import Command, DeleteRange, KvError, LeaseRevoke, Put, Range, Txn
 from paxos_rsm.sim.kv_reference import KvReference
 from paxos_rsm.wire.codes import StatusCode
+from tests.etcd.real_etcd import etcd_version
 from tests.etcd.stores import Answer, Store
 from tests.model.commands import (
     COMPACTIONS,
@@ -67,6 +68,14 @@ def survivable(command: Any) -> Any:
     return command
 
 
+def with_values(command: Any) -> Any:
+    """Returns the command without ``keys_only``, with which etcd 3.7 leaves out the leases of keys, too."""
+    if isinstance(command, Txn):
+        success, failure = (tuple(map(with_values, branch)) for branch in command[1:])
+        return Txn(command.compare, success, failure)
+    return command._replace(keys_only=False) if isinstance(command, Range) else command
+
+
 def operations(txn: Txn) -> Iterator[Any]:
     """Yields the operations of both branches and of nested transactions."""
     for each in txn.success + txn.failure:
@@ -105,10 +114,11 @@ class LockStep:
     def __init__(self, theirs: Store, ours: Store) -> None:
         self.theirs, self.ours, self.model = theirs, ours, KvReference()
         self.calls = 0
+        self._omits_leases = etcd_version() >= (3, 7, 0)
 
     def execute(self, command: Command) -> None:
         """Executes a command on all three. Fails if the answers differ."""
-        command = survivable(command)
+        command = survivable(with_values(command) if self._omits_leases else command)
         request = request_of(command)
         theirs, ours = self.theirs.call(request), self.ours.call(request)
         expected = expected_of(self.model, command)

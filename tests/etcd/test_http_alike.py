@@ -97,8 +97,8 @@ def test_monitoring(both: tuple[Http, Http]) -> None:
         assert ours.ask(method, path)[0] == theirs.ask(method, path)[0], path
     versions = [json.loads(http_of.ask("GET", "/version")[1]) for http_of in both]
     assert versions[0].keys() <= versions[1].keys()
-    if etcd_version() >= (3, 5, 0):
-        assert versions[0]["etcdcluster"] == versions[1]["etcdcluster"]
+    if etcd_version()[:2] == (3, 7):
+        assert all(versions[0][name] == versions[1][name] for name in ("etcdcluster", "storage"))
 
 
 def test_metrics_of_the_same_name_have_the_same_type(both: tuple[Http, Http]) -> None:

@@ -60,10 +60,10 @@ def test_a_full_store_rings_the_alarm_and_stops_by_itself_when_there_is_room(
     taken = fill(ctl, "a")
     tell(f"a quota of {QUOTA_BYTES} bytes takes {taken} values of {len(VALUE)} bytes")
     assert QUOTA_BYTES // (len(VALUE) + 400) - 1 <= taken <= QUOTA_BYTES // len(VALUE) + 1
-    alarms = sorted(ctl("alarm", "list"))
-    assert alarms == sorted(f"memberID:{each} alarm:NOSPACE " for each in ids(ctl))
+    alarms = sorted(line.split() for line in ctl("alarm", "list"))  # the spaces depend on its version
+    assert alarms == sorted([f"memberID:{each}", "alarm:NOSPACE"] for each in ids(ctl))
     for status in ctl.json("endpoint", "status"):
-        assert sorted(status["Status"]["errors"]) == alarms
+        assert sorted(each.split() for each in status["Status"]["errors"]) == alarms
         assert status["Status"]["dbSizeInUse"] >= QUOTA_BYTES
     # Reads still work, and so do deletions.
     assert ctl("get", "first", "--print-value-only") == ["x"]

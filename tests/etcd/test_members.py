@@ -48,7 +48,7 @@ def test_etcdctl_grows_a_cluster_moves_its_leader_and_shrinks_it(growing: LocalC
     # Adds a voter. It prints the settings for the new server.
     two = growing.add("n2")
     lines = ctl("member", "add", "n2", f"--peer-urls={two.peer_url}")
-    assert "added to cluster" in lines[0] or "added as learner to cluster" in lines[0]
+    assert "added to cluster" in lines[0]
     assert 'ETCD_NAME="n2"' in lines
     initial = {f"n1={growing['n1'].peer_url}", f"n2={two.peer_url}"}
     (printed,) = [line for line in lines if line.startswith("ETCD_INITIAL_CLUSTER=")]

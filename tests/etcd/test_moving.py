@@ -89,7 +89,7 @@ def test_everything_moves_to_us_and_back(tmp_path: Path) -> None:
         revisions = range(12, 55, 6)
         expected = seen(theirs, revisions)
     status = json.loads(said("snapshot", "status", str(backup), "-w", "json"))
-    assert status == {name: checked(backup)[name] for name in ("hash", "revision", "totalKey", "totalSize")}
+    assert status == {name: value for name, value in checked(backup).items() if value != ""}
 
     with our_servers(backup) as ours:
         assert seen(ours, revisions) == expected

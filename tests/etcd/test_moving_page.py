@@ -35,7 +35,6 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
         (programs / name).symlink_to(shutil.which(str(path)) or "")
     one = Terminal(tmp_path, dial_timeout="1m", command_timeout="1m")
     one.environment["PATH"] = f"{programs}:{one.environment['PATH']}"
-    one.environment["ETCDCTL_API"] = "3"
     yield one
     one.close()
 

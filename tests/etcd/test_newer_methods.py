@@ -36,15 +36,20 @@ def test_hashes_have_the_same_limits(stores: tuple[Store, Store]) -> None:
 
 
 def test_methods_of_35(stores: tuple[Store, Store]) -> None:
-    versions = ("", "3", "3.5", "3.6.0", "v3.4", "3.4-x", "3.3.0-rc.1+x", "3.3.0-")
+    versions = ("", "3", "3.7", "3.8.0", "v3.4", "3.4-x", "3.3.0-rc.1+x", "3.3.0-")
     for line in (
         "Auth/AuthStatus",
-        "Maintenance/Downgrade action: CANCEL",
         "Maintenance/Downgrade action: ENABLE version: '2.3'",
         *(f"Maintenance/Downgrade version: '{version}'" for version in versions),
     ):
         theirs, ours = (store.call(line) for store in stores)
         assert theirs == ours if etcd_version() >= (3, 5, 0) else theirs.code == "UNIMPLEMENTED", line
+
+
+def test_cancelling_a_downgrade_succeeds(stores: tuple[Store, Store]) -> None:
+    theirs, ours = (store.call("Maintenance/Downgrade action: CANCEL") for store in stores)
+    assert ours.message.version == "3.7"
+    assert (theirs.code == "OK") == (etcd_version() >= (3, 6, 0))
 
 
 def test_a_watch_from_a_negative_revision_is_refused(stores: tuple[Store, Store]) -> None:

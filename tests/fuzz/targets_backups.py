@@ -76,6 +76,7 @@ TARGETS = (
             "codec.etcd_database:_access",
             "codec.etcd_database:_leases",
             "codec.etcd_database:_record",
+            "codec.etcd_database:count_keys",
             "codec.etcd_database:read_objects",
             "codec.etcd_database:read_store",
             "codec.etcd_database:revision_of",

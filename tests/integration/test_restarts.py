@@ -14,6 +14,7 @@ from tests.integration.waiting import TIMEOUT_S, eventually, status_of
 
 WITH_CONTENT = {
     "KV/Range": "KV/Range key: 'primary' serializable: true",
+    "KV/RangeStream": "KV/RangeStream key: 'primary' serializable: true",
     "KV/Put": "KV/Put key: 'primary' value: 'n3'",
     "KV/DeleteRange": "KV/DeleteRange key: 'primary'",
     "KV/Txn": "KV/Txn success: {request_range: {key: 'primary' serializable: true}}",

@@ -21,7 +21,7 @@ from paxos_rsm.machines.kv.permission_checks import lease_refusal, refusal
 from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.reserve import bytes_from_reserve
 from paxos_rsm.machines.kv.running_hash import RunningHash
-from paxos_rsm.machines.kv.store import MultiVersionStore
+from paxos_rsm.machines.kv.store import MultiVersionStore, OperationCounts
 from paxos_rsm.machines.kv.txn import begin_txn, execute_txn
 from paxos_rsm.machines.kv.types import (
     AccessResult,
@@ -117,6 +117,11 @@ class KeyValueMachine:
     def quota_bytes(self) -> int:
         """The maximum of :attr:`state_bytes`. 0: no limit."""
         return self._store.quota_bytes
+
+    @property
+    def counts(self) -> OperationCounts:
+        """The numbers of operations that this machine has executed. They continue after a restore."""
+        return self._store.counts
 
     @property
     def is_over_quota(self) -> bool:
@@ -391,6 +396,10 @@ class KeyValueMachine:
         """Like :meth:`read`, but returns ranges with many keys unread, to be read in batches."""
         if isinstance(command, Txn):
             return begin_txn(self._store, command)
+        return self.begin_range(command)
+
+    def begin_range(self, command: Range) -> RangeResult | LargeRange | KvError:
+        """Like :meth:`begin_read`, for a range."""
         return self._store.large_range(command) or self._store.range(command)
 
     def execute_query(self, command: Command) -> RangeResult | TxnResult | KvError:
@@ -425,6 +434,7 @@ class KeyValueMachine:
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replaces the whole state, or nothing. Raises MachineFailed if the chunks are damaged."""
         restored = store_snapshot.read(SliceReader(chunks, "the key-value store"))
+        restored.store.counts = self._store.counts
         self._store = store = restored.store
         self._running = RunningHash(store.log.end - restored.uncounted, restored.checksum)
         self.access, self.alarms = restored.access, restored.alarms

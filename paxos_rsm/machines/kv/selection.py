@@ -29,6 +29,11 @@ def is_in_order(command: Range) -> bool:
     return _is_by_key(command) and command[9:] == _UNFILTERED
 
 
+def is_filtered(command: Range) -> bool:
+    """Whether the range has a filter on revisions."""
+    return command[9:] != _UNFILTERED
+
+
 def is_reversed(command: Range) -> bool:
     """Whether the range needs no filter, and its answer has the found records in reversed key order."""
     return command.sort_target == _BY_KEY and command.sort_order == _DESCEND and command[9:] == _UNFILTERED

@@ -70,6 +70,7 @@ from paxos_rsm.machines.kv.types import (
     SetRules,
 )
 from paxos_rsm.machines.kv.view import StoreView
+from paxos_rsm.structs import mutable
 
 # The last fields of a Range without special options, from keys_only on.
 _PLAIN = Range(b"")[7:]
@@ -94,6 +95,17 @@ class _Records(dict[bytes, Record]):
     __slots__ = ()
 
 
+@mutable
+class OperationCounts:
+    """Numbers of executed operations, including those in transactions. For metrics; not part of the state."""
+
+    puts: int = 0
+    deletes: int = 0
+    """As in etcd, each key of a lease that ends counts as one."""
+    ranges: int = 0
+    txns: int = 0
+
+
 class MultiVersionStore:
     """The store. It expects checked commands (see validation.py), and returns errors that depend on the state.
 
@@ -112,6 +124,7 @@ class MultiVersionStore:
         "_tidy_to",
         "_views",
         "compacted_revision",
+        "counts",
         "leases",
         "log",
         "quota_bytes",
@@ -130,6 +143,7 @@ class MultiVersionStore:
         self.compacted_revision = -1
         """Reads below this revision are refused. -1 before the first compaction, as in etcd."""
         self.leases = Leases()
+        self.counts = OperationCounts()
         self._newest: dict[bytes, Record] = _Records()
         self._older: dict[bytes, list[Record]] = {}
         self.log = ChangeLog()
@@ -203,6 +217,7 @@ class MultiVersionStore:
         self._newest[key] = record
         self.room -= len(key) + len(value) + RECORD_BYTES
         log.records.append(record)
+        self.counts.puts += 1
         prev_kv = KeyValue._make(old) if wants_prev and old is not None else None
         return _new(PutResult, (revision, prev_kv))  # type: ignore[return-value]
 
@@ -215,6 +230,7 @@ class MultiVersionStore:
 
     def delete_range(self, command: DeleteRange, revision: int = 0) -> DeleteRangeResult:
         """Deletes the keys of a range. If there are none, the revision stays."""
+        self.counts.deletes += 1
         self._settle(command.key)
         keys = list(self._keys(command.key, command.range_end))
         if not keys:
@@ -282,6 +298,7 @@ class MultiVersionStore:
         if found is None:
             return False
         if keys := found.keys:
+            self.counts.deletes += len(keys)
             self._delete(keys, self.revision + 1)
         self.leases.drop(lease)
         self.room += LEASE_BYTES
@@ -370,6 +387,7 @@ class MultiVersionStore:
 
     def range(self, command: Range) -> RangeResult | KvError:
         """Reads a range at the latest or an older revision."""
+        self.counts.ranges += 1
         key, range_end, _, at = command[:4]
         if self.log.deletion is not None:
             self._settle(key)
@@ -410,6 +428,7 @@ class MultiVersionStore:
             (0 < limit <= LARGE_KEYS and is_reversed(command)) or self._sorted_range(command) is not None
         ):
             return None
+        self.counts.ranges += 1
         at = at if at > 0 else self.revision
         count, view = self._count_at(key, range_end, at), self.view()
         batches = view.range(key, None if range_end == ALL_FROM else range_end, at)

@@ -58,6 +58,7 @@ _MISSING: Record = (b"", 0, 0, 0, b"", 0)
 
 def execute_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | KvError:
     """Executes a transaction that `check` has passed, or refuses it and changes nothing."""
+    store.counts.txns += 1
     plan = _plan(store, txn)
     error = _error(store, plan)
     if error is not None:
@@ -67,6 +68,7 @@ def execute_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | KvError:
 
 def begin_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | LargeTxn | KvError:
     """Like :func:`execute_txn` for a read-only transaction, but returns ranges with many keys unread."""
+    store.counts.txns += 1
     plan = _plan(store, txn)
     return _error(store, plan) or _begin(store, plan)
 

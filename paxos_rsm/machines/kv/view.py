@@ -59,10 +59,15 @@ class StoreView:
         """Yields the records from ``key`` up to ``end`` at ``revision`` in key order. Some batches may be empty."""
         start: bytes | None = key
         while start is not None:
-            self._require_open()
-            keys, start = self._keys(start, end)
-            found = [self._version_at(key, revision) for key in keys]
-            yield [record for record in found if record is not None]
+            records, start = self.batch(start, end, revision)
+            yield records
+
+    def batch(self, start: bytes, end: bytes | None, revision: int) -> tuple[list[Record], bytes | None]:
+        """Returns the first batch of :meth:`range`, and the key at which the next one begins; None at the end."""
+        self._require_open()
+        keys, rest = self._keys(start, end)
+        found = [self._version_at(key, revision) for key in keys]
+        return [record for record in found if record is not None], rest
 
     def _keys(self, start: bytes, end: bytes | None) -> tuple[list[bytes], bytes | None]:
         """Returns the next keys from ``start`` up to ``end``, and where to continue; None at the end."""

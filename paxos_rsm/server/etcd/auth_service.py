@@ -22,6 +22,7 @@ from typing import Any
 from paxos_rsm._proto import access_pb2
 from paxos_rsm._proto import auth_pb2 as pb
 from paxos_rsm.codec.kv import command_from_request, encode_command, permission_to_pb
+from paxos_rsm.key_ranges import ALL_FROM
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access import (
     AUTH_FAILED,
@@ -30,10 +31,11 @@ from paxos_rsm.machines.kv.access import (
     NOT_ENABLED,
     OLD_REVISION,
     ROLE_NOT_FOUND,
+    ROOT,
     USER_NOT_FOUND,
     AccessControl,
 )
-from paxos_rsm.machines.kv.access_commands import Authenticate
+from paxos_rsm.machines.kv.access_commands import Authenticate, Permission, Right
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd import passwords
@@ -47,6 +49,9 @@ ACCESS_LEVEL = 2
 """Protocol level (transport/handshake.py) from which servers support access control."""
 
 TOKEN_BYTES = 24
+
+ALL_KEYS = Permission(Right.READ_WRITE, b"", ALL_FROM)
+"""The permission that RoleGet shows for the role ``root``, whatever was granted to it."""
 
 NO_TOKEN = "access-control-is-off"
 """The answer to a login while access control is off. It is refused once access control is on, and clients log in again.
@@ -163,18 +168,18 @@ class AuthService:
     # ---- reads ---------------------------------------------------------------------------------------------
 
     async def _read(
-        self, call: ServerCall, is_own: Callable[[Caller], bool] = lambda _: False
+        self, call: ServerCall, is_allowed: Callable[[Caller], bool] = lambda _: False
     ) -> AccessControl:
-        """Waits for a read index. Raises StatusError unless the caller is an administrator or ``is_own`` allows it."""
+        """Waits for a read index. Raises StatusError unless the caller is an administrator or ``is_allowed`` holds."""
         await self._calls.read_index(call)
         caller = self._calls.identities.caller(call)
         error = None if caller is None else self._access.may_administer(caller)
-        if caller is not None and error is not None and not is_own(caller):
+        if caller is not None and error is not None and not is_allowed(caller):
             raise status_of(error)
         return self._access
 
     async def AuthStatus(self, _request: pb.AuthStatusRequest, call: ServerCall) -> pb.AuthStatusResponse:
-        access = await self._read(call)
+        access = await self._read(call, lambda _: True)
         header = self._calls.headers.make()
         return pb.AuthStatusResponse(header=header, enabled=access.is_enabled, authRevision=access.revision)
 
@@ -197,6 +202,8 @@ class AuthService:
         permissions = (await self._read(call, has_role)).roles.get(request.role)
         if permissions is None:
             raise status_of(ROLE_NOT_FOUND)
+        if request.role == ROOT:
+            permissions = (ALL_KEYS,)
         return pb.AuthRoleGetResponse(
             header=self._calls.headers.make(), perm=[permission_to_pb(each) for each in permissions]
         )

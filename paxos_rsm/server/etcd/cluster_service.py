@@ -74,8 +74,15 @@ class ClusterService:
         configuration = await self._change(AddMember(member), call)
         # Another client may have removed it since.
         added = _as_pb(configuration.by_member_id(member_id) or member)
-        header = self._calls.headers.make()
-        return pb.MemberAddResponse(header=header, member=added, members=_listed(configuration))
+        response = pb.MemberAddResponse(
+            header=self._calls.headers.make(), member=added, members=_listed(configuration)
+        )
+        if call.path.startswith("/etcdserverpb."):
+            # etcdctl says "added as learner" by this field, and scripts wait for "added to cluster".
+            for each in (response.member, *response.members):
+                if member_id == each.ID:
+                    each.isLearner = request.isLearner
+        return response
 
     async def MemberRemove(self, request: Any, call: ServerCall) -> pb.MemberRemoveResponse:
         return pb.MemberRemoveResponse(**await self._changed(RemoveMember(request.ID), call))

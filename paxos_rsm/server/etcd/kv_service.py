@@ -1,4 +1,4 @@
-"""The KV service: etcd's unary calls, for etcd clients in any language.
+"""The KV service: etcd's calls on keys, for etcd clients in any language.
 
 Requests take one of two ways::
 
@@ -6,22 +6,24 @@ Requests take one of two ways::
     Put, DeleteRange, Txn, ...   check -> one of the server's own sessions -> log -> result after the local apply
 
 The checks before the log are the functions that the state machine uses again later, so both give the same errors. A
-write enters the log as the received bytes behind one tag.
+write enters the log as the received bytes behind one tag. RangeStream begins like Range (``range_stream.py``).
 """
 
 from functools import partial
+from typing import cast
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.codec.kv import Request, plain_request, request_from_pb
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Command, Operation, Range, Txn
 from paxos_rsm.machines.kv.validation import check, is_read_only
-from paxos_rsm.server.etcd.service_calls import EtcdCalls
+from paxos_rsm.server.etcd.range_stream import begin_stream, stream_refusal
+from paxos_rsm.server.etcd.service_calls import EtcdCalls, Read
 from paxos_rsm.server.rpc import parse, status_of_error
 from paxos_rsm.varint import length_delimited
 from paxos_rsm.wire.server_call import Method, ServerCall
 
-# Field in KvCommand and request type of each method.
+# Field in KvCommand and request type of each unary method.
 METHODS: dict[str, tuple[int, type[Request]]] = {
     "Range": (1, pb.RangeRequest),
     "Put": (2, pb.PutRequest),
@@ -36,13 +38,18 @@ class KvService:
         self._machine = machine
         self._read = machine.read
         self._begin_read = machine.begin_read
+        self._begin_stream = partial(begin_stream, machine, calls)
         self._calls = calls
 
     def methods(self) -> dict[str, Method]:
         """Returns all methods, by name."""
-        return {name: Method(partial(self._begin, *each)) for name, each in METHODS.items()}
+        unary = {name: Method(partial(self._begin, *each)) for name, each in METHODS.items()}
+        stream = Method(partial(self._begin, *METHODS["Range"], is_stream=True), gives_stream=True)
+        return unary | {"RangeStream": stream}
 
-    def _begin(self, field: int, request_type: type[Request], call: ServerCall) -> None:
+    def _begin(
+        self, field: int, request_type: type[Request], call: ServerCall, *, is_stream: bool = False
+    ) -> None:
         calls, data, refusal = self._calls, call.request, None
         try:
             request: Command | None = plain_request(field, data)
@@ -50,6 +57,8 @@ class KvService:
                 ops_max = self._machine.txn_ops_max
                 request = request_from_pb(parse(request_type, data), ops_max)
                 refusal = check(request, ops_max)
+                if is_stream and refusal is None:
+                    refusal = stream_refusal(cast(Range, request))
             calls.refuse(refusal, len(data))
         except Exception as error:
             call.fail(*status_of_error(error))
@@ -62,10 +71,11 @@ class KvService:
             calls.change(length_delimited(field, data), call)
             return
         read = self._read if type(request) is Range and not request.range_end else self._begin_read
+        query: Read = (self._begin_stream if is_stream else read, request, call)
         if _is_serializable(request):
-            calls.read_stale((read, request, call))
+            calls.read_stale(query)
         else:
-            calls.read((read, request, call))
+            calls.read(query)
 
 
 def _is_serializable(request: Command | Operation) -> bool:

@@ -40,10 +40,10 @@ from paxos_rsm.storage.backup_format import END, SLICE_HEAD, BackupHead, encode_
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
 
-ETCD_VERSION = "3.5.33"
+ETCD_VERSION = "3.7.1"
 """Version of etcd's API, from which tools choose their requests. Admin.Status has our own version."""
 
-CLUSTER_VERSION = "3.5.0"
+CLUSTER_VERSION = "3.7.0"
 """Version of the cluster, as etcd reports it: without the patch level."""
 
 TARGET_VERSION = re.compile(r"[0-9]+\.[0-9]+(\.[0-9]+([-+][0-9A-Za-z.+-]*)?)?")
@@ -175,7 +175,7 @@ class MaintenanceService:
         return pb.MoveLeaderResponse(header=self._headers.make())
 
     async def Downgrade(self, request: pb.DowngradeRequest, call: ServerCall) -> pb.DowngradeResponse:
-        """Always raises StatusError, with the error that etcd returns in this state."""
+        """Refuses every target version. As in etcd, cancelling succeeds although nothing is in progress."""
         is_cancel = request.action == pb.DowngradeRequest.CANCEL
         if not is_cancel and TARGET_VERSION.fullmatch(request.version) is None:
             raise StatusError(
@@ -183,7 +183,9 @@ class MaintenanceService:
             )
         await self.read_index(call)
         if is_cancel:
-            raise StatusError(StatusCode.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job")
+            return pb.DowngradeResponse(
+                header=self._headers.make(), version=CLUSTER_VERSION.removesuffix(".0")
+            )
         raise StatusError(StatusCode.INVALID_ARGUMENT, "etcdserver: invalid downgrade target version")
 
     # ---- hashes --------------------------------------------------------------------------------------------

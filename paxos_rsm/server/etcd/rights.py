@@ -4,7 +4,8 @@ A server that starts alone has the state of its last stop. As in etcd, clients g
 up with the others once. Only what a server reports about itself (:data:`REPORTS`) does not wait.
 
 :func:`check_call` checks this, and USER and ROOT, before a method runs. Methods without a task do so themselves. As in
-etcd, only logging in needs no user. A test compares the table with the descriptors of all services.
+etcd, only logging in and asking whether that is necessary need no user. A test compares the table with the descriptors
+of all services.
 """
 
 from collections.abc import Callable, Mapping
@@ -41,7 +42,7 @@ def _status(request: bytes) -> Need:
 
 
 RIGHTS: Mapping[str, Mapping[str, Need | Callable[[bytes], Need]]] = {
-    "KV": dict.fromkeys(("Range", "Put", "DeleteRange", "Txn", "Compact"), CHECKED),
+    "KV": dict.fromkeys(("Range", "RangeStream", "Put", "DeleteRange", "Txn", "Compact"), CHECKED),
     "Watch": {"Watch": CHECKED},
     "Lease": dict.fromkeys(
         ("LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases"), CHECKED
@@ -60,10 +61,10 @@ RIGHTS: Mapping[str, Mapping[str, Need | Callable[[bytes], Need]]] = {
         **dict.fromkeys(("Defragment", "Hash", "HashKV", "Snapshot", "MoveLeader", "Downgrade"), ROOT),
     },
     "Auth": {
-        "Authenticate": ANYBODY,
+        **dict.fromkeys(("Authenticate", "AuthStatus"), ANYBODY),
         # These two also tell users about themselves.
         **dict.fromkeys(("UserGet", "RoleGet"), CHECKED),
-        **dict.fromkeys(("AuthEnable", "AuthDisable", "AuthStatus"), ROOT),
+        **dict.fromkeys(("AuthEnable", "AuthDisable"), ROOT),
         **dict.fromkeys(("UserAdd", "UserList", "UserDelete", "UserChangePassword"), ROOT),
         **dict.fromkeys(("UserGrantRole", "UserRevokeRole"), ROOT),
         **dict.fromkeys(("RoleAdd", "RoleList", "RoleDelete"), ROOT),

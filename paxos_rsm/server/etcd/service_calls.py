@@ -7,10 +7,10 @@ UNAVAILABLE "request timed out", or with DEADLINE_EXCEEDED if the client's deadl
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any, TypeAlias, cast
+from typing import Any, NamedTuple, TypeAlias, cast
 
 from paxos_rsm.codec.kv import Response, encode_large, encode_response, result_to_pb
 from paxos_rsm.config import Tuning
@@ -59,6 +59,13 @@ DEADLINE_SHARE = 0.8
 
 Read: TypeAlias = tuple[Callable[[Any], Any], Any, ServerCall]
 """A query, its request, and the call to answer."""
+
+
+class Streamed(NamedTuple):
+    """The result of a query that answers with a stream."""
+
+    send: Callable[[ServerCall], Awaitable[None]]
+    """Writes the responses and ends the call."""
 
 
 class _Change:
@@ -237,6 +244,9 @@ class EtcdCalls:
                 self._answer_in_steps(call, [self.headers.encode(result.revision)], rest)
             elif type(result) in _BY_HAND:
                 call.answer(encode_response(result, self.headers.encode(result.revision)))
+            elif type(result) is Streamed:
+                if not call.is_over:
+                    call.run(result.send)
             else:
                 call.answer(self.response(result).SerializeToString())
         except Exception as error:
@@ -335,6 +345,13 @@ class EtcdCalls:
                 StatusCode.FAILED_PRECONDITION,
                 f"paxos_rsm: {what} needs a version that knows it on every member; upgrade or start: {names}",
             )
+
+    def require_state(self) -> None:
+        """Raises StatusError while the local state must not be read."""
+        try:
+            self._replica.require_state()
+        except PaxosRsmError as error:
+            raise self._translated(error) from error
 
     def response(self, result: Any) -> Response:
         """Converts a result to a response with its header. Raises StatusError if it is an error."""

@@ -1,4 +1,4 @@
-"""Health, versions and metrics, as in etcd 3.5."""
+"""Health, versions and metrics, as in etcd."""
 
 import json
 
@@ -30,7 +30,12 @@ async def test_a_server_that_reads_is_healthy_ready_and_alive_and_says_its_versi
     assert await answer(monitoring, "/readyz", "verbose") == (200, checks)
     status, text = await answer(monitoring, "/version")
     assert status == 200
-    assert json.loads(text) == {"etcdserver": ETCD_VERSION, "etcdcluster": "3.5.0", "paxos_rsm": __version__}
+    assert json.loads(text) == {
+        "etcdserver": ETCD_VERSION,
+        "etcdcluster": "3.7.0",
+        "storage": "3.7.0",
+        "paxos_rsm": __version__,
+    }
 
 
 async def test_without_a_leader_only_what_needs_none_is_well():

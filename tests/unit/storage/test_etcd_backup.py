@@ -13,7 +13,7 @@ from paxos_rsm.machines.kv.types import Compact, Put, Range
 from paxos_rsm.storage.etcd_backup import check_etcd_backup, is_etcd_backup, read_etcd_backup
 from paxos_rsm.storage.memory import MemoryFiles
 from tests.databases import database_of
-from tests.unit.codec.test_etcd_database import database, deleted, version
+from tests.unit.codec.test_etcd_database import database, deleted, version, written
 
 
 @pytest.fixture(scope="module")
@@ -39,8 +39,19 @@ def test_the_state_and_the_figures_are_read_with_or_without_a_checksum(data):
         assert is_etcd_backup(file)
         assert read_etcd_backup(file, "b")[0].store.revision == 501
         found = check_etcd_backup(file, "b")
-        # Besides the 500 versions: two settings of the access control, and four values of `meta`.
-        assert (found.revision, found.keys, found.size) == (501, 506, len(data) - 32)
+        assert (found.revision, found.keys, found.size) == (501, 300, len(data) - 32)
+
+
+def test_keys_are_counted_as_by_the_tools_of_the_etcd_that_wrote_the_file():
+    keys = [version(2), version(3, create=2, number=2), version(4, key=b"gone"), deleted(5, b"gone")]
+    old = {b"key": keys, b"cluster": [(b"clusterVersion", b"3.5.0")]}
+    new = {
+        b"key": keys,
+        b"cluster": [(b"clusterVersion", b"3.6.0")],
+        b"meta": [(b"storageVersion", b"3.6.0")],
+    }
+    found = [check_etcd_backup(file_of(written(buckets)), "b") for buckets in (old, new)]
+    assert [(each.keys, each.version) for each in found] == [(5, ""), (1, "3.6.0")]
 
 
 def test_a_file_that_was_cut_or_extended_is_refused(data):

@@ -130,3 +130,12 @@ def test_a_snapshot_of_what_cannot_be_is_refused(machine):
         assert "cannot be restored" in raised(MachineFailed, machine.restore, snapshot_of(*content)), why
     machine.restore(snapshot_of(4, 2, [a], [(b"b", 3, 3, 1, b"", 0), (b"b", 0, 4, 0, b"", 0)]))
     assert (machine.revision, machine.compacted_revision, len(machine)) == (4, 2, 1)
+
+
+def test_counts_of_operations_continue_after_a_restore_and_include_the_keys_of_a_revoked_lease():
+    machine = KeyValueMachine(KvCodec())
+    for command in (types.LeaseGrant(60, 7), Put(b"a", b"", 7), Put(b"b", b"", 7)):
+        machine.execute(command)
+    machine.restore(list(machine.snapshot()))
+    machine.execute(types.LeaseRevoke(7))
+    assert (machine.counts.puts, machine.counts.deletes) == (2, 2)

@@ -131,13 +131,25 @@ async def test_users_see_themselves_and_only_root_the_others(guarded):
     assert (permission.permType, permission.key, permission.range_end) == (2, b"a/", b"a0")
     for line in ("UserGet name: 'root'", "RoleGet role: 'root'", "UserAdd name: 'eve' password: 'pw'"):
         assert await guarded.refusal(f"Auth/{line}", "ann") == DENIED
-    for method in ("UserList", "RoleList", "AuthStatus", "AuthDisable"):
+    for method in ("UserList", "RoleList", "AuthDisable"):
         assert await guarded.refusal(f"Auth/{method}", "ann") == DENIED
         assert await guarded.refusal(f"Auth/{method}", "") == EMPTY
     assert list((await guarded.call("Auth/UserList")).users) == ["ann", "root"]
     assert list((await guarded.call("Auth/RoleList")).roles) == ["ann", "root"]
     await guarded.call("Auth/AuthDisable")
     await guarded.call("KV/Put key: 'b'", "")
+
+
+async def test_everybody_may_ask_whether_a_login_is_needed(guarded):
+    for user in ("", "ann", "root"):
+        assert (await guarded.call("Auth/AuthStatus", user)).enabled
+    assert await guarded.refusal("Auth/AuthStatus", token="nonsense") == INVALID_TOKEN
+
+
+async def test_the_role_root_shows_its_right_to_all_keys(guarded):
+    await guarded.call("Auth/RoleGrantPermission name: 'root' perm { key: 'k' }")
+    [permission] = (await guarded.call("Auth/RoleGet role: 'root'")).perm
+    assert (permission.permType, permission.key, permission.range_end) == (Right.READ_WRITE, b"", b"\0")
 
 
 async def test_what_concerns_the_cluster_is_for_root(guarded):

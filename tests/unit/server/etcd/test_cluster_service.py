@@ -12,7 +12,7 @@ from paxos_rsm.server.etcd.cluster_service import REFUSALS, ClusterService
 from paxos_rsm.server.etcd.services import names_of
 from paxos_rsm.server.rpc import methods_of
 from paxos_rsm.wire.codes import StatusCode as Code
-from tests.unit.server.fakes import FakeReplica, ask, etcd_calls, formed, refused, serving
+from tests.unit.server.fakes import FakeReplica, ask, call, etcd_calls, formed, refused, serving
 
 NO_LEADER = (Code.UNAVAILABLE, "etcdserver: no leader")
 
@@ -73,12 +73,21 @@ async def test_who_is_added_is_a_learner_that_is_promoted_by_itself_or_not(learn
         listed = (await ask(channel, LIST)).members
     assert (added.incarnation, added.name, added.peer_url) == (0, "", "http://c:2380")
     assert (added.learner, added.promote) == (True, not learner)
-    assert response.member == pb.ClusterMember(ID=added.member_id, peerURLs=["http://c:2380"], isLearner=True)
+    assert response.member == pb.ClusterMember(
+        ID=added.member_id, peerURLs=["http://c:2380"], isLearner=learner
+    )
+    assert response.member in response.members
     assert 0 < added.member_id < 1 << 63
     assert added.member_id != again.member.ID
     assert [each.ID for each in response.members] == sorted([0x32, 0x39, added.member_id])
     assert response.header.cluster_id == 0xC1
     assert [each.isLearner for each in listed if each.ID not in (0x32, 0x39)] == [True, True]
+
+
+async def test_our_own_name_of_the_service_shows_that_a_new_voter_begins_as_a_learner():
+    async with staged() as (_, channel):
+        request = pb.MemberAddRequest(peerURLs=["http://c:2380"])
+        assert (await call(channel, "paxos_rsm.v1.Cluster/MemberAdd", request)).member.isLearner
 
 
 async def test_removing_updating_and_promoting():

@@ -53,6 +53,10 @@ async def test_status_tells_the_log_and_the_leader_by_its_member_id(stage):
     assert not status.downgradeInfo.enabled
 
 
+async def test_cancelling_a_downgrade_succeeds_without_one(stage):
+    assert (await stage.call("Maintenance/Downgrade action: CANCEL")).version == "3.7"
+
+
 async def test_a_full_state_is_an_alarm_that_ends_when_there_is_room(stage):
     assert not (await stage.call("Maintenance/Alarm")).alarms
     stage.machine.execute(Put(b"k", b"v"))
@@ -210,7 +214,7 @@ async def test_etcds_tools_get_etcds_database(stage):
     assert last.blob == hashlib.sha256(whole).digest()
     assert blobs[0].remaining_bytes == len(whole) - len(blobs[0].blob)
     assert (blobs[-2].remaining_bytes, last.remaining_bytes) == (0, 0)
-    assert {each.version for each in blobs} == {"3.5.0"}
+    assert {each.version for each in blobs} == {"3.7.0"}
     assert content(store_in(whole)) == expected
 
 

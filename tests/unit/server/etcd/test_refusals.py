@@ -89,7 +89,6 @@ REFUSED = {
         "Maintenance/Downgrade action: VALIDATE",
         "Maintenance/Downgrade action: ENABLE version: '3'",
     ],
-    "FAILED_PRECONDITION etcdserver: no inflight downgrade job": ["Maintenance/Downgrade action: CANCEL"],
     "INVALID_ARGUMENT etcdserver: given member URLs are invalid": [
         "Cluster/MemberAdd",
         "Cluster/MemberAdd peerURLs: 'http://" + "h" * 60_000 + ":9' isLearner: true",
