@@ -20,7 +20,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.histogram import Histogram
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.admin_service import spare_voters
-from paxos_rsm.server.etcd.maintenance_service import CLUSTER_VERSION, ETCD_VERSION
+from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION
 from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.slow_requests import WAITING, WITHOUT_RESULT
 from paxos_rsm.wire.codes import StatusCode
@@ -148,7 +148,7 @@ class Metrics(Collector):
         for name, label, text in (
             ("etcd_server_id", "server_id", f"{status.header.member_id:x}"),
             ("etcd_server_version", "server_version", ETCD_VERSION),
-            ("etcd_cluster_version", "cluster_version", CLUSTER_VERSION.removesuffix(".0")),
+            ("etcd_cluster_version", "cluster_version", etcd.maintenance.cluster_version.removesuffix(".0")),
             ("paxos_rsm_version", "version", __version__),
         ):
             family = GaugeMetricFamily(name, f"Always 1. The label has the {label}.", labels=[label])

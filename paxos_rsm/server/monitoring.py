@@ -29,7 +29,7 @@ from urllib.parse import parse_qs
 
 from paxos_rsm._proto import maintenance_pb2 as pb
 from paxos_rsm._version import __version__
-from paxos_rsm.server.etcd.maintenance_service import CLUSTER_VERSION, ETCD_VERSION, MaintenanceService
+from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION, MINOR_VERSION, MaintenanceService
 from paxos_rsm.server.etcd.service_calls import NO_LEADER
 from paxos_rsm.server.http_responses import Response, json_response
 from paxos_rsm.server.rpc import StatusError
@@ -41,12 +41,6 @@ if TYPE_CHECKING:
 READ_TIMEOUT_S = 1.0
 """Seconds after which a linearizable read counts as failed."""
 
-VERSIONS = {
-    "etcdserver": ETCD_VERSION,
-    "etcdcluster": CLUSTER_VERSION,
-    "storage": CLUSTER_VERSION,
-    "paxos_rsm": __version__,
-}
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
 ASKER: Any = SimpleNamespace(time_remaining=lambda: READ_TIMEOUT_S, invocation_metadata=tuple)
@@ -151,7 +145,14 @@ class Monitoring:
 
     async def _version(self, _query: Query) -> Response:
         await self._maintenance.catch_up(ASKER)
-        return json_response(VERSIONS)
+        return json_response(
+            {
+                "etcdserver": ETCD_VERSION,
+                "etcdcluster": self._maintenance.cluster_version,
+                "storage": MINOR_VERSION,
+                "paxos_rsm": __version__,
+            }
+        )
 
     async def _scrape(self, _query: Query) -> Response:
         if self._metrics is None:

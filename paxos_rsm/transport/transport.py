@@ -277,6 +277,11 @@ class Transport:
         others = self._configuration.everybody - {self.me.incarnation}
         return min((self._levels.get(node, 0) for node in others), default=LEVEL)
 
+    def has_seen_below(self, level: int) -> bool:
+        """Whether a member had a lower protocol level when it was last up."""
+        members = self._configuration.everybody if self._configuration is not None else ()
+        return any(self._levels.get(node, level) < level for node in members)
+
     def all_know(self, message: type) -> bool:
         """Whether every connected server knows this message."""
         return all(met.hello.level >= LEVEL_OF[message] for met in self._met.values())

@@ -43,8 +43,14 @@ from paxos_rsm.wire.server_call import ServerCall
 ETCD_VERSION = "3.7.1"
 """Version of etcd's API, from which tools choose their requests. Admin.Status has our own version."""
 
-CLUSTER_VERSION = "3.7.0"
-"""Version of the cluster, as etcd reports it: without the patch level."""
+MINOR_VERSION = "3.7.0"
+"""Version of the cluster and of the storage, as etcd reports them: without the patch level."""
+
+MIXED_VERSION = "3.5.0"
+"""Version of the cluster while a member is below API_LEVEL."""
+
+API_LEVEL = 6
+"""Protocol level (transport/handshake.py) from which servers have the API of ETCD_VERSION."""
 
 TARGET_VERSION = re.compile(r"[0-9]+\.[0-9]+(\.[0-9]+([-+][0-9A-Za-z.+-]*)?)?")
 """Target of a downgrade: a semantic version, or its first two numbers."""
@@ -152,10 +158,15 @@ class MaintenanceService:
             raftTerm=status.ballot.round,
             raftAppliedIndex=status.applied_slot,
             isLearner=is_learner(status, self.member_id),
-            storageVersion=CLUSTER_VERSION,
+            storageVersion=MINOR_VERSION,
             downgradeInfo=pb.DowngradeInfo(),
             errors=errors,
         )
+
+    @property
+    def cluster_version(self) -> str:
+        """The version of the API that all members have, as far as this server knows."""
+        return MIXED_VERSION if self._replica.network.has_seen_below(API_LEVEL) else MINOR_VERSION
 
     async def Defragment(self, _request: pb.DefragmentRequest, _call: ServerCall) -> pb.DefragmentResponse:
         return pb.DefragmentResponse(header=self._headers.make())
@@ -184,7 +195,7 @@ class MaintenanceService:
         await self.read_index(call)
         if is_cancel:
             return pb.DowngradeResponse(
-                header=self._headers.make(), version=CLUSTER_VERSION.removesuffix(".0")
+                header=self._headers.make(), version=self.cluster_version.removesuffix(".0")
             )
         raise StatusError(StatusCode.INVALID_ARGUMENT, "etcdserver: invalid downgrade target version")
 
@@ -268,7 +279,7 @@ class MaintenanceService:
             for _ in database.plan():
                 await asyncio.sleep(0)
             pages = cut(database.pages(), BLOB_BYTES)
-            await self._send(call, header, CLUSTER_VERSION, database.size, pages)
+            await self._send(call, header, MINOR_VERSION, database.size, pages)
 
     async def _send(
         self, call: ServerCall, header: ResponseHeader, version: str, size: int, pieces: Iterable[bytes]

@@ -127,6 +127,7 @@ class FakeReplica:
         self.network = SimpleNamespace(
             least_level=lambda: self.level,
             least_level_seen=lambda: self.level,
+            has_seen_below=lambda level: self.level < level,
             members_below=lambda level: ["n2"] if self.level < level else [],
             set_report=lambda report: None,
             reports=self._ask_for_reports,

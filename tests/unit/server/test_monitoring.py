@@ -5,7 +5,7 @@ import json
 from paxos_rsm._version import __version__
 from paxos_rsm.machines.kv.types import Put, SetQuota
 from paxos_rsm.paxos.membership import Member
-from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION, MaintenanceService
+from paxos_rsm.server.etcd.maintenance_service import API_LEVEL, ETCD_VERSION, MaintenanceService
 from paxos_rsm.server.monitoring import Monitoring
 from tests.unit.server.fakes import FakeReplica, etcd_calls, formed
 from tests.unit.server.http_stage import Metrics, overview
@@ -36,6 +36,13 @@ async def test_a_server_that_reads_is_healthy_ready_and_alive_and_says_its_versi
         "storage": "3.7.0",
         "paxos_rsm": __version__,
     }
+
+
+async def test_during_an_upgrade_the_cluster_has_the_version_of_its_oldest_member():
+    replica, monitoring = monitored()
+    replica.level = API_LEVEL - 1
+    versions = json.loads((await answer(monitoring, "/version"))[1])
+    assert (versions["etcdserver"], versions["etcdcluster"]) == (ETCD_VERSION, "3.5.0")
 
 
 async def test_without_a_leader_only_what_needs_none_is_well():

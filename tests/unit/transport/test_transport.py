@@ -202,11 +202,13 @@ async def test_what_all_members_understand_is_known_while_all_are_up():
     await close(peers[2])
     await until(lambda: first.least_level() == 0)
     assert (first.least_level_seen(), first.members_below(LEVEL)) == (LEVEL, [])
+    assert not first.has_seen_below(LEVEL)
     old = rebooted(peers[2], peers, level=0)
     await old.transport.start()
     await until(lambda: len(peers[0].up) == 3)
     assert first.least_level() == first.least_level_seen() == 0
     await close(old)
+    assert first.has_seen_below(LEVEL)
     await rebooted(old, peers, level=7).transport.start()
     await until(lambda: first.least_level() == LEVEL)
     first.form(configuration_of(hellos[0]))
