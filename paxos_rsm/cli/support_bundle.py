@@ -30,7 +30,16 @@ from paxos_rsm.cli.failures import describe
 from paxos_rsm.client.endpoints import Endpoint, address_of, advertised
 from paxos_rsm.errors import ClientError
 
-PACKAGES = ("grpcio", "protobuf", "hpack", "sortedcontainers", "prometheus-client", "h11", "cryptography")
+PACKAGES = (
+    "grpcio",
+    "protobuf",
+    "hpack",
+    "sortedcontainers",
+    "prometheus-client",
+    "h11",
+    "wsproto",
+    "cryptography",
+)
 """Dependencies whose versions are listed."""
 LOG_BYTES_MAX = 32 * 2**20
 """Maximum bytes of each log file, counted from its end."""

@@ -17,6 +17,7 @@ import h11
 from paxos_rsm.server.http_responses import Response
 from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.structs import frozen
+from paxos_rsm.text_files import listed
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel, OpenChannel
 
@@ -53,6 +54,16 @@ class Request:
         """Yields the body as it arrives. Raises StatusError if it is not what the headers say."""
         while part := await self.connection.more_of_body():
             yield part
+
+    @property
+    def is_secure(self) -> bool:
+        """Whether it came over TLS."""
+        return self.connection.transport.get_extra_info("sslcontext") is not None
+
+    @property
+    def asks_for_websocket(self) -> bool:
+        wanted = {"connection": "upgrade", "upgrade": "websocket"}
+        return all(word in listed(self.headers.get(name, "").lower()) for name, word in wanted.items())
 
     @property
     def size_bytes(self) -> int:
@@ -110,6 +121,8 @@ class HttpConnection(asyncio.Protocol):
         """Whether the next response has a body. Those of HEAD have none."""
         self._is_closing = False
         """Whether the last response was sent."""
+        self._switched: bytearray | None = None
+        """Received data of the protocol that has replaced HTTP. None while the connection speaks HTTP."""
         self._channels: dict[bool, InnerChannel] = {}
 
     # ---- callbacks of the transport ------------------------------------------------------------------------
@@ -129,7 +142,10 @@ class HttpConnection(asyncio.Protocol):
             data = data.lstrip(b"\r\n")  # empty lines before a request are ignored (RFC 9112, 2.2)
             if not data:
                 return
-        self._http.receive_data(data)
+        if self._switched is None:
+            self._http.receive_data(data)
+        else:
+            self._switched += data
         self._ahead_bytes += len(data)
         if self._ahead_bytes > AHEAD_BYTES_MAX:
             self.transport.pause_reading()
@@ -254,6 +270,10 @@ class HttpConnection(asyncio.Protocol):
     # ---- responses -----------------------------------------------------------------------------------------
 
     async def _send(self, response: Response) -> None:
+        if response.successor is not None:
+            self._switch(response)
+            await response.successor()
+            return
         http, body = self._http, response.body
         fields = {
             "Content-Type": response.content_type,
@@ -313,6 +333,28 @@ class HttpConnection(asyncio.Protocol):
             self.transport.write_eof()
         await asyncio.sleep(LINGER_S)
         self.transport.abort()
+
+    # ---- another protocol after HTTP -----------------------------------------------------------------------
+
+    def _switch(self, response: Response) -> None:
+        """Accepts the upgrade that a request without a body has asked for."""
+        self._http.next_event()  # the end of the request
+        reason, fields = HTTPStatus(response.status).phrase, list(response.headers.items())
+        head = h11.InformationalResponse(status_code=response.status, reason=reason, headers=fields)
+        self._write(self._http.send(head))
+        self._switched = bytearray(self._http.trailing_data[0])
+
+    async def receive(self) -> bytes:
+        """Returns the next bytes of the other protocol."""
+        while not self._switched:
+            await self._until_more()
+        data, self._switched = bytes(self._switched), bytearray()
+        return data
+
+    async def send(self, data: bytes) -> None:
+        """Sends bytes of the other protocol. Waits while the client does not read. Raises TimeoutError."""
+        self._write(data)
+        await self._until_read()
 
 
 def _origin_form(target: str) -> str:

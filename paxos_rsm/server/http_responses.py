@@ -1,7 +1,7 @@
 """Responses of HTTP, and the forms that errors have in them."""
 
 import json
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from dataclasses import field
 from http import HTTPStatus
 from typing import Any
@@ -38,6 +38,8 @@ class Response:
     """A generator makes a response whose parts are sent as they come."""
     content_type: str = "text/plain; charset=utf-8"
     headers: Mapping[str, str] = field(default_factory=dict)
+    successor: Callable[[], Awaitable[None]] | None = None
+    """With the status 101: speaks another protocol on the connection, which is closed afterwards."""
 
 
 def json_response(value: Any, status: int = HTTPStatus.OK) -> Response:
@@ -48,9 +50,12 @@ def json_line(value: Any) -> bytes:
     return json.dumps(value, separators=(",", ":")).encode()
 
 
+def error_json(code: StatusCode, words: str) -> bytes:
+    return json_line({"error": words, "message": words, "code": code})
+
+
 def error_response(
     code: StatusCode, words: str, status: int = 0, headers: Mapping[str, str] | None = None
 ) -> Response:
     """Returns an error in the form of etcd's gateway, with the HTTP status for ``code`` unless one is given."""
-    body = json_line({"error": words, "message": words, "code": code})
-    return Response(status or HTTP_STATUS[code], body, "application/json", headers or {})
+    return Response(status or HTTP_STATUS[code], error_json(code, words), "application/json", headers or {})

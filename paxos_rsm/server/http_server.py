@@ -86,8 +86,7 @@ class HttpServer:
             return ONLY_MONITORING
         if not self._has_gateway and path.startswith("/v3"):
             return NO_GATEWAY
-        is_secure = request.connection.transport.get_extra_info("sslcontext") is not None
-        return self._origins.refusal(path, request.headers, is_secure=is_secure)
+        return self._origins.refusal(path, request.headers, is_secure=request.is_secure)
 
     async def _answer_allowed(self, request: "Request") -> Response:
         certificate = self._origins.certificate(request.headers, request.connection.transport)
@@ -100,6 +99,9 @@ class HttpServer:
             # In a thread, because the import takes long, and the server has to answer its peers.
             module = await asyncio.to_thread(import_module, API_MODULE)
             self._api = module.JsonApi(self._request_bytes_max, self._intake)
+        if "cookie" in request.headers:
+            headers = self._origins.without_foreign_cookies(request.headers, is_secure=request.is_secure)
+            request = replace(request, headers=headers)
         return await self._api.answer(request, request.connection.channel(certificate))
 
     async def listen(self, urls: Iterable[str], tls: PortTls | None = None, *, has_api: bool = True) -> None:

@@ -2,7 +2,7 @@
 
 A browser lets any page send requests to a server that the browser can reach. The page cannot read the response, but a
 write is executed. Such requests have an ``Origin`` header and are refused, unless ``--cors`` names the origin. Other
-clients send no ``Origin``.
+clients send no ``Origin``. The same rule holds for websockets, whose messages a page could even read.
 
 The server's own page has the server's address as its origin. That alone proves nothing, because of DNS rebinding:
 
@@ -54,16 +54,16 @@ class Origins:
         """Refuses a request because of its ``Origin`` or ``Host``, or returns None. ``is_secure``: it came over TLS."""
         origin, address = headers.get("origin"), headers.get("host", "")
         host = _host_of(f"//{address}")
-        is_own = self._is_own(host)
-        is_own_page = origin is not None and is_own and _is_same(origin, address, is_secure=is_secure)
-        if not (origin is None or is_own_page or self._allows(origin)):
+        if not (
+            origin is None or self._is_own_page(origin, address, is_secure=is_secure) or self._allows(origin)
+        ):
             return error_response(
                 StatusCode.PERMISSION_DENIED,
                 f"paxos_rsm: web pages of the origin {origin[:100]!r} may not use this server; the flag --cors names "
                 "those that may, and --host-whitelist the names of this server for its own page",
             )
         is_known = is_secure or "*" in self._hosts or host in self._hosts
-        if is_known and (is_own or path not in PRIVATE_PATHS):
+        if is_known and (self._is_own(host) or path not in PRIVATE_PATHS):
             return None
         return error_response(
             StatusCode.PERMISSION_DENIED,
@@ -86,8 +86,24 @@ class Origins:
         is_foreign = origin is not None and self._allows(origin)
         return None if is_foreign or transport is None else transport.get_extra_info("peercert")
 
+    def without_foreign_cookies(self, headers: Mapping[str, str], *, is_secure: bool) -> Mapping[str, str]:
+        """Returns the headers of a request that was not refused.
+
+        A browser sends cookies for each page. They count for the server's own origin and for those that ``--cors``
+        names, but not for ``*``: every page could act as the user.
+        """
+        origin, address = headers.get("origin"), headers.get("host", "")
+        if origin is None or origin in self._allowed:
+            return headers
+        if self._is_own_page(origin, address, is_secure=is_secure):
+            return headers
+        return {name: value for name, value in headers.items() if name != "cookie"}
+
     def _allows(self, origin: str) -> bool:
         return "*" in self._allowed or origin in self._allowed
+
+    def _is_own_page(self, origin: str, address: str, *, is_secure: bool) -> bool:
+        return self._is_own(_host_of(f"//{address}")) and _is_same(origin, address, is_secure=is_secure)
 
     def _is_own(self, host: str) -> bool:
         """Whether this name of the server cannot belong to an attacker."""

@@ -290,6 +290,7 @@ TARGETS = (
         "gateway-stream",
         (
             "server.etcd.gateway_calls:json_objects",
+            "server.etcd.gateway_calls:_require_completable",
             "server.etcd.gateway_calls:_whole_values",
             "server.etcd.gateway_calls:message_of",
         ),

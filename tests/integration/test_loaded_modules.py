@@ -11,6 +11,7 @@ from tests.integration.command_line import of, printed
 
 UNNEEDED = {
     "h11",
+    "wsproto",
     "argparse",
     "grpc",
     "paxos_rsm.checker",

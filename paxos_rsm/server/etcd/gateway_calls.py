@@ -194,10 +194,23 @@ async def json_objects(
             values, waiting = _whole_values(waiting)
             for value in values:
                 yield message_of(message_type, value)
+        if waiting and chunk.endswith(b"\n"):
+            _require_completable(waiting)
         if len(waiting) > bytes_max:
             raise _invalid(f"the request is not JSON, or an object of it is longer than {bytes_max} bytes")
     if waiting:
         yield _from_json(message_type, waiting)
+
+
+def _require_completable(lines: bytes) -> None:
+    """Raises StatusError if no further line can make valid JSON of these. A client may be waiting for an answer."""
+    try:
+        json.loads(lines)
+    except json.JSONDecodeError as error:
+        if error.pos < len(error.doc):
+            raise _invalid(f"the request is not JSON: {_cause(error)}") from None
+    except (ValueError, RecursionError):
+        pass  # reported at the end of the body, or at the limit
 
 
 def _whole_values(data: bytes) -> tuple[list[Any], bytes]:
