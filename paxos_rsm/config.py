@@ -225,4 +225,4 @@ def _may_guard(sources: Sources, given: list[Given], earlier: ServerConfig) -> b
     urls += (str(value) for option, value in values if option.flag.startswith("listen-"))
     urls += (value for name, (value, _) in sources.etcd_variables.items() if "_LISTEN_" in name)
     may_ask = ETCD_FILE_VARIABLE in sources.etcd_variables or any(option.tls for option, _ in values)
-    return may_ask and "https://" in ",".join(urls).lower()
+    return may_ask and any(scheme in ",".join(urls).lower() for scheme in ("https://", "unixs:"))
