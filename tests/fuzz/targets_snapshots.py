@@ -20,7 +20,7 @@ from paxos_rsm.machines.kv.access_commands import (
 )
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.store_snapshot import MAGIC as KV_MAGIC
-from paxos_rsm.machines.kv.types import SetQuota
+from paxos_rsm.machines.kv.types import SetQuota, SetRules
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.machines.slices import SliceReader, cut, sealed
 from paxos_rsm.server.identity import SERVER
@@ -59,12 +59,14 @@ def _store(rng):
         machine.execute(values.logged_command(rng))
     for command in ACCESS_COMMANDS[: rng.choice((0, 0, 4, 7))]:
         machine.execute(command, SERVER)
+    if rng.random() < 0.3:
+        machine.execute(SetRules(rng.choice((0, 1, 10_000)), 6_000, 200, rng.randrange(3)), SERVER)
     return machine
 
 
 def _make_store(rng):
     machine = _store(rng)
-    if rng.random() < 0.2 and not machine.access.users:
+    if rng.random() < 0.2 and not machine.access.users and machine.rules is None:
         # The previous format has no quota.
         machine.execute(SetQuota(0))
         data = b"".join(machine.snapshot())

@@ -159,9 +159,8 @@ class Housekeeping:
             revision = self._compaction.observe(now_ms, machine.revision, machine.compacted_revision)
             if revision is not None:
                 return Compact(revision)
-        frees_versions = max(present.expired_revision, rules.expired_revision) > max(
-            machine.compacted_revision, 1
-        )
+        expired_revision = max(present.expired_revision, rules.expired_revision)
+        frees_versions = expired_revision > max(machine.compacted_revision, 1)
         return rules if may_set_rules and frees_versions and present != rules else None
 
     def _propose(self, command: OwnCommand) -> None:

@@ -4,13 +4,18 @@ from contextlib import closing
 
 import pytest
 
+from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import LogDamaged
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import SetRules
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.paxos.ready import WriteCompacted, WriteDecided, WriteDecidedThrough
 from paxos_rsm.paxos.types import Batch, ConfigChange, Noop, join_frames
 from paxos_rsm.server.assembly import ServerHost, make_replica
+from paxos_rsm.server.etcd.housekeeping import RULES_LEVEL
+from paxos_rsm.server.identity import SERVER
 from paxos_rsm.storage.memory import MemoryFiles
 from paxos_rsm.storage.snapshot_format import SnapshotMeta
 from tests.unit.replica.harness import Journal
@@ -41,9 +46,9 @@ def grow(directory):
     log.sync()
 
 
-async def made(files):
+async def made(files, machine=None):
     with opened(files) as directory:
-        loop = await make_replica(CONFIG, directory, Journal(), ServerHost())
+        loop = await make_replica(CONFIG, directory, Journal() if machine is None else machine, ServerHost())
         loop.writer.close()
         return loop
 
@@ -52,6 +57,14 @@ async def test_an_empty_directory_makes_a_server_that_has_yet_to_form():
     loop = await made(MemoryFiles())
     assert loop.replica.node.role == "forming"
     assert loop.replica.node.decided_through == 0
+
+
+async def test_peers_must_know_the_rules_of_the_store_once_the_log_has_set_any():
+    machine = KeyValueMachine(KvCodec())
+    loop = await made(MemoryFiles(), machine)
+    assert loop.network.hello().level_min == 0
+    machine.execute(SetRules(0, 0, 500), SERVER)
+    assert loop.network.hello().level_min == RULES_LEVEL
 
 
 async def test_who_may_have_held_for_a_leader_follows_nobody_at_first():
