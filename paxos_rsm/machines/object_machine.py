@@ -105,7 +105,7 @@ class ObjectMachine:
         made = copy(method)
         made.needs_own_stack = method.name in self._setting_limit
         if method.is_command and method.name in self._catching:
-            made.run = noticing(made.run)
+            made.run = noticing(made.run, has_caches=self._caches.exist)
         if self._caches.exist:
             made.run = (self._caches.command if method.is_command else self._caches.query)(made.run)
         if self._decimal_context is not None:

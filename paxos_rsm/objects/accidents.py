@@ -36,10 +36,12 @@ def is_plain(error: BaseException, method: Callable[..., Any]) -> bool:
     )
 
 
-def fatal_in(error: BaseException) -> BaseException | None:
+def fatal_in(error: BaseException, running: FrameType | None = None) -> BaseException | None:
     """Returns what stops this server, if a lack of memory or a signal handler has caused an exception of a command.
 
-    Call it after the ``except`` block.
+    Call it after the ``except`` block. ``running`` is a frame that the exception has not left yet. If that is a signal
+    handler, it may still catch the exception. Its variables are not read, because Python before 3.13 would keep a copy,
+    which delays their finalizers.
     """
     for each in _chain(error):
         if isinstance(each, CONCERNS_SERVER):
@@ -47,7 +49,8 @@ def fatal_in(error: BaseException) -> BaseException | None:
         trace = each.__traceback__
         while trace is not None:
             frame, trace = trace.tb_frame, trace.tb_next
-            if frame.f_globals.get("__package__") not in OURS and _is_signal_handler(frame):
+            is_ours = frame.f_globals.get("__package__") in OURS
+            if not is_ours and frame is not running and _is_signal_handler(frame):
                 return _interruption(each)
     return None
 
@@ -90,10 +93,11 @@ def _is_signal_handler(frame: FrameType) -> bool:
     )
 
 
-def noticing(run: Callable[[Any, bytes], bytes]) -> Callable[..., bytes]:
+def noticing(run: Callable[[Any, bytes], bytes], *, has_caches: bool) -> Callable[..., bytes]:
     """Returns what executes a command in place, and notices the accidents that the command catches.
 
     It raises such an accident if it is fatal. Otherwise it returns an empty answer, which asks for a repetition.
+    Before the strict rules, a class with caches gets no first attempt, because its repetition would find them filled.
     """
     accidents: list[BaseException] = []
 
@@ -104,15 +108,16 @@ def noticing(run: Callable[[Any, bytes], bytes]) -> Callable[..., bytes]:
             frame.f_trace_lines = False
         elif event == "exception" and argument[0] is not GeneratorExit:
             error = argument[1].with_traceback(argument[2])
-            if fatal_in(error) or may_be_accident(error):
+            if fatal_in(error, frame) or may_be_accident(error):
                 accidents.append(error)
         return on_event
 
     def run_traced(replicated: Any, data: bytes) -> bytes:
         if is_on_own_stack():
             return run(replicated, data)
+        if has_caches and not vars(replicated)["_journal"].is_strict:
+            return b""
         before = sys.gettrace()
-        accidents.clear()
         try:
             sys.settrace(on_event)
             answer = run(replicated, data)
@@ -125,7 +130,9 @@ def noticing(run: Callable[[Any, bytes], bytes]) -> Callable[..., bytes]:
             accidents.append(error)
         finally:
             sys.settrace(before)
-        if fatal := next(filter(fatal_in, accidents), None):
+            fatal = next(filter(fatal_in, accidents), None)
+            accidents.clear()  # or finalizers of their frames' variables would run in the next command
+        if fatal:
             raise fatal
         return b""
 

@@ -15,6 +15,7 @@ from inspect import getattr_static, signature
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
 from typing import Any, TypeAlias
 
+from paxos_rsm.objects.accidents import catches_accidents
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.journal import Journal
 from paxos_rsm.objects.source_code import with_inner
@@ -137,7 +138,7 @@ def _sets_attributes(used: UsedCode) -> bool:
 @cache
 def _memoized_in(used: UsedCode) -> list[Any]:
     """Returns the functions whose caches may change a result."""
-    return [each for each in used.of_all if _is_memoized(each) and not _is_pure(each)]
+    return [each for each in used.of_all if _is_memoized(each) and not _is_pure(each, used)]
 
 
 def _is_memoized(each: Any) -> bool:
@@ -149,13 +150,16 @@ def _is_memoized(each: Any) -> bool:
     return str(each.__module__).partition(".")[0] not in sys.stdlib_module_names
 
 
-def _is_pure(memoized: Any) -> bool:
+def _is_pure(memoized: Any, used: UsedCode) -> bool:
     """Whether the cache of a function cannot change a result, as that of ``compiled(pattern: str)``.
 
-    Its arguments cannot lead to the state, and it does not shorten its own recursion.
+    Its arguments cannot lead to the state, it does not shorten its own recursion, and it cannot cache a result of
+    an accident.
     """
     function = getattr(memoized, "__wrapped__", None)
     if not isinstance(function, FunctionType) or function.__closure__:
+        return False
+    if any(map(catches_accidents, filter(used.is_written, used.of(function)))):
         return False
     try:
         parameters = signature(function).parameters.values()

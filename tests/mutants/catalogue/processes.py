@@ -34,7 +34,7 @@ PROCESSES = (
     Mutant(
         name="a-command-catches-the-end-of-the-stack",
         at="machines.object_machine:ObjectMachine._guarded",
-        old="noticing(made.run)",
+        old="noticing(made.run, has_caches=self._caches.exist)",
         new="made.run",
         rule=ANY_PLACE,
         why="a command catches a RecursionError that only one server gets",

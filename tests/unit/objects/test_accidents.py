@@ -47,6 +47,22 @@ class Till(Replicated):
         except Exception:
             return -1
 
+    def _receipt(self):
+        try:
+            yield
+        finally:
+            self.total += 1
+
+    @command
+    def drop_receipt(self, is_exit: bool) -> int:
+        receipt = self._receipt()
+        next(receipt)
+        with contextlib.suppress(BaseException):
+            raise SystemExit if is_exit else ValueError
+        if not is_exit:
+            del receipt
+        return self.total
+
     @command
     def stay(self) -> str:
         with contextlib.suppress(SystemExit):
@@ -117,6 +133,27 @@ def test_a_command_that_catches_its_own_exception_runs_once_and_in_place():
     RUNS.clear()
     assert call(strict(Till), "parse", "many") == -1
     assert [threading.get_ident()] == RUNS
+
+
+def test_a_signal_handler_may_catch_its_own_exception():
+    def reload(_number, _frame):
+        with contextlib.suppress(ValueError):
+            int("many")
+
+    machine = strict(Till)
+    with handling(reload):
+        call(machine, "add_carefully")
+    assert machine.object.total == 1
+
+
+def test_a_caught_exception_delays_no_finalizer():
+    assert call(strict(Till), "drop_receipt", False) == 1
+
+
+def test_an_undone_attempt_leaves_no_finalizer_to_the_next_command():
+    machine = strict(Till)
+    call(machine, "drop_receipt", True)
+    assert call(machine, "drop_receipt", False) == 2
 
 
 def test_a_command_may_catch_its_own_exit():

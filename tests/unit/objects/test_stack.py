@@ -6,7 +6,7 @@ import sys
 import threading
 from contextlib import suppress
 from copy import deepcopy
-from functools import lru_cache, partial
+from functools import cached_property, lru_cache, partial
 
 import msgspec
 import pytest
@@ -99,6 +99,35 @@ class Diver(Replicated):
         return plain(levels)
 
 
+def or_nothing(levels):
+    with suppress(Exception):
+        return plain(levels)
+    return -1
+
+
+@lru_cache(None)
+def remembered(levels: int):
+    return or_nothing(levels)
+
+
+class Logbook(Replicated):
+    @cached_property
+    def depth(self):
+        return or_nothing(200)
+
+    @command
+    def from_function(self) -> int:
+        return remembered(200)
+
+    @command
+    def from_property(self) -> int:
+        return self.depth
+
+    @query
+    def look(self) -> int:
+        return remembered(200)
+
+
 def outcome(machine, name, *arguments):
     answer = machine.apply(name.encode() + b"\0" + msgspec.msgpack.encode(arguments), AT)
     return Outcome(answer[0]), answer, machine.digest(), machine.running_digest()
@@ -137,6 +166,25 @@ def test_a_command_notices_nothing_wherever_the_stack_runs_out():
         with_frames_left(frames, lambda: outcome(strict(Diver), "guarded", 70)) for frames in range(65, 95)
     }
     assert found == {outcome(strict(Diver), "guarded", 70)}
+
+
+@pytest.mark.parametrize("machine_of", [strict, lenient])
+@pytest.mark.parametrize("name", ["from_function", "from_property"])
+def test_no_cache_keeps_what_a_command_has_made_of_a_short_stack(machine_of, name):
+    machine = machine_of(Logbook)
+    remembered.cache_clear()
+
+    def from_depth(levels):
+        return from_depth(levels - 1) if levels else call(machine, name)
+
+    assert with_frames_left(300, lambda: from_depth(220)) == 199
+
+
+def test_no_cache_passes_on_what_a_query_has_made_of_a_short_stack():
+    machine = strict(Logbook)
+    remembered.cache_clear()
+    with_frames_left(80, lambda: call(machine, "look"))
+    assert call(machine, "from_function") == 199
 
 
 def test_a_command_cannot_raise_its_limit():
