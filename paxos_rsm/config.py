@@ -9,7 +9,7 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxos_rsm.errors import ConfigError, PaxosRsmError
 from paxos_rsm.etcd_flags import EtcdFlag, Refusal
@@ -32,6 +32,9 @@ from paxos_rsm.settings import (
 )
 from paxos_rsm.text_files import unquoted
 from paxos_rsm.units import SWITCHES
+
+if TYPE_CHECKING:
+    from paxos_rsm.storage.identity import Identity
 
 __all__ = [
     "ENVIRONMENT_PREFIX",
@@ -56,6 +59,9 @@ PEER_FIELDS = ("listen_peer_urls", "initial_advertise_peer_urls", "initial_clust
 ETCD_ELECTION_TIMEOUT_MS = 1_000
 """Default of etcd's --election-timeout, in milliseconds."""
 
+Probe = Callable[[ServerConfig], None]
+"""Raises ConfigError if a server could not open a port or file that the settings name."""
+
 
 class Loaded(NamedTuple):
     """A valid configuration, and the warnings about its sources."""
@@ -70,16 +76,18 @@ def load_config(
     file: Path | None = None,
     *,
     warn: Callable[[str], object] = log.warning,
+    probe: Probe = lambda config: None,
 ) -> ServerConfig:
     """Loads the configuration of a server from all sources and validates it.
 
     ``flags`` has the names of fields as keys, or flags of etcd such as ``--snapshot-count``. None, () and an empty text
     mean that a setting is not given. ``environ`` is ``os.environ`` by default. ``file`` has TOML, variables or etcd's
     YAML, and PAXOS_RSM_CONFIG_FILE may name it too. ``warn`` gets a sentence for each setting of etcd that has no
-    effect. Raises ConfigError, which names the source of an invalid value.
+    effect. ``probe`` is called only if etcd's variables change a server that has data. Raises ConfigError, which names
+    the source of an invalid value.
     """
     sources = read_sources(flags or {}, os.environ if environ is None else environ, file)
-    loaded = _with_etcd_variables(sources) if sources.etcd_variables else _merged(sources.given)
+    loaded = _with_etcd_variables(sources, probe) if sources.etcd_variables else _merged(sources.given)
     for sentence in (*sources.warnings, *loaded.warnings):
         warn(sentence)
     return loaded.config
@@ -145,7 +153,7 @@ def _is_refused(flag: EtcdFlag, value: Any, config: ServerConfig) -> bool:
 # ---- upgrades ----------------------------------------------------------------------------------------------
 
 
-def _with_etcd_variables(sources: Sources) -> Loaded:
+def _with_etcd_variables(sources: Sources, probe: Probe) -> Loaded:
     """Adds etcd's variables, unless they would move or stop a server that has data without them.
 
     Earlier releases ignored these variables, so their units and containers may have some that are meant for an etcd.
@@ -166,7 +174,21 @@ def _with_etcd_variables(sources: Sources) -> Loaded:
         return _without_variables(sources, earlier, f"they would stop it: {error}")
     if conflict := _conflict(earlier.config, loaded.config):
         return _without_variables(sources, earlier, f"{conflict}. To use them, give --data-dir and --name")
+    is_optional = loaded.config != earlier.config and _ran_without(earlier.config, loaded.config)
+    if is_optional and not _may_guard(sources, given, earlier.config):
+        obstacle = _obstacle(loaded.config, probe)
+        if obstacle and not _obstacle(earlier.config, probe):
+            return _without_variables(sources, earlier, f"they would stop it: {obstacle}")
     return loaded
+
+
+def _obstacle(config: ServerConfig, probe: Probe) -> str:
+    """Says why a server with these settings would not start, if the probe finds a reason."""
+    try:
+        probe(config)
+    except ConfigError as error:
+        return str(error)
+    return ""
 
 
 def _without_variables(sources: Sources, earlier: Loaded, reason: str) -> Loaded:
@@ -208,14 +230,28 @@ def _has_data(config: ServerConfig) -> bool:
 
 def _has_run(config: ServerConfig) -> bool:
     """Whether the data directory was created for a member with this name."""
+    identity = _identity_of(config)
+    return identity is not None and identity.name == config.name
+
+
+def _ran_without(earlier: ServerConfig, config: ServerConfig) -> bool:
+    """Whether the server has run, and its identity does not come from the variables that lead to ``config``."""
+    identity = _identity_of(earlier)
+    if identity is None or identity.name != earlier.name:
+        return False
+    if identity.joined:
+        return earlier.joins or not config.joins
+    return earlier.cluster_id == identity.cluster_id or config.cluster_id != identity.cluster_id
+
+
+def _identity_of(config: ServerConfig) -> "Identity | None":
     from paxos_rsm.storage.files import RealFiles  # most starts do not need them here
     from paxos_rsm.storage.identity import read_identity
 
     try:
-        identity = read_identity(RealFiles(), str(config.directory))
+        return read_identity(RealFiles(), str(config.directory))
     except (OSError, PaxosRsmError):
-        return False  # the start reports it
-    return identity is not None and identity.name == config.name
+        return None  # the start reports it
 
 
 def _may_guard(sources: Sources, given: list[Given], earlier: ServerConfig) -> bool:

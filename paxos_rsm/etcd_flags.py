@@ -89,7 +89,7 @@ WITHOUT_EFFECT = {
     "feature-gates": "the gates switch parts of etcd; servers always check their files and compare their states",
     "pre-vote? initial-election-tick-advance?": "elections always begin with a pre-vote and depose no healthy leader",
     "strict-reconfig-check? max-learners": "changes of members are always checked, and allow one learner",
-    "force-new-cluster?": "it counts only on the command line, with --yes",
+    "force-new-cluster?": "a recovery needs --force-new-cluster --yes on the command line",
     "downgrade-check-time next-cluster-version-compatible?": "members agree on a protocol level when they connect",
     "raft-read-timeout raft-write-timeout grpc-keepalive-min-time socket-reuse-address? socket-reuse-port?": (
         "these properties of connections are fixed"
@@ -100,7 +100,7 @@ WITHOUT_EFFECT = {
     "enable-log-rotation? log-rotation-config-json": "use logrotate; the server reopens a log file that was moved",
     "warning-apply-duration": "use --warning-unary-request-duration",
     "metrics": "/metrics always has all series",
-    "enable-pprof?": "pprof profiles programs in Go",
+    "enable-pprof?": "only programs in Go have pprof",
     "enable-v2? experimental-enable-v2v3 v2-deprecation proxy-dial-timeout proxy-failure-wait proxy-read-timeout "
     "proxy-refresh-interval proxy-write-timeout": "version 2 of etcd's API is not served",
     "discovery-fallback discovery-proxy discovery-srv-name discovery-token discovery-user discovery-password "
@@ -162,7 +162,9 @@ NANOSECONDS_IN_YAML = frozenset(
 )
 """Settings for which a number without a unit in etcd's file means nanoseconds."""
 
-ZERO_IS_DEFAULT = frozenset(["watch_progress_notify_ms", "self_signed_cert_validity"])
+ZERO_IS_DEFAULT = frozenset(
+    ["watch_progress_notify_ms", "self_signed_cert_validity", "auth_token_ttl", "bcrypt_cost"]
+)
 """Settings for which etcd reads 0 as the default."""
 
 

@@ -8,6 +8,7 @@ import re
 import tomllib
 from collections.abc import Iterator, Mapping
 from dataclasses import field
+from decimal import Decimal
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -38,6 +39,10 @@ SERVICE_VARIABLES = {"PAXOS_RSM_DATA_DIR": "/var/lib/paxos-rsm"}
 DEBIAN_FLAGS_VARIABLE = "DAEMON_ARGS"
 """In /etc/default/etcd: flags that Debian's unit adds to the command."""
 ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Z_][A-Z0-9_]*)[ \t]*=(.*)$", re.MULTILINE)
+HEADING = re.compile(r"^[ \t]*\[(\w+)\]", re.MULTILINE)
+"""A line such as ``[member]`` between variables. systemd ignores it, and TOML reads it as a table."""
+YAML_NUMBER = re.compile(r"[0-9][0-9_]{0,30}(\.[0-9]{1,20})?([eE]\+?[0-9]{1,2})?")
+"""A number as YAML may have it. Helm, for example, writes 8 GiB as 8.589934592e+09."""
 YAML_ENDINGS = (".yaml", ".yml", ".json")
 YAML_LINE = re.compile(r"""^[ \t]*(---|\{|["']?[\w-]+["']?[ \t]*:(\s|$))""", re.MULTILINE)
 
@@ -105,7 +110,7 @@ class Sources:
         has_etcds = any(name.startswith((VARIABLE_PREFIX, DEBIAN_FLAGS_VARIABLE)) for name in variables)
         if os.path.realpath(file) == os.path.realpath(system.SERVICE_SETTINGS) and (has_ours or not keys):
             self._read_variables_file(file, SERVICE_VARIABLES | variables)
-        elif (has_ours and not keys) or (has_etcds and keys <= variables.keys()):
+        elif (has_ours and not keys) or (has_etcds and keys <= {*variables, *HEADING.findall(text)}):
             self._read_variables_file(file, variables)
         else:
             self._read_table_file(file)
@@ -133,7 +138,7 @@ class Sources:
         for key, name, value in _flattened(file, _parse_yaml(file, text)):
             source = f"{key!r} in {file}"
             if name in ETCD_FLAGS:
-                given = _of_etcd(ETCD_FLAGS[name], _with_unit(ETCD_FLAGS[name], value), source)
+                given = _of_etcd(ETCD_FLAGS[name], _yaml_value(ETCD_FLAGS[name], value), source)
             elif name in _BY_KEY:
                 given = Given(_BY_KEY[name], value, source)
             else:
@@ -271,8 +276,12 @@ def _items(table: Any, source: str) -> list[tuple[str, Any]]:
     return [(str(key).lower(), value) for key, value in table.items() if value]
 
 
-def _with_unit(flag: EtcdFlag, value: Any) -> Any:
-    if flag.option is None or flag.option.field not in NANOSECONDS_IN_YAML:
+def _yaml_value(flag: EtcdFlag, value: Any) -> Any:
+    """Converts a whole number to the unit of its setting. Other values stay as they are."""
+    is_number = isinstance(value, str) and YAML_NUMBER.fullmatch(value)
+    if flag.option is None or flag.option.kind is not int or not is_number:
         return value
-    is_bare = isinstance(value, str) and re.fullmatch(r"[0-9]{1,19}", value)
-    return -(-int(value) // 1_000_000) if is_bare else value
+    number = Decimal(value.replace("_", ""))
+    if number != int(number):
+        return value
+    return -(-int(number) // 1_000_000) if flag.option.field in NANOSECONDS_IN_YAML else int(number)

@@ -48,7 +48,7 @@ def _converted(option: Option, value: Any) -> Any:
         )
     text = unquoted(str(value)).strip()
     if option.kind is tuple:
-        return tuple(listed(text))
+        return tuple(dict.fromkeys(listed(text)) if option.field.endswith("_urls") else listed(text))
     if option.kind is bool:
         return bool(parse_switch(text))
     if option.kind is int:

@@ -147,7 +147,7 @@ def server(
     if force_new_cluster:
         config = repair_config(by_flag(flags), config_file, needs_data=True)
     else:
-        config = load_config(by_flag(flags), os.environ, config_file, warn=warn)
+        config = load_config(by_flag(flags), os.environ, config_file, warn=warn, probe=_probe)
     # Imported here because help and usage errors do not need the server.
     from paxos_rsm.server.app import run_server
     from paxos_rsm.storage.owners import check_owners
@@ -160,6 +160,21 @@ def server(
         code = run_server(config)
     if code:
         raise click.exceptions.Exit(code)
+
+
+def _probe(config: ServerConfig) -> None:
+    """Opens and closes the ports, peer certificates, token keys and log files. Raises ConfigError."""
+    from paxos_rsm.server.listening import require_all_free
+    from paxos_rsm.server.logging import open_outputs
+    from paxos_rsm.server.signed_tokens import signed_tokens
+    from paxos_rsm.server.tls_setup import peer_tls
+
+    with as_owner(config.directory):
+        require_all_free(config)
+        peer_tls(config, accepts=False)
+        signed_tokens(config.tuning.auth_token)
+        for handler in open_outputs(config.log_outputs):
+            handler.close()
 
 
 def _check_first_start(config: ServerConfig, require_initial_cluster: bool) -> None:

@@ -47,7 +47,9 @@ def misspelled_for_etcd(given: Iterable[str]) -> Iterator[str]:
     known = {name.removeprefix(VARIABLE_PREFIX) for name in ETCD_VARIABLES}
     names = {name.removeprefix(VARIABLE_PREFIX) for name in given if name.startswith(VARIABLE_PREFIX)}
     for name in sorted(names - known):
-        if not SET_BY_OTHERS.fullmatch(name) and (right := nearest(name, known, LIKENESS)):
+        if name == "ROOT_PASSWORD":  # the start script of Bitnami's image turns on access control with it
+            yield f"the variable {VARIABLE_PREFIX}{name} has no effect; access control needs `paxos-rsm auth enable`"
+        elif not SET_BY_OTHERS.fullmatch(name) and (right := nearest(name, known, LIKENESS)):
             yield f"the variable {VARIABLE_PREFIX}{name} has no effect; did you mean {VARIABLE_PREFIX}{right}?"
 
 

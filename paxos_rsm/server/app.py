@@ -43,7 +43,7 @@ from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.health import HealthService
 from paxos_rsm.server.http_server import HttpServer
 from paxos_rsm.server.joining import publish_addresses
-from paxos_rsm.server.listening import client_server, require_free, watch_descriptors
+from paxos_rsm.server.listening import client_server, require_all_free, watch_descriptors
 from paxos_rsm.server.logging import configure_logging, waiting_for
 from paxos_rsm.server.lone_founder import give_way, must_give_way
 from paxos_rsm.server.machine_code import MachineCode, users_machines
@@ -153,10 +153,7 @@ class Server:
     async def _bring_up(self) -> None:
         self.config.validate()
         config = self.config
-        require_free(config.listen_client_urls, "--listen-client-urls", "clients")
-        require_free(config.listen_peer_urls, "--listen-peer-urls", "peers")
-        require_free(config.listen_http_urls, "--listen-http-urls", "HTTP")
-        require_free(config.listen_metrics_urls, "--listen-metrics-urls", "HTTP")
+        require_all_free(config)
         machine = self._machine = self._choose_machine()
         machines = users_machines(machine)
         classes = [type(getattr(each, "object", each)) for each in machines]

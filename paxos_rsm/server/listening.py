@@ -64,6 +64,14 @@ def client_server(
     return server
 
 
+def require_all_free(config: ServerConfig) -> None:
+    """Raises ConfigError if the server cannot listen on one of its addresses."""
+    require_free(config.listen_client_urls, "--listen-client-urls", "clients")
+    require_free(config.listen_peer_urls, "--listen-peer-urls", "peers")
+    require_free(config.listen_http_urls, "--listen-http-urls", "HTTP")
+    require_free(config.listen_metrics_urls, "--listen-metrics-urls", "HTTP")
+
+
 def require_free(urls: Iterable[str], flag: str, whom: str) -> None:
     """Raises ConfigError with a reason and instructions if one of the addresses cannot be used."""
     for url in urls:

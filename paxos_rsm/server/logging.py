@@ -48,8 +48,7 @@ def configure_logging(
 
     Raises ConfigError if a file cannot be opened.
     """
-    places = dict.fromkeys("stderr" if each in STDERR_NAMES else each for each in outputs or ["stderr"])
-    handlers = [logging.StreamHandler(stream)] if stream else [_handler_for(each) for each in places]
+    handlers = [logging.StreamHandler(stream)] if stream else open_outputs(outputs)
     for handler in handlers:
         handler.setFormatter(Formatter(as_json=log_format == "json"))
     root = logging.getLogger()
@@ -58,6 +57,12 @@ def configure_logging(
     logging.getLogger(PACKAGE).setLevel(LEVELS[level])
     # Unused attributes of records. The documentation of logging recommends this for speed.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
+
+
+def open_outputs(outputs: Iterable[str]) -> "list[logging.StreamHandler[Any]]":
+    """Returns a handler for each output. Raises ConfigError if a file cannot be opened."""
+    places = dict.fromkeys("stderr" if each in STDERR_NAMES else each for each in outputs or ["stderr"])
+    return [_handler_for(each) for each in places]
 
 
 def _handler_for(output: str) -> "logging.StreamHandler[Any]":

@@ -106,6 +106,13 @@ ETCD_INITIAL_CLUSTER_STATE="existing"
         loaded(file=written(folder / "n2", printed.replace("existing", "new")))
 
 
+def test_headings_between_variables_and_repeated_urls_mean_nothing(folder):
+    file = written(
+        folder / "etcd.conf", f'[member]\nETCD_NAME="db1"\nETCD_LISTEN_PEER_URLS="{PEER},{PEER}"\n'
+    )
+    assert loaded(file=file) == (ServerConfig("db1"), [])
+
+
 def test_the_file_of_debian(folder):
     file = written(folder / "etcd", "## for example: ETCD_NAME=default\n")
     assert loaded(file=file, ETCD_NAME="host")[0].name == "host"
@@ -170,6 +177,26 @@ def test_a_variable_may_be_added_to_a_server_that_has_data(folder):
     assert loaded(ETCD_LOG_LEVEL="debug") == (ServerConfig(log_level="debug"), [])
 
 
+def refuse_metrics(config):
+    if config.listen_metrics_urls:
+        raise ConfigError("the port is in use")
+
+
+def test_a_server_that_was_founded_with_variables_does_not_start_without_them(folder):
+    variables = {"ETCD_INITIAL_CLUSTER_TOKEN": "ours", "ETCD_LISTEN_METRICS_URLS": OTHER_PEER}
+    config = load_config({}, variables, probe=refuse_metrics)
+    config.directory.mkdir()
+    write_identity(RealFiles(), str(config.directory), Identity(config.cluster_id, 2, "default", 3))
+    assert load_config({}, variables, probe=refuse_metrics) == config
+
+
+def test_a_port_in_use_does_not_turn_off_the_check_of_certificates(folder):
+    put_data(folder / "default.paxos")
+    flags = {"listen_client_urls": "https://127.0.0.1:2379", "cert_file": "server.pem"}
+    variables = {"ETCD_TRUSTED_CA_FILE": "ca.pem", "ETCD_LISTEN_METRICS_URLS": OTHER_PEER}
+    assert load_config(flags, variables, probe=refuse_metrics).trusted_ca_file == "ca.pem"
+
+
 def test_a_slip_in_one_variable_does_not_turn_off_the_check_of_certificates(folder):
     put_data(folder / "default.paxos")
     flags = {"listen_client_urls": "https://127.0.0.1:2379", "cert_file": "server.pem"}
@@ -219,6 +246,13 @@ def test_the_file_of_etcd(folder, name):
 def test_the_limit_of_transactions_is_read_from_variables_and_yaml(folder):
     assert loaded(ETCD_MAX_TXN_OPS="500")[0].tuning.max_txn_ops == 500
     assert loaded(file=written(folder / "etcd.yml", "max-txn-ops: 600"))[0].tuning.max_txn_ops == 600
+
+
+def test_numbers_in_other_notations(folder):
+    text = "name: 1e3\nquota-backend-bytes: 8.589934592e+09\ngrpc-keepalive-interval: 2_000_000_000"
+    config, _ = loaded(file=written(folder / "etcd.yml", text))
+    assert (config.name, config.tuning.quota_backend_bytes) == ("1e3", 8 << 30)
+    assert config.keepalive_interval_ms == 2_000
 
 
 def test_a_variable_names_the_file_of_etcd(folder):
