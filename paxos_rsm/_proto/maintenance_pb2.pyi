@@ -159,7 +159,7 @@ class EndpointStatusResponse(_message.Message):
     DOWNGRADEINFO_FIELD_NUMBER: _builtins.int
     version: _builtins.str
     dbSize: _builtins.int
-    """bytes of the log on disk"""
+    """bytes of the log on disk, at least dbSizeInUse"""
     leader: _builtins.int
     """its member id; 0: unknown"""
     raftIndex: _builtins.int

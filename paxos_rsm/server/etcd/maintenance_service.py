@@ -1,7 +1,7 @@
 """The Maintenance service: status, alarms, hashes, backups and changes of the leader, as in etcd.
 
-- *Status* answers from local knowledge, even without a leader. ``dbSize`` is the size of the log on disk,
-  ``dbSizeInUse`` the size that the quota counts.
+- *Status* answers from local knowledge, even without a leader. ``dbSizeInUse`` is the size that the quota counts.
+  ``dbSize`` is the size of the log on disk, but not less than that, because etcdctl shows the difference as unused.
 - *Alarm* lists the present alarms. NOSPACE: the store has reached its quota and refuses puts, on all members. CORRUPT:
   the state of a member differs from that of a majority (replica/comparison.py). These end with their cause. An alarm
   that a person sets has the same effect as in etcd, until a person ends it.
@@ -147,11 +147,12 @@ class MaintenanceService:
         errors += [
             f"memberID:{each.memberID} alarm:{pb.AlarmType.Name(each.alarm)} " for each in self.alarms()
         ]
+        used_bytes = store.state_bytes if store is not None else status.log_bytes
         return pb.EndpointStatusResponse(
             header=self._headers.make(),
             version=ETCD_VERSION,
-            dbSize=status.log_bytes,
-            dbSizeInUse=store.state_bytes if store is not None else status.log_bytes,
+            dbSize=max(status.log_bytes, used_bytes),
+            dbSizeInUse=used_bytes,
             dbSizeQuota=store.quota_bytes if store is not None else 0,
             leader=leader.member_id if leader is not None else 0,
             raftIndex=status.decided_slot,

@@ -53,6 +53,12 @@ async def test_status_tells_the_log_and_the_leader_by_its_member_id(stage):
     assert not status.downgradeInfo.enabled
 
 
+async def test_the_size_is_never_below_the_size_in_use(stage):
+    stage.machine.execute(Put(b"k", b"v" * 20_000))
+    status = await stage.call("Maintenance/Status")
+    assert status.dbSize == status.dbSizeInUse == stage.machine.state_bytes
+
+
 async def test_cancelling_a_downgrade_succeeds_without_one(stage):
     assert (await stage.call("Maintenance/Downgrade action: CANCEL")).version == "3.7"
 
