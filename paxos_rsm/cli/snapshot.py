@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from paxos_rsm.storage.files import File
 
 CHECKSUM_BYTES = hashlib.sha256().digest_size
+ETCD_PACKAGE = "etcdserverpb"
 METHOD = "Maintenance/Snapshot"
 STORE = "paxos_rsm.machines.kv.machine:KeyValueMachine"
 STORE_WITH_OBJECTS = "paxos_rsm.machines.kv.with_objects:StoreWithObjects"
@@ -70,7 +71,7 @@ def save(settings: Settings, file: Path) -> None:
 
     The backup comes from the first of --endpoints that answers and is consistent. --command-timeout limits the wait for
     each part of it. FILE contains only the state, without sessions, members and votes, so any new cluster can start
-    with it (snapshot restore).
+    with it (snapshot restore). The server may also be an etcd.
 
     Examples:
       paxos-rsm snapshot save backup.db
@@ -127,16 +128,16 @@ def _named(endpoint: str, error: ClientError) -> str:
     return text if endpoint in text else f"{endpoint}: {text}"
 
 
-async def _blobs(endpoint: str, timeout_s: float) -> AsyncIterator[bytes]:
+async def _blobs(endpoint: str, timeout_s: float, package: str = PACKAGE) -> AsyncIterator[bytes]:
     """Yields the parts that a server streams. Raises ClientError if it refuses or a part takes too long."""
     from paxos_rsm._proto import maintenance_pb2
     from paxos_rsm.client.endpoints import open_channel
-    from paxos_rsm.wire.codes import RpcError
+    from paxos_rsm.wire.codes import RpcError, StatusCode
 
     channel = open_channel(endpoint)
     try:
         async with asyncio.timeout(timeout_s):
-            call = await channel.stream(f"/{PACKAGE}.{METHOD}")
+            call = await channel.stream(f"/{package}.{METHOD}")
         call.write_nowait(maintenance_pb2.SnapshotRequest().SerializeToString(), end=True)
         while True:
             async with asyncio.timeout(timeout_s):
@@ -147,7 +148,11 @@ async def _blobs(endpoint: str, timeout_s: float) -> AsyncIterator[bytes]:
     except TimeoutError:
         raise Unavailable(f"{endpoint}: the snapshot stalled: no data for {timeout_s:.3g} s") from None
     except RpcError as error:
-        raise error_from(error, endpoint, METHOD, timeout_s) from None
+        if error.code != StatusCode.UNIMPLEMENTED or package == ETCD_PACKAGE:
+            raise error_from(error, endpoint, METHOD, timeout_s) from None
+        # The server may be an etcd. Its backups end with their SHA-256, too.
+        async for blob in _blobs(endpoint, timeout_s, ETCD_PACKAGE):
+            yield blob
     finally:
         await channel.close()
 

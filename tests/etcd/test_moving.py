@@ -160,3 +160,12 @@ def test_random_stores_pass_through_a_real_etcd(tmp_path: Path) -> None:
             user = (PATIENT, "--user", "root:pw") if machine.access.is_enabled else ()
             loaded = saved(etcdctl_at(*etcd.endpoints), tmp_path / "loaded.db", *user)
         assert content(store_in(loaded.read_bytes())) == content(machine), f"seed {seed}"
+
+
+def test_our_command_saves_a_backup_of_etcd(tmp_path: Path) -> None:
+    file = tmp_path / "etcd.db"
+    with RealEtcd() as etcd:
+        etcdctl_at(*etcd.endpoints)("put", "a", "1", PATIENT)
+        printed = said("snapshot", "save", str(file), "--endpoints", etcd.endpoints[0], PATIENT)
+    assert printed == f"Snapshot saved at {file}\n"
+    assert checked(file)["revision"] == 2
