@@ -43,6 +43,10 @@ def restoring_path() -> str:
     return shutil.which(str(Path(etcdctl).with_name("etcdutl"))) or etcdctl
 
 
+def _environment() -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if not name.startswith("ETCD")}
+
+
 class RealEtcd:
     """A cluster of real etcd members, which runs during a ``with`` block.
 
@@ -94,19 +98,14 @@ class RealEtcd:
 
     def start(self) -> None:
         """Starts every member, and waits until the first one answers. Raises RuntimeError with the end of its log."""
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD")}
         for command in self._commands if self._backup is not None else ():
             restore = [restoring_path(), "snapshot", "restore", str(self._backup)]
             for flag in ("--name", "--data-dir", "--initial-advertise-peer-urls", "--initial-cluster"):
                 restore += command[command.index(flag) :][:2]
-            subprocess.run(restore, check=True, capture_output=True, env={**environment, "ETCDCTL_API": "3"})
-        for number, command in enumerate(self._commands, 1):
-            with self._log(number).open("wb") as log:
-                self._processes.append(
-                    subprocess.Popen(
-                        command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environment
-                    )
-                )
+            subprocess.run(
+                restore, check=True, capture_output=True, env={**_environment(), "ETCDCTL_API": "3"}
+            )
+        self._processes.extend(map(self._started, range(1, len(self._commands) + 1)))
         deadline = time.monotonic() + START_TIMEOUT_S
         while not all(map(self._serves, range(1, len(self._commands) + 1))):
             ended = [each for each in self._processes if each.poll() is not None]
@@ -114,6 +113,23 @@ class RealEtcd:
                 tail = self._log(1).read_text(errors="replace")[-2000:]
                 raise RuntimeError(f"etcd did not start: {tail}")
             time.sleep(0.05)
+
+    def kill_and_restart(self, endpoint: str) -> None:
+        """Kills a member and starts it again. Does not wait until it serves."""
+        index = self.endpoints.index(endpoint)
+        self._processes[index].kill()
+        self._processes[index].wait()
+        self._processes[index] = self._started(index + 1)
+
+    def _started(self, number: int) -> "subprocess.Popen[bytes]":
+        with self._log(number).open("wb") as log:
+            return subprocess.Popen(
+                self._commands[number - 1],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=_environment(),
+            )
 
     def _log(self, number: int) -> Path:
         return self._directory / f"e{number}.log"
