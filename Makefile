@@ -45,7 +45,7 @@ PYTHON_TESTS := $(addprefix tests/,pythons test_private_names.py compatibility u
     unit/machines/test_any_upgrade.py sim integration/test_shared_server.py integration/test_client_surroundings.py \
     integration/test_user_machine.py integration/test_tls.py)
 
-NOT_FOREIGN := $(ETCD_TESTS:%=--ignore %) --ignore tests/interop
+NOT_FOREIGN := $(ETCD_TESTS:%=--ignore %) --ignore tests/interop --ignore tests/kubernetes
 
 # What the style tools look at; folders that are not there (yet) are left out.
 CODE := $(wildcard paxos_rsm tools tests benchmarks examples)
@@ -59,7 +59,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo test test-unit test-integration test-long test-cases test-lowest test-pythons test-etcd test-interop \
-        campaigns sim worlds model fuzz mutants crash-images chaos bench bench-peers docs check lint types floors check-gen fmt gen hooks build release clean distclean
+        test-kubernetes campaigns sim worlds model fuzz mutants crash-images chaos bench bench-peers docs check lint types floors check-gen fmt gen hooks build release clean distclean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z][a-z-]*:.*## / { printf "  make %-18s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -117,6 +117,12 @@ test-etcd: $(STAMP) ## etcd's own etcdctl against us, and a real etcd beside us 
 
 test-interop: $(STAMP) ## foreign gRPC clients and servers against ours; installs what it can (ETCDCTL35=path)
 	INTEROP_INSTALL=1 $(BIN)/pytest -q $(PYTEST_ARGS) tests/interop
+
+test-kubernetes: $(STAMP) ## a real API server on our servers (KUBE_APISERVER=path); with kubeadm and kubectl beside it, also their page
+	@command -v "$${KUBE_APISERVER:-kube-apiserver}" >/dev/null || { \
+	    echo "test-kubernetes needs $${KUBE_APISERVER:-kube-apiserver}, which is not there." >&2; \
+	    echo "Take the program from a release of Kubernetes: make test-kubernetes KUBE_APISERVER=path" >&2; exit 1; }
+	$(BIN)/pytest -q $(PYTEST_ARGS) tests/kubernetes
 
 # Each uses all cores. What CI runs must take at most 40 minutes on two cores. A third of that is a reserve.
 campaigns: $(STAMP) ## fuzzing, simulator, worlds and long forms with fixed seeds: half an hour on two cores

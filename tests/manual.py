@@ -14,6 +14,7 @@ RUN_BY = {
     "docs/GUIDE.md": "integration/test_reader.py",
     "docs/STATE_MACHINE.md": "integration/test_reader.py",
     "docs/TESTING.md": "integration/test_reader.py",
+    "docs/KUBERNETES.md": "kubernetes/test_page.py",
     "docs/LINEARIZABILITY.md": "unit/checker/test_docs.py",
     "docs/MOVING.md": "etcd/test_moving_page.py",
     "docs/OPERATIONS.md": "integration/test_operations_page.py",
@@ -30,6 +31,9 @@ NOT_RUN = {
         "make help": "CI runs these targets",
         "paxos-rsm sim ": "takes minutes; `make sim` does the same",
         "make chaos": "takes minutes",
+    },
+    "docs/KUBERNETES.md": {
+        "make build": "needs a container engine; tests/integration/test_container.py runs the steps of the file",
     },
     "docs/OPERATIONS.md": {
         "paxos-rsm cert paxos,": "needs Kubernetes; tests/integration/test_kubernetes.py plays these steps",

@@ -1,8 +1,8 @@
 """Machines played by network namespaces. Each has its own address, and a name that all of them can look up.
 
-No other network can be reached from them, not even this machine's. All addresses are loopback addresses, so a process
-that is in no namespace by mistake reaches only this machine. A namespace lasts as long as a process in it, so nothing
-is left when the tests end in any way.
+No other network can be reached from them, not even this machine's. By default, all addresses are loopback addresses,
+so a process that is in no namespace by mistake reaches only this machine. A namespace lasts as long as a process in it,
+so nothing is left when the tests end in any way.
 """
 
 import shutil
@@ -52,9 +52,10 @@ class Machine:
 class Network:
     """A switch, and the machines that are connected to it. Raises FaultUnavailable if this system does not allow it."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, subnet=SUBNET):
         if shutil.which("unshare") is None:
             raise FaultUnavailable(f"network namespaces {NEED}")
+        self._subnet = subnet
         self._hosts = directory / "hosts"
         self._addresses = {}
         """The address of each machine. The key has all names of the machine, separated by spaces."""
@@ -62,7 +63,7 @@ class Network:
         self._made = 1
         self.switch = Machine("unshare", "--map-root-user", *NAMESPACES)
         self.switch.run("ip link add switch type bridge")
-        self.switch.connect("switch", f"{SUBNET}.1")
+        self.switch.connect("switch", f"{subnet}.1")
         # Names are looked up in our file only.
         (directory / "nsswitch.conf").write_text("hosts: files\n")
         self._hosts.touch()
@@ -77,7 +78,7 @@ class Network:
         self.remove(name)
         machine = self._machines[name] = Machine(*self.switch.enter, "unshare", *NAMESPACES)
         self._made += 1
-        self._addresses[name] = f"{SUBNET}.{self._made}"
+        self._addresses[name] = f"{self._subnet}.{self._made}"
         port = f"port{self._made}"
         self.switch.run(f"ip link add {port} type veth peer name eth0 netns {machine.pid}")
         self.switch.run(f"ip link set {port} master switch up")

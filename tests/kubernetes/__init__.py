@@ -1,0 +1,1 @@
+"""Tests with Kubernetes' own programs: ``make test-kubernetes``."""
