@@ -90,12 +90,11 @@ def protobuf(rng, kind, depth=0):
         return rng.choice(_FEW.get(field.type, _NUMBERS))
 
     def values(field):
-        is_repeated = field.default_value == []
-        return (
-            [value(field) for _ in range(rng.randint(0, 2) if depth < 4 else 0)]
-            if is_repeated
-            else value(field)
-        )
+        if field.default_value != []:
+            return value(field)
+        items = [value(field) for _ in range(rng.randint(0, 2) if depth < 4 else 0)]
+        is_map = field.message_type is not None and field.message_type.GetOptions().map_entry
+        return {each.key: each.value for each in items} if is_map else items
 
     known = kind.DESCRIPTOR
     fields = [each for each in known.fields if each.containing_oneof is None and rng.random() < 0.6]
