@@ -14,7 +14,7 @@ from paxos_rsm.client import Client
 from paxos_rsm.local.cluster import server_command
 from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION
 from tests.compatibility.record import unpack_package
-from tests.forms import of_form
+from tests.forms import long_only, of_form
 from tests.integration.clients import DEADLINE_S, at_each_server, check_written, writer
 from tests.integration.conftest import ROOT
 from tests.integration.load import Load
@@ -46,7 +46,8 @@ def older(release, tmp_path_factory):
         )
     folder = tmp_path_factory.mktemp("older")
     unpack_package(release, folder)
-    (folder / "paxos_rsm" / "_version.py").write_text(f"__version__ = {RELEASE_VERSION!r}\n")
+    with (folder / "paxos_rsm" / "_version.py").open("a") as version:
+        version.write(f"__version__ = {RELEASE_VERSION!r}\n")
     return folder
 
 
@@ -100,6 +101,35 @@ def test_an_upgrade_server_by_server(new_cluster, release, older):
     for server in cluster:
         asyncio.run(check_written(server.endpoint, {name: load.of(name) for name in writers}))
     eventually(lambda: same_state(cluster), "equal states")
+
+
+@long_only
+@pytest.mark.parametrize("release", ["5a6b26f5"])
+def test_a_server_goes_back_until_the_rules_of_the_store_begin(new_cluster, older):
+    cluster = new_cluster(3, options=SHORT_LOG)
+    cluster.start()
+    first, second, returning = cluster
+    check_fetches_snapshot(returning, first, second)
+    newer = returning._command, dict(returning.environment)
+    returning.terminate()
+    run_from(returning, older)
+    returning.start()
+    eventually(lambda: same_state(cluster), "equal states")
+    assert is_older(returning)
+
+    returning.terminate()
+    returning._command, returning.environment = newer
+    for server in cluster:
+        server.terminate()
+        server.environment = server.environment | {"PAXOS_RSM_MAX_TXN_OPS": "500"}
+        server._command = server_command()
+        server.start()
+    eventually(lambda: any("earlier releases are refused" in each.log() for each in cluster), "rules")
+    returning.terminate()
+    del returning.environment["PAXOS_RSM_MAX_TXN_OPS"]
+    run_from(returning, older)
+    returning.start()
+    eventually(lambda: "upgrade paxos-rsm there" in returning.log(), "refusal")
 
 
 def check_fetches_snapshot(late, *others):

@@ -91,6 +91,8 @@ class KeyValueMachine:
         """Users, roles and permissions. Callers must not change it."""
         self._settings_hash = b""
         """Hash of :attr:`access` and :attr:`alarms`. Empty if there are none."""
+        self.forced_compaction = 0
+        """The latest revision at which this machine compacted because it was full, or 0. Not part of the state."""
         self._ops_max = TXN_OPS_MAX
         """:attr:`txn_ops_max`, or what locks need if that is more."""
 
@@ -248,6 +250,7 @@ class KeyValueMachine:
         revision = self._store.expired_revision
         if revision > max(self._store.compacted_revision, 1):
             self._run(t.Compact(revision), None)
+            self.forced_compaction = revision
 
     def _run(self, command: Command, caller: Caller | None) -> Result:
         store = self._store

@@ -6,7 +6,8 @@ large deletions have left, while nothing is applied.
 
 Earlier versions answer ``SetRules`` with an error, so their state would differ. The first one is only proposed while
 every member is connected and supports it (:data:`RULES_LEVEL`). From then on, servers refuse peers of earlier versions.
-Until then the leader proposes ``SetQuota``, under the same condition (:data:`QUOTA_LEVEL`).
+So the leader also waits until the rules are needed (:data:`RULES_ROOM_BYTES`). Until then it proposes ``SetQuota``,
+while every member is connected and supports that (:data:`QUOTA_LEVEL`).
 """
 
 import asyncio
@@ -33,6 +34,8 @@ QUOTA_LEVEL = 1
 """Protocol level (transport/handshake.py) from which servers support SetQuota."""
 RULES_LEVEL = 6
 """Protocol level from which servers support SetRules."""
+RULES_ROOM_BYTES = 512 * 2**20
+"""Bytes left in the quota below which the rules begin. The margin gives a member that is down time to return."""
 
 RESERVE_PERCENT = 1
 RESERVE_BYTES_MIN = 64 * 1024
@@ -67,6 +70,8 @@ class Housekeeping:
         self._installing = False
         self._applied_slot = -1
         self._was_full = False
+        self._forced_compaction = machine.forced_compaction
+        """The revision of the latest compaction by a full store that this server has logged."""
         self._expired_revision = 0
         """The latest revision that is known to be older than a periodic retention."""
         replica.watch_install(self._install)
@@ -104,6 +109,12 @@ class Housekeeping:
         old_bytes = self._machine.old_bytes()  # so that no overview has to count millions of versions at once
         if self._machine.is_over_quota != self._was_full:
             self._say_full(old_bytes)
+        if machine.forced_compaction != self._forced_compaction:
+            self._forced_compaction = machine.forced_compaction
+            log.info(
+                "compacted the history beyond the retention, because the store reached its quota",
+                extra={"revision": machine.forced_compaction, "state_bytes": machine.state_bytes},
+            )
         now_ms = int(self._loop.time() * 1000)
         if self._compaction is not None:
             self._expired_revision = self._compaction.note(now_ms, self._machine.revision)
@@ -145,12 +156,17 @@ class Housekeeping:
             self._expired_revision,
         )
 
+    def _needs_rules(self) -> bool:
+        """Whether the rules would soon change a result. The reserve and the retention only concern a full store."""
+        is_near_quota = 0 < self._quota_bytes < self._machine.state_bytes + RULES_ROOM_BYTES
+        return is_near_quota or self._txn_ops_max != TXN_OPS_MAX
+
     def _due(self, now_ms: int) -> OwnCommand | None:
         """Returns the most urgent command: changed settings, a compaction, or a revision that has expired."""
         machine, level, rules = self._machine, self._replica.network.least_level(), self._rules()
         present = (machine.rules or NO_RULES)._replace(quota_bytes=machine.quota_bytes)
         # Once there are rules, all members know them, and a member that is down must not keep them from changing.
-        may_set_rules = machine.rules is not None or level >= RULES_LEVEL
+        may_set_rules = machine.rules is not None or (level >= RULES_LEVEL and self._needs_rules())
         if may_set_rules and not _same_settings(present, rules):
             return rules
         if machine.quota_bytes != self._quota_bytes and level >= QUOTA_LEVEL:
@@ -188,6 +204,8 @@ class Housekeeping:
         elif before is None or not _same_settings(before, command):
             limits = {"bytes": command.quota_bytes, "max_txn_ops": command.txn_ops_max}
             log.info("set the quota", extra={**limits, "state_bytes": result.state_bytes})
+            if before is None:
+                log.info("the rules of the store have begun, so servers of earlier releases are refused")
 
     def _tidy(self) -> None:
         if self._tidying is not None:

@@ -11,7 +11,13 @@ from paxos_rsm.machines.kv.autocompaction import HOUR_MS
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, SetRules
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.etcd import housekeeping
-from paxos_rsm.server.etcd.housekeeping import QUOTA_LEVEL, RULES_LEVEL, TIDY_RECORDS, Housekeeping
+from paxos_rsm.server.etcd.housekeeping import (
+    QUOTA_LEVEL,
+    RULES_LEVEL,
+    RULES_ROOM_BYTES,
+    TIDY_RECORDS,
+    Housekeeping,
+)
 from tests.unit.server.fakes import FakeReplica, config, until
 
 LOOK_S = 0.005
@@ -182,6 +188,33 @@ async def test_the_rules_begin_when_every_member_knows_them_and_then_change_with
     stage.keeper._txn_ops_max = 20
     await until(lambda: stage.machine.txn_ops_max == 20)
     assert stage.commands == 3
+    stage.end()
+
+
+async def test_earlier_releases_are_only_excluded_when_the_store_nears_its_quota(caplog):
+    caplog.set_level(logging.INFO)
+    quota_bytes = RULES_ROOM_BYTES + 1_000
+    stage = Stage(quota_bytes, retention="7", auto_compaction_mode="revision")
+    await until(lambda: stage.machine.quota_bytes == quota_bytes)
+    await stage.looks()
+    assert stage.machine.rules is None
+    stage.machine.execute(Put(b"k", b"v" * 1_000))
+    await until(lambda: "servers of earlier releases are refused" in caplog.text)
+    assert stage.machine.rules.kept_revisions == 7
+    stage.end()
+
+
+async def test_every_server_logs_a_compaction_by_a_full_store_once(caplog):
+    caplog.set_level(logging.INFO)
+    stage = Stage(quota_bytes=5_000, retention="2", auto_compaction_mode="revision")
+    await until(lambda: stage.machine.rules is not None)
+    stage.replica.role = "follower"
+    while stage.machine.compacted_revision < 0:
+        stage.machine.execute(Put(b"k", b"v"))
+    await until(lambda: "because the store reached its quota" in caplog.text)
+    await stage.looks()
+    logged = [each.revision for each in caplog.records if "beyond the retention" in each.message]
+    assert logged == [stage.machine.compacted_revision]
     stage.end()
 
 
