@@ -159,6 +159,24 @@ def test_events_expire_and_the_api_server_compacts(tmp_path):
         eventually(lambda: api.http.get("secrets", params=past).status_code == 410, "compaction")
 
 
+def test_the_api_server_compacts_a_store_that_old_versions_have_filled(tmp_path):
+    options = OPTIONS | {"quota-backend-bytes": 4 << 20}
+    with (
+        closing(ApiServer(tmp_path, "--etcd-compaction-interval=5s")) as api,
+        LocalCluster(3, options=options) as cluster,
+    ):
+        api.start(cluster.endpoints)
+        api.http.post("configmaps", json={"metadata": {"name": "large"}}).raise_for_status()
+        numbers = count()
+
+        def overwrite():
+            large = {"metadata": {"name": "large"}, "data": {"text": f"{next(numbers):500000}"}}
+            return api.http.put("configmaps/large", json=large)
+
+        eventually(lambda: "database space exceeded" in overwrite().text, "full store", TIMEOUT_S)
+        eventually(lambda: overwrite().is_success, "write after a compaction", TIMEOUT_S)
+
+
 @pytest.mark.skipif(etcd_path() is None, reason=f"etcd is not installed; {HOW_TO_INSTALL}")
 def test_a_cluster_moves_from_an_external_etcd_while_it_is_used(tmp_path):
     """The steps of docs/MOVING.md."""

@@ -166,11 +166,16 @@ def config_maps(node):
 
 def test_kubeadm_founds_a_cluster_with_our_image_which_is_then_restored(nodes):
     first, *others = nodes
-    init(first, STATIC_POD)
+    flags = [
+        {"name": name[2:], "value": value}
+        for name, value in zip(RECOMMENDED[::2], RECOMMENDED[1::2], strict=True)
+    ]
+    init(first, f"{STATIC_POD}    extraArgs: {json.dumps(flags)}")
     for node in others:
         join(first, node)
     wait_for_control_plane(nodes)
     assert voters(first) == ["n1", "n2", "n3"]
+    assert "a test restore succeeded" in ours(first, "backup --to backups")
 
     create(first, "before")
     saved = config_maps(first)
@@ -243,7 +248,8 @@ def test_external_servers(nodes, new_node):
             ]
         each.start("paxos-rsm", "server", *flags)
     as_root = (
-        f"export PAXOS_RSM_ENDPOINTS=https://{servers[0].address}:2379 PAXOS_RSM_COMMAND_TIMEOUT=1m "
+        f"export PAXOS_RSM_ENDPOINTS=https://{servers[0].address}:2379 "
+        "PAXOS_RSM_DIAL_TIMEOUT=1m PAXOS_RSM_COMMAND_TIMEOUT=1m "
         "PAXOS_RSM_CACERT=certs/ca.crt PAXOS_RSM_CERT=certs/root.crt PAXOS_RSM_KEY=certs/root.key\n"
     )
     first.type(as_root + "paxos-rsm user add root --no-password; paxos-rsm auth enable")
