@@ -64,6 +64,7 @@ from paxos_rsm.server.tls_setup import client_tls, log_security, watch_certifica
 from paxos_rsm.server.tracing import Tracing, configured_tracing
 from paxos_rsm.server.waiting_queries import WaitingQueries
 from paxos_rsm.storage.directory import DataDirectory
+from paxos_rsm.storage.etcd_directory import keep_etcd_out
 from paxos_rsm.storage.files import FileSystem, RealFiles
 from paxos_rsm.storage.identity import Identity
 from paxos_rsm.wire.inner_channel import InnerChannel
@@ -233,7 +234,7 @@ class Server:
 
     def _open_directory(self) -> DataDirectory:
         config = self.config
-        return DataDirectory.open(
+        directory = DataDirectory.open(
             config.directory,
             self._host.files,
             cluster_id=config.cluster_id,
@@ -246,6 +247,8 @@ class Server:
             repair=True,
             hold_us=config.tuning.read_hold_us,
         )
+        keep_etcd_out(self._host.files, directory.path)
+        return directory
 
     def _make_client_server(
         self, replica: ReplicaLoop, machine: StateMachine, identity: Identity

@@ -4,6 +4,7 @@
     identity    identity.py
     initial     initial.py, if the initial state came from a backup
     log/        segments.py, start.py
+    member      etcd_directory.py, if the path contains "etcd"
     snapshots/  snapshot_files.py
     set-aside/  set_aside.py, if the directory has had another member
 

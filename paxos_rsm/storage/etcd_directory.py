@@ -1,10 +1,21 @@
-"""Recognises the data directory of an etcd. A server would start beside its files with an empty store."""
+"""Keeps etcd and our server out of each other's data directory. Either would start there with an empty store."""
 
 import os
+from contextlib import closing, suppress
 
 from paxos_rsm.errors import DirectoryUnusable
 from paxos_rsm.storage.files import FileSystem
 from paxos_rsm.storage.identity import IDENTITY_NAME
+
+_NOTICE = b"This directory has the data of a paxos_rsm server. This file keeps etcd from starting here without data.\n"
+
+
+def keep_etcd_out(files: FileSystem, directory: str) -> None:
+    """Puts a file where etcd needs its folder ``member``, if the path suggests that the server has replaced an etcd."""
+    with suppress(OSError):  # the server does not need the file
+        if "etcd" in directory and "member" not in files.names(directory):
+            with closing(files.create(f"{directory}/member", 0)) as file:
+                file.pwrite(_NOTICE, 0)
 
 
 def refuse_etcd_directory(files: FileSystem, directory: str) -> None:

@@ -5,10 +5,12 @@ import json
 import os
 import subprocess
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from random import Random
 from typing import Any
+
+import pytest
 
 from paxos_rsm.local.cluster import LocalCluster
 from tests.databases import content, database_of, random_store, store_in
@@ -147,6 +149,14 @@ def test_the_database_of_a_stopped_member(tmp_path: Path) -> None:
         etcd.stop()
         with our_servers(etcd.database) as ours:
             assert seen(ours, range(2, 7)) == expected
+
+
+def test_etcd_does_not_start_in_our_directory(tmp_path: Path) -> None:
+    with LocalCluster(1, directory=tmp_path / "etcd") as ours:
+        ours.wait_for_leader()
+    etcd = RealEtcd(1, "--data-dir", str(ours["n1"].data_dir))
+    with closing(etcd), pytest.raises(RuntimeError, match="member"):
+        etcd.start()
 
 
 def test_random_stores_pass_through_a_real_etcd(tmp_path: Path) -> None:
