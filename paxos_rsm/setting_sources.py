@@ -24,7 +24,7 @@ from paxos_rsm.etcd_flags import (
 )
 from paxos_rsm.missing_packages import remedy
 from paxos_rsm.setting_values import is_unset
-from paxos_rsm.settings import ENVIRONMENT_PREFIX, OPTIONS, Option
+from paxos_rsm.settings import ENVIRONMENT_PREFIX, OPTIONS, Option, with_home
 from paxos_rsm.spelling import nearest
 from paxos_rsm.structs import mutable
 from paxos_rsm.text_files import listed, open_text, unquoted
@@ -79,7 +79,7 @@ class Sources:
         """Returns the values of etcd's variables, after those of the file that they name. Raises ConfigError."""
         variables, named = dict(self.etcd_variables), Sources(warnings=self.warnings)
         if file := variables.pop(ETCD_FILE_VARIABLE, None):
-            named._read_table_file(Path(unquoted(file[0])).expanduser())
+            named._read_table_file(with_home(unquoted(file[0])))
         given = [_of_etcd(_BY_ETCD_VARIABLE[name], *each) for name, each in variables.items()]
         return [*named.given, *_without_unstarted(given)]
 
@@ -118,7 +118,7 @@ class Sources:
     def _read_variables_file(self, file: Path, variables: Mapping[str, str]) -> None:
         self.read_variables(variables, f" in {file}")
         if named := variables.get(CONFIG_FILE_VARIABLE):
-            self._read_table_file(Path(named).expanduser())
+            self._read_table_file(with_home(named))
         if variables.get(DEBIAN_FLAGS_VARIABLE):
             self.warnings.append(
                 f"{DEBIAN_FLAGS_VARIABLE} in {file} counts only if a unit puts these flags on the command line"
@@ -157,7 +157,7 @@ def read_sources(flags: Mapping[str, Any], environ: Mapping[str, str], file: Pat
     if file is None and (named := unquoted(environ.get(CONFIG_FILE_VARIABLE, ""))):
         file = Path(named)
     if file is not None:
-        sources.read_file(file.expanduser())
+        sources.read_file(with_home(file))
     return sources
 
 

@@ -711,7 +711,7 @@ class ServerConfig:
 
         Earlier releases kept quotes around the value, so their data is in a folder with quotes in its name.
         """
-        path = Path(self.data_dir or f"{self.name}.paxos").expanduser()
+        path = with_home(self.data_dir or f"{self.name}.paxos")
         if not self.data_dir or os.path.exists(path / IDENTITY):
             return path
         quoted = (Path(f"{quote}{self.data_dir}{quote}") for quote in "'\"")
@@ -907,3 +907,13 @@ def settings_to_show(config: ServerConfig) -> dict[str, str]:
             ",".join(value) if isinstance(value, tuple) else str("" if value is None else value)
         )
     return shown
+
+
+def with_home(path: str | Path) -> Path:
+    """Replaces ``~`` at the start of a path. Raises ConfigError if the user has no home directory."""
+    try:
+        return Path(path).expanduser()
+    except RuntimeError:
+        raise ConfigError(
+            f"{path} is in the home directory of a user who has none; give the full path, or set HOME"
+        ) from None

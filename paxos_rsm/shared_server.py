@@ -14,7 +14,6 @@ Each worker has a thread for this (``_Supervisor``), because its event loop may 
 """
 
 import asyncio
-import atexit
 import io
 import json
 import logging
@@ -25,9 +24,10 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any, Self, TypeVar
 
 import paxos_rsm
@@ -36,8 +36,10 @@ from paxos_rsm.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.client.endpoints import Endpoint, advertised, parse_endpoints
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError, StorageError
+from paxos_rsm.process import after_exit_handlers, reserve_standard_descriptors
 from paxos_rsm.server.other_members import OTHERS_NAME
 from paxos_rsm.server.shared_process import SOCKET_NAME, settings_of
+from paxos_rsm.spool import Spool
 from paxos_rsm.storage.files import RealFiles
 from paxos_rsm.storage.identity import coming_identity
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -170,7 +172,15 @@ class SharedServer:
             made = _Supervisor(self.config, self.linger_s, self._since)
             supervisor = _supervisors.setdefault(self, made)
             if supervisor is made:  # and no other thread was faster
-                made.start()
+                reserve_standard_descriptors()
+                after_exit_handlers(_at_exit)
+                try:
+                    made.start()
+                except RuntimeError as error:
+                    made.end()  # a server that already runs can still be used
+                    if "shutdown" not in str(error):  # Python 3.12 starts no thread in an exit handler
+                        del _supervisors[self]
+                        raise
         return supervisor
 
 
@@ -186,6 +196,10 @@ class _Supervisor(threading.Thread):
         self._connection: socket.socket | None = None
         self._early_ends = 0
         self._was_stopped = False
+        self._spool = Spool(
+            partial(log.warning, "%d lines of the server were dropped because the log was blocked")
+        )
+        """Logs for this thread, which must start servers even while the application's log is blocked."""
         self.settled = threading.Event()
         """Set while the server accepts clients, or could not start."""
         self.failure = ""
@@ -211,13 +225,17 @@ class _Supervisor(threading.Thread):
                     "processes run as the same user, with a directory on a local disk"
                 )
             except Exception as error:
-                log.exception("bug in SharedServer")
+                self._spooled(log.error, "bug in SharedServer", exc_info=error)
                 self._fail(f"{type(error).__name__}: {error}")
             failures = failures + 1 if self.failure else 0
             longest_s = min(FAILED_PAUSE_S * 2.0 ** min(failures - 1, 16), FAILED_PAUSE_S_MAX)
             usual_s = STOPPED_PAUSE_S if self._was_stopped else PAUSE_S
             self._was_stopped = False
             self._ended.wait(longest_s * random.uniform(0.5, 1.0) if failures else usual_s)
+        self._spool.close()
+
+    def _spooled(self, write: Callable[..., None], *arguments: Any, **options: Any) -> None:
+        self._spool.add(partial(write, *arguments, **options), 1, len(str(arguments)))
 
     def _ready(self) -> None:
         self._early_ends = 0
@@ -232,7 +250,7 @@ class _Supervisor(threading.Thread):
 
     def _fail(self, reason: str) -> None:
         if reason != self.failure:
-            log.error("the server of %s cannot start: %s", self._config.name, reason)
+            self._spooled(log.error, "the server of %s cannot start: %s", self._config.name, reason)
         self.failure = reason
         self.settled.set()
 
@@ -261,7 +279,8 @@ class _Supervisor(threading.Thread):
                     self._take(json.loads(line))
         self._connection = None
         if self.settled.is_set() and not self.failure and not self._ended.is_set():
-            log.warning(
+            self._spooled(
+                log.warning,
                 "the server of %s has died, and is started again. %s/%s may say why",
                 self._config.name,
                 self._config.data_dir,
@@ -290,7 +309,7 @@ class _Supervisor(threading.Thread):
         if "failure" in message:
             self._fail(message["failure"])
         elif "ready" not in message:
-            _log(message)
+            self._spooled(_log, message)
         elif message["ready"]:
             self._ready()
         else:
@@ -427,6 +446,5 @@ def _at_exit() -> None:
         supervisor.end()
 
 
-atexit.register(_at_exit)
 if hasattr(os, "register_at_fork"):  # Windows has no forks
     os.register_at_fork(after_in_child=_after_fork_in_child)

@@ -6,7 +6,7 @@ import struct
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import cache
 from typing import Any
 
@@ -86,6 +86,13 @@ def allocate(fd: int, size: int) -> bool:
 def lock_file(fd: int, *, shared: bool = False) -> None:
     """Locks an open file until its descriptor is closed. Raises BlockingIOError if another process has the lock."""
     fcntl.flock(fd, (fcntl.LOCK_SH if shared else fcntl.LOCK_EX) | fcntl.LOCK_NB)
+
+
+def enlarge_pipe(fd: int) -> None:
+    """Doubles the capacity of a pipe. Does nothing for other files, or if the system cannot."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            fcntl.fcntl(fd, fcntl.F_SETPIPE_SZ, 2 * fcntl.fcntl(fd, fcntl.F_GETPIPE_SZ))
 
 
 def is_root() -> bool:

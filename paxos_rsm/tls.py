@@ -10,14 +10,15 @@ import logging
 import os
 import re
 import ssl
+import sys
 from _ssl import ENCODING_DER
 from binascii import a2b_base64
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.text_files import encoding_of
@@ -190,14 +191,25 @@ class _Context(ssl.SSLContext):
 
     def _give_to_openssl(self, lists: Iterable[bytes]) -> None:
         """The standard library takes lists only from a PEM file."""
-        from tempfile import NamedTemporaryFile
-
-        with NamedTemporaryFile("w") as file:
+        with _temporary_file() as (file, path):
             file.writelines(
                 ssl.DER_cert_to_PEM_cert(each).replace("CERTIFICATE-", "X509 CRL-") for each in lists
             )
             file.flush()
-            self.load_verify_locations(file.name)
+            self.load_verify_locations(path)
+
+
+@contextmanager
+def _temporary_file() -> Iterator[tuple[IO[str], str]]:
+    """Yields a file and its path. On Linux it is in memory, because no directory may be writable."""
+    if sys.platform == "linux" and hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
+        with open(os.memfd_create("lists"), "w", encoding="ascii") as memory:
+            yield memory, f"/proc/self/fd/{memory.fileno()}"
+    else:
+        from tempfile import NamedTemporaryFile
+
+        with NamedTemporaryFile("w") as file:
+            yield file, file.name
 
 
 class _Renewed(ssl.SSLContext):

@@ -9,6 +9,7 @@ import os
 import sys
 
 from paxos_rsm.cli import quick
+from paxos_rsm.process import open_standard_streams
 
 __all__ = ["main"]
 
@@ -17,6 +18,7 @@ IMPORTED_OBJECTS_MAX = 150_000
 
 def main() -> None:
     """Runs the command line of this process and raises SystemExit."""
+    open_standard_streams()
     if quick.answer(sys.argv[1:]):
         sys.exit()
     # Objects created by imports stay alive, so garbage collections during the imports would free nothing.

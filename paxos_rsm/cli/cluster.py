@@ -24,7 +24,9 @@ from paxos_rsm.cli.server import server_options
 from paxos_rsm.config import OPTIONS
 from paxos_rsm.local.cluster import LocalCluster, LocalServer
 from paxos_rsm.local.errors import LocalClusterError
+from paxos_rsm.process import on_sigterm
 from paxos_rsm.server.machine_code import accept_new_code
+from paxos_rsm.server.outputs import spooled_streams
 from paxos_rsm.storage.files import RealFiles
 
 DEFAULT_DIRECTORY = "paxos-rsm-cluster"
@@ -43,17 +45,21 @@ class EndedBySignal(KeyboardInterrupt):
 
 @contextmanager
 def signals_end_it() -> Iterator[None]:
-    """Raises EndedBySignal at the first signal. A second one aborts the shutdown; after SIGHUP it is ignored."""
+    """Raises EndedBySignal at the first signal. A second one aborts the shutdown; after SIGHUP it is ignored.
 
-    def first(number: int, frame: object) -> NoReturn:
-        for each in watched:
+    A SIGTERM that is repeated at once counts as one.
+    """
+
+    def first(number: int, frame: object = None) -> NoReturn:
+        for each in watched if number == signal.SIGTERM else (*watched, signal.SIGTERM):
             signal.signal(each, signal.SIG_IGN if number == signal.SIGHUP else signal.default_int_handler)
         raise EndedBySignal
 
-    watched = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+    watched = (signal.SIGINT, signal.SIGHUP)
     before = {each: signal.signal(each, first) for each in watched}
     try:
-        yield
+        with on_sigterm(lambda: first(signal.SIGTERM), again=lambda: signal.raise_signal(signal.SIGINT)):
+            yield
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)
@@ -160,7 +166,7 @@ def cluster(
         size, directory=data_dir, base_port=base_port, machine=machine, options=options, tls=tls
     )
     try:
-        with signals_end_it():
+        with spooled_streams(), signals_end_it():
             try:
                 _start(servers)
                 if objects:

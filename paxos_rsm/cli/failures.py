@@ -50,6 +50,8 @@ def describe(error: BaseException) -> str:
         message = str(error) or type(error).__name__
     if message.endswith(NO_USER):
         message += "; the cluster has access control, so give --user or a certificate"
+    elif message.startswith("No usable temporary directory"):
+        message += "; set TMPDIR to a directory that can be written"
     return " ".join(message.split())
 
 

@@ -165,7 +165,7 @@ def server(
 def _probe(config: ServerConfig) -> None:
     """Opens and closes the ports, peer certificates, token keys and log files. Raises ConfigError."""
     from paxos_rsm.server.listening import require_all_free
-    from paxos_rsm.server.logging import open_outputs
+    from paxos_rsm.server.logging import check_outputs
     from paxos_rsm.server.signed_tokens import signed_tokens
     from paxos_rsm.server.tls_setup import peer_tls
 
@@ -173,8 +173,7 @@ def _probe(config: ServerConfig) -> None:
         require_all_free(config)
         peer_tls(config, accepts=False)
         signed_tokens(config.tuning.auth_token)
-        for handler in open_outputs(config.log_outputs):
-            handler.close()
+        check_outputs(config.log_outputs)
 
 
 def _check_first_start(config: ServerConfig, require_initial_cluster: bool) -> None:

@@ -28,10 +28,11 @@ HISTORY_LINES_MAX = 1_000
 OWN_COMMANDS = ("exit", "help", "quit")
 
 
-def default_history() -> Path:
+def default_history() -> Path | None:
+    """Returns None for a user without a home directory."""
     state = os.environ.get("XDG_STATE_HOME", "")
-    base = Path(state) if os.path.isabs(state) else Path.home() / ".local" / "state"
-    return base / "paxos-rsm" / "history"
+    base = state if os.path.isabs(state) else os.path.expanduser("~/.local/state")
+    return Path(base, "paxos-rsm", "history") if os.path.isabs(base) else None
 
 
 @subcommand("shell")

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import os
 import signal
+import threading
 from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Any
 
@@ -11,6 +12,7 @@ import click
 
 from paxos_rsm.cli.go_strings import quote
 from paxos_rsm.cli.options import SectionCommand
+from paxos_rsm.process import on_sigterm
 
 GRACE_S = 5.0
 """Seconds between SIGTERM and SIGKILL."""
@@ -83,26 +85,25 @@ def exit_status(returncode: int) -> int:
 
 @contextlib.asynccontextmanager
 async def terminated_as_interrupted() -> AsyncIterator[None]:
-    """Within this context SIGTERM acts like Ctrl-C, so that locks and leases are released before the exit."""
+    """Within this context SIGTERM acts like Ctrl-C, so that locks and leases are released before the exit.
+
+    A second SIGTERM has no effect. It would release a lock while the user's command still runs.
+    """
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
+    if task is None or threading.current_thread() is not threading.main_thread():
+        yield
+        return
     told = False
 
     def end() -> None:
         nonlocal told
         told = True
-        if task is not None:
-            task.cancel()
+        loop.call_soon_threadsafe(task.cancel)
 
     try:
-        loop.add_signal_handler(signal.SIGTERM, end)
-    except (RuntimeError, ValueError):  # not in the main thread
-        yield
-        return
-    try:
-        yield
+        with on_sigterm(end, again=lambda: None):
+            yield
     except asyncio.CancelledError:
         if told:
             raise KeyboardInterrupt from None
         raise
-    finally:
-        loop.remove_signal_handler(signal.SIGTERM)

@@ -11,6 +11,7 @@ from inspect import signature
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from paxos_rsm.errors import ClientError, Unavailable
+from paxos_rsm.process import after_exit_handlers, reserve_standard_descriptors
 
 P = ParamSpec("P")
 A = TypeVar("A")
@@ -28,6 +29,7 @@ class _Waiting(Generic[T]):
         self.ended = threading.Lock()
         """Held until the call has ended."""
         self.ended.acquire()
+        self.on_end: Callable[[], None] = lambda: None
         self.error: BaseException | None = None
         self._results: list[T] = []
         """The result, if it has succeeded."""
@@ -41,7 +43,7 @@ class _Waiting(Generic[T]):
             self._task = asyncio.get_running_loop().create_task(self._make())
         except Exception as error:  # wrong arguments
             self.error = error
-            self.ended.release()
+            self._release()
         else:
             self._task.add_done_callback(self._end)
 
@@ -53,7 +55,11 @@ class _Waiting(Generic[T]):
             self.error = task.exception()
             if self.error is None:
                 self._results.append(task.result())
+        self._release()
+
+    def _release(self) -> None:
         self.ended.release()
+        self.on_end()
 
     def cancel(self) -> None:
         """The caller is gone."""
@@ -82,6 +88,8 @@ class Background:
         self._loops: list[asyncio.AbstractEventLoop] = []
         """The first one is used. A signal handler may add a second one; see :meth:`_start`."""
         self._thread: threading.Thread | None = None
+        self._lacks_thread = False
+        """Whether the loop runs only during calls, in the thread of the caller."""
         self.stopped = False
 
     def look(self, question: Callable[[], T]) -> T:
@@ -104,6 +112,8 @@ class Background:
         try:
             loop = self._running_loop()
             loop.call_soon_threadsafe(waiting.start)
+            if self._lacks_thread:
+                self._run_here(loop, waiting)
             while not waiting.ended.acquire(timeout=LOOK_S):
                 if loop.is_closed():
                     raise Unavailable("the client was closed before an answer came")
@@ -114,6 +124,13 @@ class Background:
             if self.stopped and threading.current_thread().daemon and not threading.main_thread().is_alive():
                 threading.Event().wait()  # Python is ending. It would print this error, and then end the thread.
             raise
+
+    def _run_here(self, loop: asyncio.AbstractEventLoop, waiting: _Waiting[T]) -> None:
+        """Runs a loop that has no thread, until a call has ended."""
+        with self._lock:
+            waiting.on_end = loop.stop
+            while waiting.ended.locked():
+                loop.run_forever()
 
     def soon(self, call: Callable[[], object]) -> None:
         """Calls ``call`` on the loop, without waiting for it. Does nothing if there is no loop."""
@@ -145,7 +162,18 @@ class Background:
             work = threading.Thread(
                 target=self._work, args=(started, errors), name="paxos_rsm client", daemon=True
             )
-            work.start()
+            reserve_standard_descriptors()
+            _started.add(self)
+            after_exit_handlers(_stop_all)
+            try:
+                work.start()
+            except RuntimeError as error:
+                if "shutdown" not in str(error):
+                    raise
+                # Python 3.12 starts no thread in an exit handler. The callers run the loop.
+                self._lacks_thread = True
+                self._loops.append(asyncio.new_event_loop())
+                return
             started.acquire()
             if errors:
                 raise errors[0]
@@ -182,14 +210,18 @@ class Background:
                 return
             self.stopped = True
             thread = self._thread
-        if thread is None or self._pid != os.getpid():
+        _started.discard(self)
+        if not self._loops or self._pid != os.getpid():
             return
         loop = self._loops[0]
         try:
             asyncio.run_coroutine_threadsafe(self._wind_up(loop), loop)
         except RuntimeError:
             return  # the loop is closed
-        if thread is not threading.current_thread():
+        if self._lacks_thread and not loop.is_running():
+            loop.run_forever()
+            loop.close()
+        elif thread is not None and thread is not threading.current_thread():
             thread.join()
 
     async def _wind_up(self, loop: asyncio.AbstractEventLoop) -> None:
@@ -201,6 +233,15 @@ class Background:
                 await asyncio.wait(others, timeout=1.0)
         finally:
             loop.stop()
+
+
+_started: set[Background] = set()
+"""Those that have a loop and are not stopped."""
+
+
+def _stop_all() -> None:
+    for background in list(_started):
+        background.stop()
 
 
 def blocking(

@@ -1,7 +1,8 @@
 """Client, the blocking client for threads. Most of its methods are generated from those of AsyncClient.
 
-The background thread starts with the first call. It ends with ``close``, or when the client is garbage-collected or the
-interpreter exits. Any number of threads may share one client; calls that they make at the same time share messages.
+The background thread starts with the first call. It ends with ``close``, or when the client is garbage-collected, or
+after the last exit handler. Any number of threads may share one client; calls that they make at the same time share
+messages.
 """
 
 from __future__ import annotations
@@ -83,6 +84,7 @@ class Client:
         self._background = Background(self._twin.close)
         self._background.owner = weakref.ref(self)
         self._finalizer = weakref.finalize(self, self._background.stop)
+        self._finalizer.atexit = False  # exit handlers may still need the client
         self._root: Client | None = None
 
     def __enter__(self) -> Self:
@@ -110,7 +112,8 @@ class Client:
         Other leases expire, and calls of other threads fail.
         """
         if self._root is None:
-            self._finalizer()
+            self._finalizer.detach()
+            self._background.stop()
 
     @described_by(AsyncClient.namespace)
     def namespace(self, prefix: StrOrBytes) -> Client:

@@ -40,6 +40,7 @@ from paxos_rsm.local.fork_server import CAN_FORK, ForkedProcess, fork_process
 from paxos_rsm.local.links import CLIENTS, Links
 from paxos_rsm.local.ports import PortHolder, port_is_free
 from paxos_rsm.local.shim import ServerFaults, preload_library
+from paxos_rsm.process import reserve_standard_descriptors
 from paxos_rsm.tls import Tls
 from paxos_rsm.wire.codes import RpcError
 
@@ -386,6 +387,7 @@ class LocalCluster:
         self._flags += [
             part for option, value in (options or {}).items() for part in (f"--{option}", str(value))
         ]
+        reserve_standard_descriptors()
         self._ports = PortHolder()
         self._temporary = directory is None
         self.directory = Path(tempfile.mkdtemp(prefix="paxos-rsm-")) if directory is None else Path(directory)

@@ -141,8 +141,12 @@ class ServerFaults:
 
 def cache_directory() -> Path:
     """Returns the directory of compiled shims: ``paxos-rsm`` in XDG_CACHE_HOME, by default ``~/.cache``."""
-    home = os.environ.get("XDG_CACHE_HOME")
-    return (Path(home) if home else Path.home() / ".cache") / "paxos-rsm"
+    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    if cache.startswith("~"):
+        raise FaultUnavailable(
+            "the shim cannot be kept, because this user has no home directory; set XDG_CACHE_HOME"
+        )
+    return Path(cache, "paxos-rsm")
 
 
 def preload_library() -> Path:

@@ -32,6 +32,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError, PaxosRsmError, ResourceExhausted
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.process import on_sigterm, open_standard_streams, reserve_standard_descriptors
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server import admin_service, health, session_service
 from paxos_rsm.server.admin_service import AdminService, leader_of
@@ -44,13 +45,14 @@ from paxos_rsm.server.health import HealthService
 from paxos_rsm.server.http_server import HttpServer
 from paxos_rsm.server.joining import publish_addresses
 from paxos_rsm.server.listening import client_server, require_all_free, watch_descriptors
-from paxos_rsm.server.logging import configure_logging, waiting_for
+from paxos_rsm.server.logging import configure_logging, dropped_notice, waiting_for
 from paxos_rsm.server.lone_founder import give_way, must_give_way
 from paxos_rsm.server.machine_code import MachineCode, users_machines
 from paxos_rsm.server.machine_loading import check_machine, check_source, load_machine, load_store
 from paxos_rsm.server.monitoring import Monitoring
 from paxos_rsm.server.origins import Origins
 from paxos_rsm.server.other_members import record_others
+from paxos_rsm.server.outputs import finish_outputs, spooled_streams
 from paxos_rsm.server.overview import Overview, over_http
 from paxos_rsm.server.preparation import prepared
 from paxos_rsm.server.reflection import ReflectionService
@@ -115,6 +117,7 @@ class Server:
         self._replica: ReplicaLoop | None = None
         self._grpc: ClientServer | None = None
         self._audit: AuditLog | None = None
+        reserve_standard_descriptors()
         self._tracing: Tracing | None = None
         self._certificate_ends: dict[str, float] = {}
         self._revocation_list_ends: dict[str, float] = {}
@@ -463,28 +466,38 @@ def run_server(
 ) -> int:
     """Runs a server until a signal or an error stops it. Returns the exit status of the process.
 
-    SIGTERM, SIGINT and a closed terminal stop it in order with status 0; a second signal stops it at once. Any other
-    SIGHUP checks the certificates. After an error, stderr has the line ``Error: ...``, and the status is 1.
+    SIGTERM, SIGINT and a closed terminal stop it in order with status 0; a second signal stops it at once, except a
+    SIGTERM that is repeated within a second. Any other SIGHUP checks the certificates. Output that is not read never
+    stops the server. After an error, stderr has the line ``Error: ...``, and the status is 1.
 
     ``tell`` is called with True when the server accepts clients, and with False when it begins to stop.
     """
+    open_standard_streams()
     tune_process()
-    try:
-        configure_logging(config.log_level, config.log_format, outputs=config.log_outputs)
-        asyncio.run(_serve(config, files or RealFiles(), tell))
-    except Exception as error:
-        if not isinstance(error, PaxosRsmError | MemoryError):
-            log.error("stopped by a bug", exc_info=error)
-        _say_error(error, config.name)
-        return 1
+    with spooled_streams(partial(dropped_notice, config.log_format)):
+        try:
+            configure_logging(config.log_level, config.log_format, outputs=config.log_outputs)
+            asyncio.run(_serve_until_signal(config, files or RealFiles(), tell))
+        except Exception as error:
+            if not isinstance(error, PaxosRsmError | MemoryError):
+                log.error("stopped by a bug", exc_info=error)
+            _say_error(error, config.name)
+            return 1
     return 0
 
 
-async def _serve(config: ServerConfig, files: FileSystem, tell: Callable[[bool], None]) -> None:
+async def _serve_until_signal(config: ServerConfig, files: FileSystem, tell: Callable[[bool], None]) -> None:
     ending = asyncio.Event()
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, _end, loop, ending, number)
+    loop.add_signal_handler(signal.SIGINT, _end, loop, ending, signal.SIGINT)
+    with on_sigterm(lambda: loop.call_soon_threadsafe(_end, loop, ending, signal.SIGTERM)):
+        await _serve(config, files, tell, ending)
+
+
+async def _serve(
+    config: ServerConfig, files: FileSystem, tell: Callable[[bool], None], ending: asyncio.Event
+) -> None:
+    loop = asyncio.get_running_loop()
     show_on_signal()
     manager = ServiceManager(os.environ)
     recording: list[asyncio.Task[None]] = []
@@ -533,7 +546,7 @@ async def _serve(config: ServerConfig, files: FileSystem, tell: Callable[[bool],
         log.error("the server did not stop in time; ending the process")
         if failure is not None:
             _say_error(failure, config.name)
-        sys.stderr.flush()
+        finish_outputs()
         # A thread that waits for a disk cannot be ended, and the interpreter would wait for it.
         os._exit(1)
     if isinstance(failure, MemoryError):
@@ -555,8 +568,9 @@ def _stop_without_memory(
 
 def _end(loop: asyncio.AbstractEventLoop, ending: asyncio.Event, number: signal.Signals) -> None:
     log.info("stopping in order; a second signal stops at once", extra={"signal": number.name})
-    for each in (signal.SIGTERM, signal.SIGINT):
-        loop.remove_signal_handler(each)
+    loop.remove_signal_handler(signal.SIGINT)
+    if number != signal.SIGTERM:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
     ending.set()
 
 

@@ -7,17 +7,16 @@ Every member writes the same lines for commands, because the state machine check
 that a client uses writes the lines of reads, logins, and methods that need a role. Entries that are replayed at a start
 get no second line.
 
-A thread writes and opens the file for each batch, so the file can be moved away at any time. If it cannot write, or
-more than :data:`WAITING_MAX` lines are waiting, lines are lost, and the next line says how many.
+A thread writes the file, which can be moved away at any time. The server never waits for it: a command is decided
+before its line exists, so a member that waited would only fall behind. If the thread cannot write, or more than
+:data:`WAITING_MAX` lines are waiting, lines are lost. The server logs an error, and the next line says how many.
 """
 
 import json
 import logging
-import os
 import time
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
-from pathlib import Path
 from queue import Empty, SimpleQueue
 from threading import Thread
 from typing import Any
@@ -26,10 +25,14 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv import access_commands as access
 from paxos_rsm.machines.kv import types as kv
+from paxos_rsm.server.outputs import AppendedFile
+from paxos_rsm.settings import with_home
 
 WAITING_MAX = 100_000
 """Maximum number of lines that wait for the disk."""
 BATCH_MAX = 1_000
+CLOSE_S = 3.0
+"""Seconds that a stopping server waits for the remaining lines."""
 
 FILE_MODE = 0o600
 
@@ -61,18 +64,20 @@ log = logging.getLogger(__name__)
 class AuditLog:
     def __init__(self, path: str, member: str, clock: Callable[[], float] = time.time) -> None:
         """Raises ConfigError if the file cannot be written."""
-        self._path = Path(path).expanduser()
+        self._path = with_home(path)
         self._member = member
         self._clock = clock
         self._waiting: SimpleQueue[dict[str, Any] | None] = SimpleQueue()
         self._dropped = 0
         """Number of lines that were not queued. Only the event loop changes it."""
+        self._is_dropping = False
+        """Whether lines were dropped since the queue was last empty."""
         self._lost = 0
         """Number of lines that were not written. Only the thread changes it."""
         self._told = 0
         """Number of missing lines that the file already reports."""
         try:
-            self._append("")
+            self._file = AppendedFile(self._path, FILE_MODE)
         except OSError as error:
             raise ConfigError(f"--audit-log: cannot write {self._path}: {error.strerror}") from None
         self._thread = Thread(target=self._run, name="audit log", daemon=True)
@@ -93,14 +98,24 @@ class AuditLog:
         self._add(user, {"action": method.rpartition(".")[2]}, error)
 
     def close(self) -> None:
-        """Writes all waiting lines. Blocks."""
+        """Writes all waiting lines. Blocks for at most :data:`CLOSE_S`."""
         self._waiting.put(None)
-        self._thread.join()
+        self._thread.join(CLOSE_S)
+        if self._thread.is_alive():
+            log.error("the audit log is blocked; its last lines are lost", extra={"path": str(self._path)})
 
     def _add(self, user: str, what: Mapping[str, Any], error: str, slot: int = 0) -> None:
         if self._waiting.qsize() >= WAITING_MAX:
+            if not self._is_dropping:
+                log.error(
+                    "the audit log is blocked; its lines are lost until it works again",
+                    extra={"path": str(self._path)},
+                )
+            self._is_dropping = True
             self._dropped += 1
             return
+        if self._is_dropping and self._waiting.empty():
+            self._is_dropping = False
         line = {"time": self._clock(), "member": self._member, "user": user, **what, "allowed": not error}
         if error:
             line["error"] = error
@@ -121,6 +136,7 @@ class AuditLog:
                 pass
             goes_on = batch[-1] is not None
             self._write([line for line in batch if line is not None])
+        self._file.close()
 
     def _write(self, lines: list[dict[str, Any]]) -> None:
         missing = self._dropped + self._lost
@@ -130,7 +146,8 @@ class AuditLog:
                 *lines,
             ]
         try:
-            self._append("".join(map(_encoded, lines)))
+            if lines:
+                self._file.write("".join(map(_encoded, lines)).encode("ascii"))
         except OSError as error:
             if self._lost == self._told:
                 log.error(
@@ -140,11 +157,6 @@ class AuditLog:
             self._lost += sum("lost_lines" not in line for line in lines)
         else:
             self._told = missing
-
-    def _append(self, text: str) -> None:
-        descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, FILE_MODE)
-        with open(descriptor, "a", encoding="ascii") as file:
-            file.write(text)
 
 
 def described(command: kv.Command | kv.Operation | kv.Compare) -> dict[str, Any] | None:

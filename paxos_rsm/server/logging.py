@@ -15,19 +15,22 @@ are escaped, so clients cannot forge lines.
 import asyncio
 import json
 import logging
-import os
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, TextIO
 
 from paxos_rsm.errors import ConfigError, InvalidArgument
+from paxos_rsm.server.outputs import AppendedFile, spooled_file
+from paxos_rsm.settings import with_home
 
 log = logging.getLogger(__name__)
 
 PACKAGE = "paxos_rsm"
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+STREAMS = ("stderr", "stdout")
 STDERR_NAMES = ("default", "systemd/journal", "/dev/stderr")
 """Other names for stderr in --log-outputs. systemd connects it to the journal."""
 QUIET_START_S = 1.0
@@ -48,7 +51,8 @@ def configure_logging(
 
     Raises ConfigError if a file cannot be opened.
     """
-    handlers = [logging.StreamHandler(stream)] if stream else open_outputs(outputs)
+    streams = [stream] if stream else [_stream_for(each, log_format) for each in _places(outputs)]
+    handlers = [logging.StreamHandler(each) for each in streams]
     for handler in handlers:
         handler.setFormatter(Formatter(as_json=log_format == "json"))
     root = logging.getLogger()
@@ -59,19 +63,33 @@ def configure_logging(
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
 
 
-def open_outputs(outputs: Iterable[str]) -> "list[logging.StreamHandler[Any]]":
-    """Returns a handler for each output. Raises ConfigError if a file cannot be opened."""
-    places = dict.fromkeys("stderr" if each in STDERR_NAMES else each for each in outputs or ["stderr"])
-    return [_handler_for(each) for each in places]
+def check_outputs(outputs: Iterable[str]) -> None:
+    """Raises ConfigError if a file cannot be opened."""
+    for output in _places(outputs):
+        if output not in STREAMS:
+            _open(output).close()
 
 
-def _handler_for(output: str) -> "logging.StreamHandler[Any]":
-    if output in ("stderr", "stdout"):
-        return logging.StreamHandler(getattr(sys, output))
-    from logging.handlers import WatchedFileHandler  # few servers need it
+def dropped_notice(log_format: str, lines: int) -> str:
+    """Returns the line of the log that stands for dropped lines."""
+    message = "lines were dropped because this output was blocked or could not be written"
+    record = log.makeRecord(log.name, logging.WARNING, "", 0, message, (), None, extra={"lines": lines})
+    return Formatter(as_json=log_format == "json").format(record)
 
+
+def _places(outputs: Iterable[str]) -> Iterable[str]:
+    return dict.fromkeys("stderr" if each in STDERR_NAMES else each for each in outputs or ["stderr"])
+
+
+def _stream_for(output: str, log_format: str) -> TextIO:
+    if output in STREAMS:
+        return sys.stdout if output == "stdout" else sys.stderr
+    return spooled_file(_open(output), partial(dropped_notice, log_format))
+
+
+def _open(output: str) -> AppendedFile:
     try:
-        return WatchedFileHandler(os.path.expanduser(output), encoding="utf-8", errors="backslashreplace")
+        return AppendedFile(with_home(output))
     except OSError as error:
         raise ConfigError(
             f"cannot write the log to {output}: {error.strerror}; change --log-outputs"

@@ -6,6 +6,7 @@ that was started in that terminal, unless `nohup` protects it. The others want a
 **SIGUSR1** shows on stderr what the process is doing. The stack of the event loop comes at once, even if it is stuck,
 because ``faulthandler`` needs no Python code. When the event loop runs, the stacks of all threads follow, and the log
 gets a line for each place at which tasks wait. Not earlier, because to read the stack of a running thread may crash.
+If stderr is not a file, a thread passes the stacks on. It has to wait while C code keeps the interpreter lock.
 
 When the process crashes, or systemd's watchdog ends it with SIGABRT, the stack of one thread comes, usually that of the
 event loop.
@@ -17,6 +18,9 @@ import faulthandler
 import logging
 import os
 import signal
+import stat
+import sys
+import threading
 from collections import Counter
 from collections.abc import Callable, Iterator
 from types import CodeType, FrameType
@@ -54,16 +58,36 @@ def _has_terminal() -> bool:
 
 def show_on_signal() -> None:
     """Shows the activity of this process at each SIGUSR1. Call it on the event loop of the main thread."""
-    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, _show)
+    stacks = None
+    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, lambda: _show(stacks))
     # This fails if stderr is closed or not a file.
     with contextlib.suppress(ValueError, OSError, RuntimeError, AttributeError):
-        faulthandler.register(signal.SIGUSR1, all_threads=False, chain=True)
         faulthandler.enable(all_threads=False)
+        stacks = _descriptor_for_stacks()
+        faulthandler.register(signal.SIGUSR1, stacks, all_threads=False, chain=True)
 
 
-def _show() -> None:
-    with contextlib.suppress(ValueError, OSError, RuntimeError, AttributeError):
-        faulthandler.dump_traceback()
+def _descriptor_for_stacks() -> int:
+    """Returns stderr if it is a file. Else it may block, so returns a pipe that a thread copies to ``sys.stderr``."""
+    if stat.S_ISREG(os.fstat(sys.stderr.fileno()).st_mode):
+        return sys.stderr.fileno()
+    source, stacks = os.pipe()
+    os.set_blocking(
+        stacks, False
+    )  # faulthandler keeps the thread from running. No other process has this pipe.
+
+    def copy() -> None:
+        with open(source, encoding="ascii", errors="replace") as lines:
+            for line in lines:
+                sys.stderr.write(line)
+
+    threading.Thread(target=copy, name="stacks", daemon=True).start()
+    return stacks
+
+
+def _show(stacks: int | None) -> None:
+    if stacks is not None:
+        faulthandler.dump_traceback(stacks)
     log_tasks()
 
 

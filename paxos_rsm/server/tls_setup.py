@@ -14,7 +14,7 @@ from typing import Any
 from paxos_rsm.addresses import is_loopback, is_secure, socket_path
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.settings import UNSPECIFIED_HOSTS
+from paxos_rsm.settings import UNSPECIFIED_HOSTS, with_home
 from paxos_rsm.tls import Tls, covers, names_of, own_certificate, revocation_lists
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
@@ -104,7 +104,7 @@ def _rules(config: ServerConfig) -> dict[str, Any]:
 
 
 def _path(text: str) -> str:
-    return str(Path(text).expanduser()) if text else ""
+    return str(with_home(text)) if text else ""
 
 
 def _self_signed(config: ServerConfig, name: str, hosts: Iterable[str]) -> tuple[str, str]:

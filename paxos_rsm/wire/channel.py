@@ -9,12 +9,15 @@ import os
 import re
 import socket
 import ssl
+import threading
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from dataclasses import field
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
 from paxos_rsm.addresses import host_and_port, socket_path
+from paxos_rsm.process import reserve_standard_descriptors
 from paxos_rsm.structs import frozen
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch, code_of_http_status, code_of_reset
 from paxos_rsm.wire.handshake import mismatch
@@ -364,6 +367,7 @@ class Channel:
 
     async def _connect(self, end: SocketEnd) -> None:
         """Connects our end to the server. Raises OSError or UnicodeError."""
+        reserve_standard_descriptors()
         tls, loop = self.options.tls, asyncio.get_running_loop()
         if tls is not None:
             tls.set_alpn_protocols(["h2"])
@@ -375,9 +379,21 @@ class Channel:
         pause: dict[str, Any] = {}
         if not self._is_address and isinstance(loop, asyncio.BaseEventLoop):  # uvloop has no such option
             pause["happy_eyeballs_delay"] = ADDRESS_PAUSE_S
-        await loop.create_connection(
-            lambda: end, *await self._address(), ssl=tls, server_hostname=name, **pause
-        )
+        connect = partial(loop.create_connection, lambda: end, ssl=tls, server_hostname=name)
+        # After the main thread has ended, as in an exit handler, asyncio has no threads to look up a name.
+        if self._is_address or threading.main_thread().is_alive():
+            try:
+                await connect(*await self._address(), **pause)
+                return
+            except RuntimeError as error:
+                if "shutdown" not in str(error):
+                    raise
+        *others, last = socket.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
+        for found in others:
+            with suppress(OSError):
+                await connect(str(found[4][0]), self._port)
+                return
+        await connect(str(last[4][0]), self._port)
 
     async def _address(self) -> tuple[str, int]:
         """Returns the host and port to connect to, or one of their addresses. Raises OSError or UnicodeError."""

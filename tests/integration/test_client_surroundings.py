@@ -1,4 +1,4 @@
-"""A connected client in programs that fork, and under gevent, eventlet or uvloop."""
+"""A connected client in programs that fork or end, without standard streams, and under gevent, eventlet or uvloop."""
 
 import os
 import subprocess
@@ -78,6 +78,38 @@ def test_it_works_where_everything_is_a_greenlet(cluster, library):
 def test_client_and_servers_work_in_the_loop_of_many_web_servers(cluster):
     pytest.importorskip("uvloop", exc_type=ImportError)
     assert output_of(OTHER_LOOP, cluster) == "b'1'\nb'2'\n"
+
+
+AT_EXIT = """
+import atexit, os, sys, threading
+from paxos_rsm import Client, Tls
+
+def client():
+    return Client(sys.argv[1], timeout_s=30, tls=Tls(ca_file=sys.argv[2]))
+
+def refuse(_):
+    raise RuntimeError("can't create new thread at interpreter shutdown")
+
+@atexit.register
+def last_words():
+    early.put("exit/early", "1")
+    threading.Thread.start = refuse  # as in Python 3.12
+    locks.append(client().lock("exit-lock", ttl_s=600))
+    locks[0].acquire()
+    os.write(output, b"%d" % all(os.path.samestat(os.fstat(fd), os.stat(os.devnull)) for fd in range(3)))
+
+output, locks = os.dup(1), []
+os.closerange(0, 3)
+early = client()
+early.get("exit/early")
+"""
+
+
+def test_exit_handlers_use_old_and_new_clients_whose_sockets_are_no_standard_streams(cluster):
+    assert output_of(AT_EXIT, cluster) == "1"
+    with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
+        assert kv.get("exit/early").value == b"1"
+        assert not kv.range(prefix="exit-lock"), "the new client was closed, too"
 
 
 def output_of(program, cluster):

@@ -116,12 +116,24 @@ def test_signals_end_it_and_are_given_back():
     before = signal.getsignal(signal.SIGTERM)
 
     def ended():
-        os.kill(os.getpid(), signal.SIGTERM)
+        os.kill(os.getpid(), signal.SIGINT)
         time.sleep(60)
 
     with pytest.raises(EndedBySignal), signals_end_it():
         ended()
     assert signal.getsignal(signal.SIGTERM) is before
+
+
+def test_a_repeated_sigterm_does_not_abort_the_shutdown(monkeypatch):
+    monkeypatch.setattr("paxos_rsm.process.REPEAT_S", 600)
+    before = signal.getsignal(signal.SIGTERM)
+    try:
+        with signals_end_it():
+            with pytest.raises(EndedBySignal):
+                signal.raise_signal(signal.SIGTERM)
+            signal.raise_signal(signal.SIGTERM)
+    finally:
+        signal.signal(signal.SIGTERM, before)
 
 
 def test_clusters_with_other_options_do_not_block_each_other(tmp_path, monkeypatch):

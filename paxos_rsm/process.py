@@ -1,0 +1,102 @@
+"""The start and the end of the process: closed standard streams, exit handlers, and a repeated SIGTERM."""
+
+import atexit
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+
+REPEAT_S = 1.0
+"""Seconds within which another SIGTERM is the same request. A launcher forwards the signal that its group got, too."""
+
+
+def reserve_standard_descriptors() -> None:
+    """Opens the null device for those of the descriptors 0 to 2 that are closed.
+
+    Otherwise the next file or socket would get such a number, and with it whatever is written to stdout or stderr.
+    """
+    for descriptor in range(3):
+        try:
+            os.fstat(descriptor)
+        except OSError:
+            with suppress(OSError):  # a sandbox may lack the device
+                os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)  # gets the lowest free number
+
+
+def open_standard_streams() -> None:
+    """Replaces closed standard streams, which Python sets to None, by the null device. For our own processes."""
+    reserve_standard_descriptors()
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:
+            setattr(sys, name, open(os.devnull, mode, encoding="utf-8"))  # noqa: SIM115
+
+
+class _LastCalls:
+    """Makes calls when it is deleted. ``atexit`` deletes its handlers after it has called all of them."""
+
+    def __init__(self, calls: list[Callable[[], object]]) -> None:
+        self._calls, self._pid = calls, os.getpid()
+
+    def __call__(self) -> None:
+        """Does nothing, because more handlers may follow."""
+
+    def __del__(self, getpid: Callable[[], int] = os.getpid) -> None:
+        if self._pid == getpid():
+            with ExitStack() as calls:
+                for call in self._calls:
+                    calls.callback(call)
+
+
+_last_calls: dict[int, list[Callable[[], object]]] = {}
+"""By process id, because a forked child inherits those of its parent."""
+
+
+def after_exit_handlers(call: Callable[[], object]) -> None:
+    """Calls ``call`` once, after all exit handlers of this process, whenever they were registered. Last in, first out.
+
+    An exit handler may call this, too.
+    """
+    new: list[Callable[[], object]] = []
+    calls = _last_calls.setdefault(os.getpid(), new)
+    if calls is new:
+        atexit.register(_LastCalls(calls))
+    if call not in calls:
+        calls.append(call)
+
+
+@contextmanager
+def on_sigterm(first: Callable[[], object], again: Callable[[], object] | None = None) -> Iterator[None]:
+    """Calls ``first`` at the first SIGTERM in this block, as a signal handler. Only for the main thread.
+
+    More of them have no effect for :data:`REPEAT_S` after the first, and after the end of the block. Any other one
+    calls ``again``. Without ``again``, or after the block, it ends the process at once.
+    """
+    import signal  # `get` and `--version` do not need it
+
+    first_at: float | None = None
+
+    def handle(number: int, _frame: object) -> None:
+        nonlocal first_at
+        if first_at is None:
+            first_at = time.monotonic()
+            atexit.register(signal.signal, number, signal.SIG_IGN)  # Python removes handlers before it ends
+            first()
+        elif time.monotonic() - first_at < REPEAT_S:
+            pass
+        elif again is not None:
+            again()
+        else:
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+            os._exit(128 + number)  # the first process of a container survives the signal
+
+    before = signal.signal(signal.SIGTERM, handle)
+    try:
+        yield
+    finally:
+        again = None
+        if first_at is None:
+            signal.signal(signal.SIGTERM, before)
+        else:
+            first_at = time.monotonic()  # time for the process to end with its own status
