@@ -2,6 +2,7 @@
 
 import atexit
 import os
+import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -72,8 +73,6 @@ def on_sigterm(first: Callable[[], object], again: Callable[[], object] | None =
     More of them have no effect for :data:`REPEAT_S` after the first, and after the end of the block. Any other one
     calls ``again``. Without ``again``, or after the block, it ends the process at once.
     """
-    import signal  # `get` and `--version` do not need it
-
     first_at: float | None = None
 
     def handle(number: int, _frame: object) -> None:

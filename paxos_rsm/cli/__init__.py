@@ -9,7 +9,6 @@ import os
 import sys
 
 from paxos_rsm.cli import quick
-from paxos_rsm.process import open_standard_streams
 
 __all__ = ["main"]
 
@@ -18,9 +17,13 @@ IMPORTED_OBJECTS_MAX = 150_000
 
 def main() -> None:
     """Runs the command line of this process and raises SystemExit."""
-    open_standard_streams()
     if quick.answer(sys.argv[1:]):
         sys.exit()
+    from paxos_rsm.process import (
+        open_standard_streams,  # only now, because the quick answer keeps no file open
+    )
+
+    open_standard_streams()
     # Objects created by imports stay alive, so garbage collections during the imports would free nothing.
     gc.set_threshold(IMPORTED_OBJECTS_MAX)
     atexit.register(gc.freeze)  # otherwise the interpreter collects them one by one before it exits

@@ -1,10 +1,13 @@
 """What a SharedServer says before any process is started. ``integration/test_shared_server.py`` has the rest."""
 
+import threading
+
 import pytest
 
 from paxos_rsm import Client, ServerConfig, SharedServer, Tls
 from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.shared_server import _Supervisor
 from paxos_rsm.storage.files import RealFiles
 from paxos_rsm.storage.identity import Identity, write_identity
 
@@ -44,3 +47,14 @@ def test_an_application_starts_without_its_server_only_if_it_can_use_another_one
     (tmp_path / "others").write_bytes(b"http://127.0.0.1:1")
     with server:
         pass
+
+
+def test_a_blocked_log_of_the_application_does_not_hide_that_the_server_is_ready(tmp_path, monkeypatch):
+    free = threading.Event()
+    monkeypatch.setattr("paxos_rsm.shared_server._log", lambda _: free.wait())
+    supervisor = _Supervisor(ServerConfig(data_dir=str(tmp_path)), 0, 0)
+    supervisor._take({"level": "info", "logger": "server", "msg": "serving clients"})
+    supervisor._take({"ready": True})
+    assert supervisor.settled.is_set()
+    free.set()
+    supervisor._spool.close()
