@@ -16,6 +16,7 @@ from binascii import a2b_base64
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from hashlib import sha256
 from ipaddress import ip_address
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
@@ -180,11 +181,13 @@ class _Context(ssl.SSLContext):
     """Accepts no revoked certificate."""
 
     revoked: "RevocationLists | None" = None
+    accepted: set[bytes]
+    """Fingerprints of the certificates that ``revoked`` has let pass. Only they may resume a session."""
 
     def load_revocation_lists(self, file: str | os.PathLike[str]) -> None:
         """Raises ConfigError."""
         try:
-            self.revoked = revocation_lists(file)
+            self.revoked, self.accepted = revocation_lists(file), set()
         except ImportError:  # the extra is missing, and OpenSSL wants a current list of each authority
             self.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
             _load(file, lambda: self._give_to_openssl(_lists_in(file)))
@@ -266,15 +269,20 @@ class _End(ssl.SSLObject):
 
     def do_handshake(self) -> None:
         super().do_handshake()
-        lists = cast(_Context, self.context).revoked
-        # There is no chain if a session is resumed. Its lists are the same, because new ones get a new context.
-        chain = self._sslobj.get_verified_chain() if lists is not None else None  # type: ignore[attr-defined]
-        if (
-            lists is not None
-            and chain
-            and lists.revoke_any([each.public_bytes(ENCODING_DER) for each in chain])
-        ):
+        context = cast(_Context, self.context)
+        if context.revoked is None or not (certificate := self.getpeercert(binary_form=True)):
+            return
+        # A resumed session has no chain, and OpenSSL also gives a session to a client that is refused here. Sessions
+        # end with their context, so the lists are still those of the first handshake.
+        fingerprint = sha256(certificate).digest()
+        if self.session_reused:
+            if fingerprint not in context.accepted:
+                raise Revoked
+            return
+        chain = self._sslobj.get_verified_chain() or ()  # type: ignore[attr-defined]
+        if chain and context.revoked.revoke_any([each.public_bytes(ENCODING_DER) for each in chain]):
             raise Revoked
+        context.accepted.add(fingerprint)
 
 
 class _ServerEnd(_End):

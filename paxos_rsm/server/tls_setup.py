@@ -65,14 +65,12 @@ def peer_tls(config: ServerConfig, *, accepts: bool = True) -> PeerTls:
     incoming = files.for_server() if files is not None and listens else None
     if _is_auto(config.peer_auto_tls, config.peer_cert_file):
         return PeerTls(incoming, Tls(insecure_skip_verify=True, **_rules(config)).for_client())
-    outgoing = None
-    if config.peer_client_cert_file:
+    if config.peer_client_cert_file or (files is None and config.peer_trusted_ca_file):
         own = _path(config.peer_client_cert_file), _path(config.peer_client_key_file)
         files = Tls(
             _path(config.peer_trusted_ca_file), *own, crl_file=_path(config.peer_crl_file), **_rules(config)
         )
-    if files is not None or config.peer_trusted_ca_file:
-        outgoing = (files or Tls(ca_file=_path(config.peer_trusted_ca_file), **_rules(config))).for_client()
+    outgoing = None if files is None else files.for_client()
     return PeerTls(incoming, outgoing, *allowed)
 
 

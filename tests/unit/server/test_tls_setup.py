@@ -12,7 +12,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server import tls_setup
 from paxos_rsm.server.tls_setup import client_tls, log_security, peer_tls, watch_certificates
-from paxos_rsm.tls import common_name
+from paxos_rsm.tls import Revoked, common_name
 from tests.certificates import EXPIRED_DAYS, Authority
 from tests.unit.server.fakes import until
 
@@ -206,6 +206,17 @@ def test_a_cluster_of_one_may_advertise_every_address_with_a_warning(caplog):
     assert told(config, caplog).count("other machines cannot connect to http://0.0.0.0") == 2
     with pytest.raises(ConfigError, match="cannot connect"):
         replace(config, initial_cluster=f"default={peer},n2=http://127.0.0.1:2382").validate()
+
+
+async def test_a_member_without_a_certificate_refuses_a_revoked_peer(authority):
+    former = authority.server()
+    config = ServerConfig(
+        peer_trusted_ca_file=str(authority.file), peer_crl_file=str(authority.revoke(former))
+    )
+    context = replace(former, ca_file="").for_server()
+    async with await asyncio.start_server(lambda _, end: end.close(), "127.0.0.1", 0, ssl=context) as port:
+        with pytest.raises(Revoked):
+            await asyncio.open_connection(*port.sockets[0].getsockname(), ssl=peer_tls(config).outgoing)
 
 
 async def test_peers_get_the_certificate_for_outgoing_connections(authority):

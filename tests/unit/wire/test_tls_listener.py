@@ -119,6 +119,29 @@ async def test_certificates_can_be_revoked_while_the_server_runs(authority):
         assert await port.echo(app) == b"x"
 
 
+def visit_twice(port, files):
+    """Returns the answers to two connections. The second one offers the session of the first."""
+    context = ssl.create_default_context(cafile=files.ca_file)
+    context.load_cert_chain(files.cert_file, files.key_file)
+    session, answers = None, []
+    for _ in range(2):
+        plain = socket.create_connection(("127.0.0.1", port))
+        with context.wrap_socket(plain, server_hostname="127.0.0.1", session=session) as connection:
+            connection.sendall(b"GET / HTTP/1.1\r\n\r\n")
+            answers.append(connection.recv(1000))
+            assert connection.session_reused == (session is not None)
+            session = connection.session
+    return answers
+
+
+async def test_a_revoked_client_cannot_resume_the_session_of_its_refused_connection(authority):
+    former = authority.client("leaver")
+    async with listening(authority, crl_file=authority.revoke(former)) as port:
+        for files, is_refused in ((authority.client(), False), (former, True)):
+            answers = await asyncio.to_thread(visit_twice, port.port, files)
+            assert [b"403 Forbidden" in each for each in answers] == [is_refused] * 2
+
+
 async def test_the_authority_can_be_replaced(authority, tmp_path):
     """While both are in the CA file, certificates of either are valid."""
     following = Authority(tmp_path / "following")
