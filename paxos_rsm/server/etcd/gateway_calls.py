@@ -189,8 +189,8 @@ async def json_objects(
     waiting = b""
     async for chunk in chunks:
         waiting = (waiting + chunk).lstrip(b" \t\r\n")
-        # Only a closing brace can complete an object.
-        if b"}" in chunk:
+        # Only a closing brace can complete an object. After a line, other values must get their error.
+        if b"}" in chunk or chunk.endswith(b"\n"):
             values, waiting = _whole_values(waiting)
             for value in values:
                 yield message_of(message_type, value)
@@ -209,6 +209,8 @@ def _require_completable(lines: bytes) -> None:
     except json.JSONDecodeError as error:
         if error.pos < len(error.doc):
             raise _invalid(f"the request is not JSON: {_cause(error)}") from None
+    except UnicodeDecodeError as error:
+        raise _invalid(f"the request is not JSON: {_cause(error)}") from None
     except (ValueError, RecursionError):
         pass  # reported at the end of the body, or at the limit
 

@@ -16,7 +16,7 @@ OPENING = (
     b"GET /v3/watch HTTP/1.1\r\nHost: h\r\nConnection: keep-alive, Upgrade\r\nUpgrade: WebSocket\r\n"
     b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"
 )
-TEXT, CLOSE, PING = 0x81, 0x88, 0x89
+TEXT, BINARY, CLOSE, PING = 0x81, 0x82, 0x88, 0x89
 
 
 def frame(kind, payload=b""):
@@ -64,11 +64,13 @@ async def test_a_unary_method_answers_once(http):
 async def test_invalid_and_endless_requests_end_with_their_reason(http):
     for text, reason in (
         ("hello", "is not JSON"),
+        ("[1]", "object"),
         ('{"a": "b}', "is not JSON"),
         ("[" + "1," * 140_000, "is longer"),
     ):
         (answer,) = await ask(http, "watch", text)
         assert reason in answer["error"]["message"]
+    assert b"is not JSON" in await http.at.said(OPENING + frame(BINARY, b"\xff"))
 
 
 async def test_the_token_is_in_a_header_a_cookie_or_the_subprotocols():
