@@ -321,7 +321,7 @@ def restore(
     --initial-cluster, with the same FILE and options, before you start any of them. Run by root, it writes as the
     owner of the directory.
 
-    FILE may also be a backup of etcd 3.4 to 3.6, or the database of a stopped member, member/snap/db.
+    FILE may also be a backup of etcd 3.4 to 3.7, or the database of a stopped member, member/snap/db.
 
     Examples:
       paxos-rsm snapshot restore backup.db                     a cluster of one, in default.paxos
