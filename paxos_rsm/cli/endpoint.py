@@ -61,13 +61,11 @@ def chosen_endpoints(settings: Settings) -> list[str]:
     """Returns ``--endpoints``, or with ``--cluster`` an address of each member. Raises ClientError if none answers."""
     if not click.get_current_context().meta.get(IN_CLUSTER):
         return list(settings.endpoints)
-    from paxos_rsm.client.endpoints import advertised
+    from paxos_rsm.client.endpoints import endpoints_of_members
 
-    found = {
-        member.name or str(member.ID): advertised(member.clientURLs, settings.endpoints)
-        for member in ask_any(settings, "Cluster/MemberList").members
-    }
-    if unusable := [f"member {name}" for name, endpoints in found.items() if not endpoints]:
+    members = ask_any(settings, "Cluster/MemberList").members
+    found = endpoints_of_members({each.ID: each.clientURLs for each in members}, settings.endpoints)
+    if unusable := [f"member {each.name or each.ID}" for each in members if not found[each.ID]]:
         raise Failure(f"there is no known client address for {', '.join(unusable)}")
     return [endpoints[0] for endpoints in found.values()]
 

@@ -27,7 +27,7 @@ from paxos_rsm.addresses import socket_path
 from paxos_rsm.cli.connect import open_streams
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import describe
-from paxos_rsm.client.endpoints import Endpoint, address_of, advertised
+from paxos_rsm.client.endpoints import Endpoint, address_of, endpoints_of_members
 from paxos_rsm.errors import ClientError
 
 PACKAGES = (
@@ -112,11 +112,11 @@ def write_bundle(path: Path, files: Mapping[str, bytes]) -> None:
 def _by_name(overview: pb.OverviewResponse, given: Sequence[str]) -> dict[str, str]:
     """Returns an endpoint of each server that answers, by its name. Without the list of members: the given ones."""
     running = {server.status.member_id for server in overview.servers if not server.error}
-    found: dict[str, str] = {}
-    for server in overview.servers:
-        for member in server.status.members:
-            if member.member_id in running and (usable := advertised(member.client_urls, given)):
-                found[member.name] = usable[0]
+    members = {member.member_id: member for server in overview.servers for member in server.status.members}
+    usable = endpoints_of_members({key: member.client_urls for key, member in members.items()}, given)
+    found: dict[str, str] = {
+        members[key].name: own[0] for key, own in usable.items() if own and key in running
+    }
     return found or {address_of(each): each for each in given}
 
 

@@ -11,7 +11,8 @@ The processes of a SharedServer have a *home*, the server of their machine. Whil
 import random
 import ssl
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING
@@ -183,6 +184,22 @@ def advertised(urls: Iterable[str], given: Sequence[str]) -> list[Endpoint]:
         with suppress(InvalidArgument):
             found += parse_endpoints(url, tls if is_secure(url) else None, credentials)
     return found
+
+
+def endpoints_of_members(
+    urls: Mapping[int, Sequence[str]], given: Sequence[str]
+) -> dict[int, list[Endpoint]]:
+    """Like :func:`advertised`, for the ``urls`` of each member by its id. The first endpoint is the best one.
+
+    A path means another socket on each machine. So hosts come first, and a socket of several members is left out.
+    """
+    usable = {member: advertised(own, given) for member, own in urls.items()}
+    sockets = Counter(path for own in usable.values() for path in set(map(socket_path, own)) if path)
+    return {
+        member: [each for each in own if not socket_path(each)]
+        + [each for each in own if sockets[socket_path(each) or ""] == 1]
+        for member, own in usable.items()
+    }
 
 
 def _context(tls: object) -> ssl.SSLContext:

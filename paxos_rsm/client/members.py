@@ -18,7 +18,7 @@ from paxos_rsm._proto import admin_pb2, maintenance_pb2
 from paxos_rsm._proto import cluster_pb2 as pb
 from paxos_rsm.client.calls import Calls, ask_each, ask_one
 from paxos_rsm.client.credentials import STATUS
-from paxos_rsm.client.endpoints import advertised
+from paxos_rsm.client.endpoints import endpoints_of_members
 from paxos_rsm.client.failures import error_of
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
@@ -208,12 +208,9 @@ async def ask_members(endpoints: Sequence[str], timeout_s: float) -> list[Member
     asked = await ask_each(endpoints, STATUS, request, answer_type, timeout_s)
     answers = [each for each in asked.values() if not isinstance(each, RpcError)]
     seen = {answer.member_id for answer in answers}
-    unseen = {
-        member.member_id: (member.name, advertised(member.client_urls, endpoints))
-        for answer in answers
-        for member in answer.members
-        if member.member_id not in seen
-    }
+    members = {member.member_id: member for answer in answers for member in answer.members}
+    usable = endpoints_of_members({key: member.client_urls for key, member in members.items()}, endpoints)
+    unseen = {key: (member.name, usable[key]) for key, member in members.items() if key not in seen}
     new = {url for _, urls in unseen.values() for url in urls}.difference(endpoints)
     asked |= await ask_each(sorted(new), STATUS, request, answer_type, max(deadline - loop.time(), 0.1))
     rows = _by_member([_row(endpoint, answer) for endpoint, answer in asked.items()], unseen)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client.core import Core
-from paxos_rsm.client.endpoints import advertised
+from paxos_rsm.client.endpoints import endpoints_of_members
 from paxos_rsm.client.members import Member, MemberStatus, made_of, status_of
 from paxos_rsm.errors import Unavailable
 
@@ -244,11 +244,10 @@ def _members(answer: pb.OverviewResponse) -> dict[int, Member]:
 
 def overview_of(answer: pb.OverviewResponse, given: Sequence[str]) -> Overview:
     """Converts the answer of one of the ``given`` endpoints."""
-    members = _members(answer)
+    endpoints = endpoints_of_members({key: each.client_urls for key, each in _members(answer).items()}, given)
 
     def made_server(server: pb.ServerOverview) -> ServerOverview:
-        member = members.get(server.status.member_id)
-        usable = advertised(member.client_urls, given) if member is not None else ()
+        usable = endpoints.get(server.status.member_id, ())
         return made_of(
             ServerOverview,
             server,

@@ -8,7 +8,14 @@ from copy import deepcopy
 import pytest
 
 from paxos_rsm.client import endpoints
-from paxos_rsm.client.endpoints import Endpoint, EndpointRing, advertised, open_channel, parse_endpoints
+from paxos_rsm.client.endpoints import (
+    Endpoint,
+    EndpointRing,
+    advertised,
+    endpoints_of_members,
+    open_channel,
+    parse_endpoints,
+)
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.tls import Tls
 from paxos_rsm.wire.codes import RpcError
@@ -95,6 +102,13 @@ def test_advertised_sockets_are_for_clients_that_were_given_one():
     urls = ["unix:/a", "unixs:/b"]
     assert advertised(urls, parse_endpoints("http://x:1,https://x:1", tls)) == []
     assert advertised(urls, parse_endpoints("http://x:1,unix:/x", tls)) == ["unix:///a", "unixs:///b"]
+
+
+def test_a_socket_on_each_machine_is_not_taken_for_each_member():
+    """Otherwise `endpoint health --cluster` asks the local server three times."""
+    urls = {1: ["unix:/run/s", "http://a:1"], 2: ["unix:/run/s"], 3: ["unix:/run/c", "http://c:1"]}
+    found = endpoints_of_members(urls, parse_endpoints("unix:/run/s"))
+    assert found == {1: ["a:1"], 2: [], 3: ["c:1", "unix:///run/c"]}
 
 
 def test_advertised_addresses_are_used_like_the_given_ones():
