@@ -403,7 +403,7 @@ class Tuning:
 
     @property
     def large_requests_bytes(self) -> int:
-        """Maximum total size of the large requests that are executed at once (wire/intake.py)."""
+        """Maximum total size of the large requests that are executed at once (wire/account.py)."""
         return self.pending_bytes_max // 16
 
     @property

@@ -44,7 +44,7 @@ from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.health import HealthService
 from paxos_rsm.server.http_server import HttpServer
 from paxos_rsm.server.joining import publish_addresses
-from paxos_rsm.server.listening import client_server, require_all_free, watch_descriptors
+from paxos_rsm.server.listening import client_account, client_server, require_all_free, watch_descriptors
 from paxos_rsm.server.logging import configure_logging, dropped_notice, waiting_for
 from paxos_rsm.server.lone_founder import give_way, must_give_way
 from paxos_rsm.server.machine_code import MachineCode, users_machines
@@ -70,7 +70,6 @@ from paxos_rsm.storage.etcd_directory import keep_etcd_out
 from paxos_rsm.storage.files import FileSystem, RealFiles
 from paxos_rsm.storage.identity import Identity
 from paxos_rsm.wire.inner_channel import InnerChannel
-from paxos_rsm.wire.intake import Intake
 from paxos_rsm.wire.rpc_server import Server as ClientServer
 
 if TYPE_CHECKING:
@@ -309,11 +308,11 @@ class Server:
         monitoring = Monitoring(etcd.maintenance, make_metrics, over_http(open_channel))
         own_urls = (*config.client_urls, *config.listen_client_urls, *config.listen_http_urls)
         origins = Origins(config.cors, config.host_whitelist, own_urls)
-        intake = Intake(tuning.large_requests_bytes, tuning.pending_bytes_max)
+        account = client_account(tuning)
         self._http = HttpServer(
-            monitoring, origins, open_channel, tuning.request_bytes_max, intake, config.enable_grpc_gateway
+            monitoring, origins, open_channel, tuning.request_bytes_max, account, config.enable_grpc_gateway
         )
-        server = client_server(config, methods, self._http.connect, self._tls, intake)
+        server = client_server(config, methods, self._http.connect, self._tls, account)
         slow.watch(server.calls)
         return server
 

@@ -3,6 +3,8 @@
 A task handles the requests of a connection one after the other::
 
     bytes --> h11 --> Request --> answer(request) --> Response --> h11 --> bytes
+
+Bodies count in the server's account (wire/account.py). The rest of a large request waits at its client for room.
 """
 
 import asyncio
@@ -18,8 +20,11 @@ from paxos_rsm.server.http_responses import Response
 from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.structs import frozen
 from paxos_rsm.text_files import listed
+from paxos_rsm.wire.account import TOO_SLOW, Account, Holding
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel, OpenChannel
+from paxos_rsm.wire.limits import SMALL_BYTES
+from paxos_rsm.wire.socket_end import peer_name
 
 HEAD_BYTES_MAX = 16 * 1024
 """Maximum size of a request's line and headers."""
@@ -71,18 +76,28 @@ class Request:
         return int(self.headers.get("content-length", "0"))
 
     async def body(self, bytes_max: int) -> bytes:
-        """Returns the body. Raises BodyTooLarge or StatusError."""
-        body, is_too_large = bytearray(), self.size_bytes > bytes_max
+        """Returns the body. A large one waits for room. Raises BodyTooLarge or StatusError."""
+        body, size_bytes, connection = bytearray(), self.size_bytes, self.connection
+        if size_bytes > bytes_max:
+            raise BodyTooLarge
+        if size_bytes > SMALL_BYTES:
+            await connection.room_for_request(size_bytes)
         try:
             async with asyncio.timeout(REQUEST_S):
-                while not is_too_large and (part := await self.connection.more_of_body()):
+                while part := await connection.more_of_body():
                     body += part
-                    is_too_large = len(body) > bytes_max
+                    if len(body) > bytes_max:
+                        raise BodyTooLarge
+                    if not size_bytes and len(body) > SMALL_BYTES:
+                        await connection.room_for_request(size_bytes := bytes_max)
+                    if len(body) != size_bytes:
+                        connection.count_request(len(body), len(part))
         except TimeoutError:
             words = f"the body of the request did not come within {REQUEST_S:g} s"
             raise StatusError(StatusCode.CANCELLED, words) from None
-        if is_too_large:
-            raise BodyTooLarge
+        if connection.incoming is not None:
+            connection.incoming.count(len(body))
+            connection.incoming.arrived()
         return bytes(body)
 
 
@@ -97,11 +112,16 @@ class HttpConnection(asyncio.Protocol):
         open_channel: OpenChannel,
         connections: "set[HttpConnection]",
         descriptor_max: int,
+        account: Account,
     ) -> None:
         """``connections`` has this one while it is open. Higher descriptors than ``descriptor_max`` are refused."""
         self.transport: asyncio.Transport
         self.task: asyncio.Task[None] | None = None
         self.is_answering = False
+        self.incoming: Holding | None = None
+        """Counts the body of the request."""
+        self._outgoing: Holding | None = None
+        self._account = account
         self._answer = answer
         self._open_channel = open_channel
         self._connections = connections
@@ -185,13 +205,22 @@ class HttpConnection(asyncio.Protocol):
         except Exception:
             self.transport.abort()
             raise
+        finally:
+            self._release_request()
+            self._release_answer()
 
     async def _answer_all(self) -> None:
         """Answers requests until one is the last."""
         try:
             while (request := await self._next_request()) is not None:
                 self.is_answering = True
-                await self._send(await self._answer(request))
+                response = await self._answer(request)
+                if self.incoming is not None:
+                    self._release_request()
+                await self._send(response)
+                del response  # the connection may be idle for long
+                if self._outgoing is not None:
+                    self._release_answer()
                 self.is_answering = False
                 if self._http.states != {h11.CLIENT: h11.DONE, h11.SERVER: h11.DONE}:
                     return
@@ -267,6 +296,60 @@ class HttpConnection(asyncio.Protocol):
             self._channels[certificate is None] = channel
         return channel
 
+    # ---- the account ---------------------------------------------------------------------------------------
+
+    async def room_for_request(self, size_bytes: int) -> None:
+        """Waits until the account has room for the body. Raises StatusError if too many wait."""
+        self._release_request()
+        decided, refusals = asyncio.Event(), []
+
+        def refuse(reason: str) -> None:
+            refusals.append(reason)
+            decided.set()
+
+        holding = self.incoming = Holding(self._account.requests, self._client, refuse)
+        if not holding.ask(size_bytes, decided.set, AHEAD_BYTES_MAX):
+            await decided.wait()
+        if refusals:
+            raise StatusError(StatusCode.RESOURCE_EXHAUSTED, refusals[0])
+        holding.end = self._evict
+        holding.wait_for_client()
+
+    def count_request(self, size_bytes: int, new_bytes: int) -> None:
+        """Counts a body that is not complete yet."""
+        if self.incoming is None:
+            self.incoming = Holding(self._account.requests, self._client, self._evict)
+        self.incoming.moved(new_bytes)
+        if self.incoming.has_room:
+            return
+        self.incoming.count(size_bytes)
+        self.incoming.wait_for_client()
+        if self._account.requests.is_overdrawn:
+            self._evict(TOO_SLOW)
+
+    def hold_answer(self, size_bytes: int) -> None:
+        """Counts a large response until it was sent. It takes over the room of the call that has produced it."""
+        if size_bytes > SMALL_BYTES:
+            self._outgoing = self._outgoing or Holding(self._account.answers, self._client, self._evict)
+            self._account.answers.enter(self._outgoing, size_bytes, has_room=True)
+
+    @property
+    def _client(self) -> str:
+        return peer_name(self.transport.get_extra_info("peername"))
+
+    def _evict(self, _reason: str) -> None:
+        self.transport.abort()
+
+    def _release_request(self) -> None:
+        if self.incoming is not None:
+            self.incoming.release()
+            self.incoming = None
+
+    def _release_answer(self) -> None:
+        if self._outgoing is not None:
+            self._outgoing.release()
+            self._outgoing = None
+
     # ---- responses -----------------------------------------------------------------------------------------
 
     async def _send(self, response: Response) -> None:
@@ -289,15 +372,17 @@ class HttpConnection(asyncio.Protocol):
         head = http.send(
             h11.Response(status_code=response.status, reason=reason, headers=list(fields.items()))
         )
-        if isinstance(body, bytes):
-            self._write(head, http.send(h11.Data(data=body)) if self._has_body else b"")
-        else:
+        if not isinstance(body, bytes):
             async with aclosing(body):
                 async for part in body:
-                    self._write(head, http.send(h11.Data(data=part)))
+                    await self.send(head + http.send(h11.Data(data=part)))
                     head = b""
-                    await self._until_read()
             self._write(head)
+        elif len(body) > SMALL_BYTES and self._has_body:
+            self._write(head)
+            await self.send(http.send(h11.Data(data=body)))
+        else:
+            self._write(head, http.send(h11.Data(data=body)) if self._has_body else b"")
         self._write(http.send(h11.EndOfMessage()))
         await self._until_read()
 
@@ -352,9 +437,19 @@ class HttpConnection(asyncio.Protocol):
         return data
 
     async def send(self, data: bytes) -> None:
-        """Sends bytes of the other protocol. Waits while the client does not read. Raises TimeoutError."""
-        self._write(data)
-        await self._until_read()
+        """Sends bytes of a body or of the other protocol. Waits while the client does not read. Raises TimeoutError."""
+        if len(data) <= SMALL_BYTES:
+            self._write(data)
+            await self._until_read()
+            return
+        self.hold_answer(len(data))
+        holding = cast(Holding, self._outgoing)
+        holding.wait_for_client()
+        for at in range(0, len(data), SMALL_BYTES):
+            self._write(data[at : at + SMALL_BYTES])
+            await (asyncio.sleep(0) if self._is_read else self._until_read())
+            holding.moved(SMALL_BYTES)
+        self._release_answer()
 
 
 def _origin_form(target: str) -> str:

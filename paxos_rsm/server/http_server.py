@@ -27,9 +27,9 @@ from paxos_rsm.server.monitoring import Monitoring
 from paxos_rsm.server.origins import PRIVATE_PATHS, Origins
 from paxos_rsm.server.rpc import status_of_error
 from paxos_rsm.structs import mutable
+from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.bind import bind
 from paxos_rsm.wire.inner_channel import OpenChannel
-from paxos_rsm.wire.intake import Intake
 from paxos_rsm.wire.tls_listener import PortTls, TlsListener
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ class HttpServer:
     _open_channel: OpenChannel
     """Opens the channels by which the JSON API calls the services."""
     _request_bytes_max: int
-    _intake: Intake
+    _account: Account
     _has_gateway: bool = True
     """Whether any port serves the JSON API."""
     connections: "set[HttpConnection]" = field(default_factory=set)
@@ -69,7 +69,9 @@ class HttpServer:
         from paxos_rsm.server.http_connection import HttpConnection  # its first import takes 10 ms
 
         answer = partial(self._answer, has_api)
-        return HttpConnection(answer, self._open_channel, self.connections, self.descriptor_max)
+        return HttpConnection(
+            answer, self._open_channel, self.connections, self.descriptor_max, self._account
+        )
 
     async def _answer(self, has_api: bool, request: "Request") -> Response:
         try:
@@ -98,7 +100,7 @@ class HttpServer:
         if self._api is None:
             # In a thread, because the import takes long, and the server has to answer its peers.
             module = await asyncio.to_thread(import_module, API_MODULE)
-            self._api = module.JsonApi(self._request_bytes_max, self._intake)
+            self._api = module.JsonApi(self._request_bytes_max)
         if "cookie" in request.headers:
             headers = self._origins.without_foreign_cookies(request.headers, is_secure=request.is_secure)
             request = replace(request, headers=headers)

@@ -12,12 +12,12 @@ from dataclasses import replace
 
 from paxos_rsm import system
 from paxos_rsm.addresses import socket_path
-from paxos_rsm.config import ServerConfig, ports_of, url_address
+from paxos_rsm.config import ServerConfig, Tuning, ports_of, url_address
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.rpc import Methods, status_of_error
+from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.bind import bind
-from paxos_rsm.wire.intake import Intake
-from paxos_rsm.wire.limits import FIRST_WINDOW_BYTES, Limits
+from paxos_rsm.wire.limits import SMALL_BYTES, Limits
 from paxos_rsm.wire.rpc_server import Server
 from paxos_rsm.wire.server_call import ServerCalls
 from paxos_rsm.wire.socket_end import Fallback
@@ -37,24 +37,34 @@ CROWDED, CALM = 0.8, 0.7
 """Shares of the other descriptors at which the warning begins and ends."""
 
 
+def client_account(tuning: Tuning) -> Account:
+    """Returns the account for all clients. The settings for one stream determine the limits for all together."""
+    return Account(
+        requests_bytes=tuning.pending_bytes_max,
+        at_once_bytes=tuning.large_requests_bytes,
+        answers_bytes=8 * tuning.results_bytes_max,
+        events_bytes=32 * tuning.watch_stream_bytes_max,
+    )
+
+
 def client_server(
     config: ServerConfig,
     methods: Methods,
     fallback: Fallback | None = None,
     tls: PortTls | None = None,
-    intake: Intake | None = None,
+    account: Account | None = None,
 ) -> Server:
     """Returns a server that is bound to the client URLs. ``fallback`` serves connections that are not HTTP/2."""
     # Requests slightly above the limit are accepted, so that the service can refuse them with etcd's message.
     limits = Limits(
         message_bytes_max=max(8 * MIB, 4 * config.tuning.request_bytes_max),
-        first_window_bytes=FIRST_WINDOW_BYTES,
+        first_window_bytes=SMALL_BYTES,
         descriptor_max=highest_for_clients(),
         streams_max=min(config.max_concurrent_streams or RPCS_MAX, RPCS_MAX),
         ping_after_s=config.keepalive_interval_ms / 1000 if config.keepalive_timeout_ms else 0,
         ping_timeout_s=config.keepalive_timeout_ms / 1000,
     )
-    server = Server(ServerCalls(methods, RPCS_MAX, intake, status_of_error), limits, fallback)
+    server = Server(ServerCalls(methods, RPCS_MAX, account, status_of_error), limits, fallback)
     for port in ports_of(config.listen_client_urls):
         try:
             own = replace(tls, is_mixed=port.is_mixed) if port.is_secure and tls is not None else None

@@ -12,7 +12,7 @@ Results that accumulate while the client does not read share a message. A read i
 sent. So for a slow client the server keeps its requests and not their results.
 
 **Limits.** Data that waits for its client to read is counted in bytes. A stream above the limit ends with
-RESOURCE_EXHAUSTED. If all streams together have too much, the slowest one ends. Its session lives on: the client
+RESOURCE_EXHAUSTED. The server's account (wire/account.py) may end it earlier. Its session lives on: the client
 reconnects and repeats its requests, which are executed once.
 
 **Order.** A refused frame leaves a gap that only the client can fill. So all later frames are refused, too, until the
@@ -62,16 +62,15 @@ from paxos_rsm.server.slow_requests import SlowRequests
 from paxos_rsm.server.waiting_queries import WaitingQueries, Wake
 from paxos_rsm.structs import mutable
 from paxos_rsm.varint import length_delimited, length_prefix
+from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, Holding
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.intake import LargeRequest
+from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.server_call import Method, ServerCall
 
 SERVICE = "paxos_rsm.v1.Session"
 
 MESSAGE_BYTES_MAX = 1024 * 1024
 """Maximum size of a message with several results. A single result may be larger."""
-TOTAL_SHARE = 16
-"""Limit for all streams together, as a multiple of the limit for one."""
 READ_BYTES = 1024
 """Counted size of a Read in addition to its message. A small one takes a hundred times its size in memory."""
 QUERIES_PER_SLICE = 256
@@ -157,7 +156,6 @@ class SessionService:
         self.leadership = Leadership(replica, config.tuning, self._send_elsewhere)
         self.streams: set[_Stream] = set()
         self.stopping = False
-        self.queued_bytes = 0
         self._by_session: dict[int, _Stream] = {}
         self._reminder: asyncio.TimerHandle | None = None
         self._executed = 0
@@ -255,9 +253,6 @@ class SessionService:
         for stream in self.streams if self.identities.is_on else ():
             stream.check_login()
 
-    def end_slowest(self) -> None:
-        max(self.streams, key=lambda each: each.queued_bytes).end_slow()
-
     def _send_elsewhere(self) -> None:
         for stream in self.streams:
             if stream.waits:
@@ -277,7 +272,7 @@ class _Stream:
         self._loop = asyncio.get_running_loop()
         self.session = 0
         self.finished: asyncio.Future[None] = self._loop.create_future()
-        self._large: deque[tuple[int, LargeRequest]] = deque()
+        self._large: deque[tuple[int, Holding]] = deque()
         """Large frames that were submitted, and the numbers after their commands."""
         self._service = service
         self._replica = service.replica
@@ -364,7 +359,7 @@ class _Stream:
         """Detaches the session. Commands that were sent may still be executed."""
         handle, self._handle = self._handle, None
         while self._large:
-            self._leave(self._large.popleft()[1])
+            self._large.popleft()[1].release()
         if handle is not None and handle.pending:
             # All waited for the same thing, so the first one is enough.
             self._slow.frame(self._call.peer(), handle.pending[0], code=StatusCode.CANCELLED)
@@ -380,9 +375,9 @@ class _Stream:
     @property
     def has_waiting_frames(self) -> bool:
         """Whether frames wait for room at the client or on the way through the log."""
-        arriving = self._call.large
+        arriving = self._call.incoming
         return self._handle is not None and (
-            self._handle.postponed > 0 or (arriving is not None and arriving.waits)
+            self._handle.postponed > 0 or (arriving is not None and arriving.place is not None)
         )
 
     @property
@@ -463,10 +458,7 @@ class _Stream:
 
     def _take(self, message: pb.ClientMessage) -> None:
         self._identify()
-        kind = message.WhichOneof("message")
-        if kind != "submit":
-            self._leave(self._call.take_large())
-        match kind:
+        match message.WhichOneof("message"):
             case "submit":
                 self._submit(message.submit.frame, message.submit.traceparents)
             case "read":
@@ -574,11 +566,8 @@ class _Stream:
         else:
             self._refused_seq = 0
         finally:
-            self._leave(large)
-
-    def _leave(self, large: LargeRequest | None) -> None:
-        if large is not None and (intake := self._call.calls.intake) is not None:
-            intake.leave(large)
+            if large is not None:
+                large.release()
 
     def _checked(self, frame: pb.Frame, size_bytes: int) -> int:
         """Returns the number of commands in a frame. Raises InvalidArgument if it must not enter the log."""
@@ -759,7 +748,7 @@ class _Stream:
         if self._is_ending:
             return  # they may belong to another user, if access control was enabled in this turn
         while self._large and self._large[0][0] <= first_seq + len(results):
-            self._leave(self._large.popleft()[1])
+            self._large.popleft()[1].release()
         # None: the client has acknowledged the result, so an empty one keeps its place.
         encoded = self._replica.encode_results([b"" if each is None else each for each in results])
         size = sum(map(len, encoded)) + 4 * len(encoded)
@@ -799,16 +788,17 @@ class _Stream:
 
     def _count(self, size_bytes: int) -> None:
         self._account(size_bytes)
-        if self.queued_bytes > self._service.results_bytes_max:
-            self.end_slow()
-        elif self._service.queued_bytes > TOTAL_SHARE * self._service.results_bytes_max:
-            self._service.end_slowest()
+        backlog = self._call.backlog
+        is_overdrawn = backlog is not None and backlog.ledger.is_overdrawn and self.queued_bytes > SMALL_BYTES
+        if is_overdrawn or self.queued_bytes > self._service.results_bytes_max:
+            self._end_slow()
 
     def _account(self, size_bytes: int) -> None:
         self.queued_bytes += size_bytes
-        self._service.queued_bytes += size_bytes
+        if self.queued_bytes > BACKLOG_FREE_BYTES or self._call.backlog is not None:
+            self._call.count_backlog(self.queued_bytes)
 
-    def end_slow(self) -> None:
+    def _end_slow(self) -> None:
         self.end(
             ResourceExhausted(
                 f"{self.queued_bytes} bytes are waiting for a client that does not read them; open the session again "

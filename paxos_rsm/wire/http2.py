@@ -55,6 +55,7 @@ from paxos_rsm.wire.http2_frames import (
     frame,
 )
 from paxos_rsm.wire.http2_streams import SendingHalf, Stream, StreamGone
+from paxos_rsm.wire.limits import SMALL_BYTES
 
 TLS_ALERT = b"\x15\x03"
 """What a server that speaks TLS answers to the preface, followed by five more bytes."""
@@ -93,8 +94,6 @@ class Connection(SendingHalf):
     set, it closes the socket after it has written everything.
     """
 
-    peer: str = ""
-    """Address of the peer, as gRPC writes it."""
     certificate: Mapping[str, Any] | None = None
     """The peer's certificate, verified, in the form of ``SSLObject.getpeercert``."""
     failed: str = ""
@@ -116,6 +115,9 @@ class Connection(SendingHalf):
     """Called before work for many streams if there are more than ``strikes_max`` strikes. May end the connection."""
     waiting: deque[Callable[[], None]] | None = None
     """Work that its owner does when the peer has read earlier responses."""
+    packed: deque[Callable[[], None]] | None = None
+    """Work that its owner does in later turns, because it has unpacked ``unpacked_bytes`` in this one."""
+    unpacked_bytes: int = 0
     id_max: int = ID_MAX
     _headers: HeaderDecoder = field(init=False)
     _rest: bytes = b""
@@ -192,6 +194,7 @@ class Connection(SendingHalf):
         """Handles bytes from the socket, however they are cut."""
         if self.failed:
             return
+        self.unpacked_bytes = 0
         buffer = self._rest + data if self._rest else data
         try:
             at = self._take_preface(buffer) if self._expects_preface else 0
@@ -287,12 +290,15 @@ class Connection(SendingHalf):
         self.unread_bytes += length
         if ended:
             stream.peer_ended = True
-        if self.unread_bytes > self.limits.unread_bytes_max and self.unread_bytes > stream.unread:
+        is_alone = self.unread_bytes == stream.unread
+        if self.unread_bytes > self.limits.unread_bytes_max and not is_alone and self.account is None:
             self._stream_error(
                 stream, ErrorCode.ENHANCE_YOUR_CALM, "too much waits unread on this connection"
             )
             return
         stream.data_received(payload, bool(ended))
+        if self.unread_bytes > SMALL_BYTES or stream.incoming is not None:
+            stream.count_unread(length)
         if ended and stream.we_ended:
             self._both_have_ended(stream)
 

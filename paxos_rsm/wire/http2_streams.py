@@ -11,6 +11,7 @@ from struct import pack
 from typing import Any
 
 from paxos_rsm.structs import mutable
+from paxos_rsm.wire.account import TOO_SLOW, Account, Holding
 from paxos_rsm.wire.header_blocks import Head
 from paxos_rsm.wire.http2_frames import (
     CONTINUATION,
@@ -53,6 +54,8 @@ class Stream:
         "has_head",
         "head_bytes",
         "id",
+        "incoming",
+        "outgoing",
         "peer_ended",
         "receive_window",
         "send_window",
@@ -73,6 +76,10 @@ class Stream:
         self.receive_window = connection.first_window
         self.unread = 0
         """Received bytes that the reader has not consumed; see :meth:`taken`."""
+        self.incoming: Holding | None = None
+        """Counts the unread bytes in the server's account, or is the room for a large message."""
+        self.outgoing: Holding | None = None
+        """Counts the queued data in the server's account, until all of it was sent."""
         self._unsent: deque[tuple[memoryview, bool]] | None = None
         self._last_head: bytes | None = None
         self._is_ready = False
@@ -91,6 +98,16 @@ class Stream:
     def all_sent(self) -> None:
         """All queued data was sent."""
 
+    def evict(self, reason: str) -> None:
+        """Ends the stream because the account refuses its bytes. The code leaves open whether it had an effect."""
+        self.reset(ErrorCode.INTERNAL_ERROR)
+        self.was_reset(ErrorCode.INTERNAL_ERROR, reason, never_processed=False)
+
+    @property
+    def request_bytes(self) -> int:
+        """Size of what stays in memory of the request until the stream ends."""
+        return self.head_bytes
+
     # ---- receiving -----------------------------------------------------------------------------------------
 
     def taken(self, kept: int = 0) -> None:
@@ -100,6 +117,27 @@ class Stream:
             self.unread = kept
             if not self.peer_ended:
                 self.open_window()
+            if self.incoming is not None:
+                self.count_unread()
+
+    def count_unread(self, new_bytes: int = 0) -> None:
+        """Tells the account how many bytes are unread, after ``new_bytes`` have arrived."""
+        connection, holding = self.connection, self.incoming
+        if connection.account is None or (holding is None and not self.unread):
+            return
+        if holding is None:
+            holding = self.incoming = Holding(connection.account.requests, connection.peer, self.evict)
+        holding.moved(new_bytes)
+        if holding.has_room or holding.place is not None:
+            return
+        if not self.unread:
+            holding.release()
+            self.incoming = None
+        elif new_bytes and holding.ledger.is_overdrawn and connection.unread_bytes > self.unread:
+            self.evict(TOO_SLOW)
+        else:
+            holding.count(self.unread)
+            holding.wait_for_client()
 
     def open_window(self) -> None:
         """Opens the stream's window again, even if received bytes are still here."""
@@ -189,6 +227,12 @@ class Stream:
         connection.unsent_bytes += size
         self.get_ready()
         connection.pump()
+        if self._unsent is not None and connection.account is not None:
+            if self.outgoing is None:
+                self.outgoing = Holding(connection.account.answers, connection.peer, self.evict)
+                size += self.request_bytes
+            self.outgoing.count(self.outgoing.size_bytes + size)
+            self.outgoing.wait_for_client()
         return self._unsent is None
 
     def reset(self, code: int = ErrorCode.CANCEL) -> None:
@@ -234,6 +278,8 @@ class Stream:
         self.send_window -= size
         connection.send_window -= size
         connection.unsent_bytes -= size
+        if self.outgoing is not None:
+            self.outgoing.moved(size)
         connection.send(frame(DATA, end and is_whole, self.id, bytes(data[:size])))
         if not is_whole:
             unsent[0] = data[size:], end
@@ -241,6 +287,9 @@ class Stream:
             unsent.popleft()
             if not unsent:
                 self._unsent = None
+                if self.outgoing is not None:
+                    self.outgoing.release()
+                    self.outgoing = None
                 if self._last_head is not None:
                     connection.send_head(self.id, self._last_head, True)
                 if self.we_ended:
@@ -261,6 +310,10 @@ class SendingHalf:
     limits: Limits
     send: Callable[[bytes], None]
     accept: "Callable[[Any, int], Stream] | None" = None
+    peer: str = ""
+    """Address of the peer, as gRPC writes it."""
+    account: Account | None = None
+    """Set at a server that counts the bytes of its clients."""
     is_client: bool = field(init=False)
     first_window: int = field(init=False)
     """Bytes that the peer may send on a new stream."""
@@ -324,6 +377,10 @@ class SendingHalf:
         if stream._unsent is not None:
             self.unsent_bytes -= sum(len(data) for data, _ in stream._unsent)
             stream._unsent = stream._last_head = None
+        for holding in (stream.incoming, stream.outgoing):
+            if holding is not None:
+                holding.release()
+        stream.incoming = stream.outgoing = None
         if expects_more:
             self.expect_more(stream.id, resets_later)
         if self.on_room is not None:

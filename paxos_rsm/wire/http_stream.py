@@ -111,9 +111,6 @@ class _StreamTransport(asyncio.Transport):
     # ---- for the protocol ----------------------------------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        connection = self._stream.connection
-        if connection.unsent_bytes > connection.limits.unsent_bytes_max:
-            self.abort()
         if self._is_closing:
             return
         body = bytes(data)

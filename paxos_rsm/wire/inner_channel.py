@@ -9,10 +9,14 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, Self, TypeAlias
 
-from paxos_rsm.wire.channel import Channel
+from paxos_rsm.wire.channel import Channel, ChannelOptions
+from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.rpc_server import Server
 from paxos_rsm.wire.rpc_stream import PREFIX_BYTES
 from paxos_rsm.wire.socket_end import SocketEnd
+
+_LIMITS = replace(ChannelOptions().limits, stream_window_bytes=2 * SMALL_BYTES)
+"""The window is small, so that responses which the caller does not take stay in the server's account."""
 
 
 class InnerChannel(Channel):
@@ -20,7 +24,7 @@ class InnerChannel(Channel):
         self, server: Server, peer: object = None, certificate: Mapping[str, Any] | None = None
     ) -> None:
         """``peer`` is the client's address, as a socket returns it."""
-        super().__init__("localhost:0")
+        super().__init__("localhost:0", ChannelOptions(_LIMITS))
         self._server = server
         self._client = {"peername": peer, "peercert": certificate}
 
@@ -31,7 +35,7 @@ class InnerChannel(Channel):
         self.abandon()
 
     async def _connect(self, end: SocketEnd) -> None:
-        # A window for any message: the caller, who has it in memory, has admitted it (intake.py).
+        # A window for any message: the caller, who has it in memory, has room for it (account.py).
         limits = self._server.limits
         window = limits.message_bytes_max + PREFIX_BYTES
         limits = replace(limits, first_window_bytes=window, stream_window_bytes=window)

@@ -1,15 +1,14 @@
 """The limits of a connection, each with its reason.
 
-One connection can make a server keep ``open_headers_bytes_max`` + ``unread_bytes_max`` + ``unsent_bytes_max`` bytes,
-and one message beside each of the last two. ``tests/integration/test_hostile_clients.py`` checks this.
+The bytes that clients make a server hold are limited for all connections together, in ``account.py``.
 """
 
 from paxos_rsm.structs import frozen
 
 KIB = 1024
 MIB = 1024 * KIB
-FIRST_WINDOW_BYTES = 64 * KIB
-"""``Limits.first_window_bytes`` of a server that limits large requests (intake.py)."""
+SMALL_BYTES = 64 * KIB
+"""Maximum size of a request or an answer that never waits for room (account.py)."""
 
 
 @frozen
@@ -27,11 +26,9 @@ class Limits:
     stream_window_bytes: int = 8 * MIB
     """Bytes that a peer may send on a stream ahead of its reader. Allows 1 Gbit/s with a round trip of 50 ms."""
     first_window_bytes: int = 8 * MIB
-    """The same before the reader has received anything, if that is less."""
+    """The same before the reader has received anything, if that is less. ``SMALL_BYTES`` with an account."""
     unread_bytes_max: int = 64 * MIB
-    """Maximum size of received and unread data of a connection, decompressed, beside one larger message."""
-    unsent_bytes_max: int = 128 * MIB
-    """Maximum size of responses that the peer of a connection does not read, beside one larger one."""
+    """Maximum size of received and unread data of a connection without an account, beside one larger message."""
     strikes_max: int = 100_000
     """Maximum number of frames within ``strikes_s`` that cost the peer nothing, such as pings, settings and empty
     frames. A reset counts as five, so a client can cancel all its calls at once.

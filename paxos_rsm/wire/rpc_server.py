@@ -137,6 +137,7 @@ class Server:
     def connect(self, limits: Limits | None = None) -> SocketEnd:
         """Returns the server's end of a new connection."""
         end = SocketEnd(limits or self.limits, self.calls.accept, fallback=self._fallback, on_lost=self._lost)
+        end.core.account = self.calls.account
         self._ends.add(end)
         return end
 

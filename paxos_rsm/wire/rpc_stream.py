@@ -1,7 +1,7 @@
 """A stream of gRPC messages over an HTTP/2 stream, for client and server.
 
 Received messages go to ``on_message`` if it is set. Otherwise they are queued for ``read``, and the peer's window stays
-closed until the queue is empty.
+closed until the queue is empty. A subclass may hold a compressed message back, and those behind it (``unpack``).
 """
 
 import asyncio
@@ -41,6 +41,8 @@ class RpcStream(Stream):
         "_writer",
         "encoding",
         "error",
+        "is_held",
+        "kept_bytes",
         "on_drained",
         "on_message",
     )
@@ -56,6 +58,10 @@ class RpcStream(Stream):
         """Called with each message. While it is None, messages wait and the peer's window stays closed."""
         self.on_drained: Callable[[], None] | None = None
         """Called when all queued data was sent, or the stream has ended."""
+        self.is_held = False
+        """Whether a compressed message waits for :meth:`cut_on`."""
+        self.kept_bytes = 0
+        """Size of a message that counts as unread until the peer ends the stream."""
         self._messages: deque[bytes] | None = None
         self._partial: bytearray | None = None
         self._reader: asyncio.Future[None] | None = None
@@ -71,15 +77,25 @@ class RpcStream(Stream):
             if self._partial is None:
                 self._partial = bytearray()
             self._partial += data
-            if not self._cut(self._partial):
+            if not self.is_held and not self._cut(self._partial):
                 return
+        if self.is_held:
+            return
         if not self._messages:
-            self.taken(0 if self._partial is None else len(self._partial))
+            self.taken(
+                (0 if self._partial is None else len(self._partial)) + (0 if ended else self.kept_bytes)
+            )
         if ended:
             if self._partial is not None:
                 self.fail(StatusCode.INTERNAL, "the stream ended in the middle of a message")
             else:
                 self.all_received()
+
+    def cut_on(self) -> None:
+        """Continues with the message that was held back."""
+        self.is_held = False
+        if self.error is None and self._partial is not None and self._cut(self._partial):
+            self.data_received(b"", self.peer_ended)
 
     def _cut(self, partial: bytearray) -> bool:
         """Removes the complete messages from ``partial``. Returns False if the stream has ended meanwhile."""
@@ -98,7 +114,9 @@ class RpcStream(Stream):
                 break
             message = bytes(memoryview(partial)[at + PREFIX_BYTES : end])
             if partial[at]:
-                unpacked = self._decompress(message, bytes_max)
+                unpacked = self.unpack(message)
+                if self.is_held:
+                    break
                 if unpacked is None:
                     return False
                 message = unpacked
@@ -112,7 +130,22 @@ class RpcStream(Stream):
             del partial[:at]
         return True
 
-    def _decompress(self, message: bytes, bytes_max: int) -> bytes | None:
+    def unpack(self, message: bytes) -> bytes | None:
+        """Returns the content of a compressed message, or None after ending the stream or setting ``is_held``."""
+        connection = self.connection
+        unpacked = self.decompress(message, connection.limits.message_bytes_max)
+        if unpacked is None:
+            return None
+        if len(unpacked) > BOMB_RATIO * len(message):
+            connection.strikes += len(unpacked) // BOMB_BYTES_PER_STRIKE
+        is_alone = not self._messages and self.unread == connection.unread_bytes
+        if connection.unread_bytes > connection.limits.unread_bytes_max and not is_alone:
+            self.fail(StatusCode.RESOURCE_EXHAUSTED, "too much waits unread on this connection")
+            return None
+        return unpacked
+
+    def decompress(self, message: bytes, bytes_max: int) -> bytes | None:
+        """Returns None if the content has more than ``bytes_max``. Ends the stream if the message is invalid."""
         if self.encoding not in (b"gzip", b"deflate"):
             known = "gzip and deflate" if self.encoding != b"identity" else "none was named"
             name = self.encoding[:20].decode("latin-1")
@@ -124,24 +157,22 @@ class RpcStream(Stream):
         except zlib.error as error:
             self.fail(StatusCode.INTERNAL, f"a compressed message is damaged: {error}")
             return None
-        if len(unpacked) > BOMB_RATIO * len(message):
-            self.connection.strikes += len(unpacked) // BOMB_BYTES_PER_STRIKE
-        if len(unpacked) > bytes_max:
+        connection = self.connection
+        connection.unpacked_bytes += len(unpacked)
+        if len(unpacked) > connection.limits.message_bytes_max:
+            connection.strikes += len(unpacked) // BOMB_BYTES_PER_STRIKE
             self.fail(
                 StatusCode.RESOURCE_EXHAUSTED,
                 f"received message after decompression larger than max {bytes_max}",
             )
+        if len(unpacked) > bytes_max:
             return None
         if not unpacker.eof:
             self.fail(StatusCode.INTERNAL, "a compressed message is truncated")
             return None
-        connection, more = self.connection, len(unpacked) - len(message)
+        more = len(unpacked) - len(message)
         self.unread += more
         connection.unread_bytes += more
-        is_alone = not self._messages and self.unread == connection.unread_bytes
-        if connection.unread_bytes > connection.limits.unread_bytes_max and not is_alone:
-            self.fail(StatusCode.RESOURCE_EXHAUSTED, "too much waits unread on this connection")
-            return None
         return unpacked
 
     def message_received(self, message: bytes) -> None:
@@ -159,7 +190,7 @@ class RpcStream(Stream):
         while messages and self.on_message is not None:
             on_message(messages.popleft())
         if not messages:
-            self.taken(self.arriving_bytes)
+            self.all_taken()
 
     def all_received(self) -> None:
         self._wake_reader()
@@ -182,12 +213,16 @@ class RpcStream(Stream):
                 self._reader = None
         message = self._messages.popleft()
         if not self._messages:
-            self.taken(self.arriving_bytes)
+            self.all_taken()
         return message
+
+    def all_taken(self) -> None:
+        """The reader has taken all messages that waited."""
+        self.taken(0 if self._partial is None else len(self._partial))
 
     @property
     def is_complete(self) -> bool:
-        return self.peer_ended
+        return self.peer_ended and not self.is_held
 
     @property
     def arriving_bytes(self) -> int:
@@ -241,5 +276,6 @@ class RpcStream(Stream):
     def end_with(self, error: RpcError) -> None:
         if self.error is None:
             self.error = error
+        self._partial = None
         self._wake_reader()
         self.all_sent()

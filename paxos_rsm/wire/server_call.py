@@ -2,6 +2,15 @@
 
 A :class:`Method` begins its calls by a function, which returns at once. It answers by callbacks, or does the rest in
 the call's task (:meth:`ServerCall.run`). Calls of all kinds, with and without streams, have the same class.
+
+With an account (account.py), a large request waits at its client, by HTTP/2's flow control::
+
+    client -- the first 64 KiB --> server       the length of the request is known
+           <-- a larger window ---              as soon as there is room for the whole request
+           -- the rest ---------->              the request is executed, and its answer makes room for others
+
+A compressed request that turns out to be large waits for room before it is unpacked. A method that has a large answer
+asks for room before it produces the answer (:meth:`ServerCall.has_room`).
 """
 
 import asyncio
@@ -11,25 +20,28 @@ import math
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import field
+from enum import Enum, auto
 from typing import Any
 
-from paxos_rsm.errors import ResourceExhausted
 from paxos_rsm.histogram import Histogram
 from paxos_rsm.structs import frozen, mutable
+from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, LOOK_S, TOO_SLOW, Account, Holding
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.header_blocks import Field, Head, encode_field, encode_fields
 from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_streams import StreamGone
-from paxos_rsm.wire.intake import Intake, LargeRequest
+from paxos_rsm.wire.limits import KIB, MIB, SMALL_BYTES
 from paxos_rsm.wire.metadata import Metadata, decode_metadata, decode_timeout, encode_message
 from paxos_rsm.wire.rpc_stream import PREFIX_BYTES, RpcStream, prefixed
 
 log = logging.getLogger(__name__)
 
-STREAM_WINDOW_BYTES = 256 * 1024
-"""Bytes that a client may send on a stream whose large messages wait for room."""
-UNREAD_RESPONSES_BYTES = 16 * 1024 * 1024
-"""Size of the responses that a client has not read, above which its next reads wait."""
+STREAM_WINDOW_BYTES = 256 * KIB
+"""Bytes that a client may send on a stream before its large messages wait for room."""
+UNPACK_BYTES = 128 * KIB
+"""Bytes of small messages that are unpacked for one connection in one turn of the event loop."""
+PACKED_GUESS_BYTES = MIB
+"""Room that a large compressed message asks for. Its size is only known when it is unpacked."""
 
 CALL_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 """Buckets for the durations of calls, as in other gRPC servers."""
@@ -73,6 +85,15 @@ class _Headers:
     """Not 0 if the request is not gRPC."""
 
 
+class _Unpacking(Enum):
+    """How a compressed message that was held back continues."""
+
+    AFTER_READER = auto()
+    """When the method has taken the messages before it."""
+    WITH_ROOM = auto()
+    """Now, whatever its size."""
+
+
 def status_of_error(error: Exception) -> tuple[StatusCode, str]:
     """Returns the status of a call whose method has raised ``error``. Logs an unexpected one."""
     if isinstance(error, RpcError):
@@ -91,8 +112,8 @@ class ServerCalls:
     methods: Mapping[str, Method]
     """By path, ``/package.Service/Method``."""
     count_max: int = 65_536
-    intake: Intake | None = None
-    """Limits the memory for large unary requests. Needs small ``Limits.first_window_bytes``."""
+    account: Account | None = None
+    """Limits the bytes that clients make the server hold. Needs small ``Limits.first_window_bytes``."""
     status_of: Callable[[Exception], tuple[StatusCode, str]] = status_of_error
     """Returns the status for an exception of a method."""
     no_method: str = ""
@@ -115,13 +136,15 @@ class ServerCall(RpcStream):
 
     __slots__ = (
         "_has_request",
+        "_room",
+        "_unpacking",
+        "backlog",
         "began_at",
         "calls",
         "deadline",
         "head",
         "initial_sent",
         "is_over",
-        "large",
         "method",
         "on_cancelled",
         "on_end",
@@ -140,10 +163,12 @@ class ServerCall(RpcStream):
         self.request = b""
         """The request. Empty if the method takes a stream, or if the client has left before it was complete."""
         self._has_request = False
+        self._unpacking: _Unpacking | None = None
         self.task: asyncio.Task[None] | None = None
         self.timer: asyncio.TimerHandle | None = None
-        self.large: LargeRequest | None = None
-        """Set if the server's intake counts the request."""
+        self._room: Holding | None = None
+        self.backlog: Holding | None = None
+        """Counts the queue that the method has for the client; see :meth:`count_backlog`."""
         self.began_at = 0.0
         self.ready_at = 0.0
         """Set this to the event loop's time when a response begins that takes several turns."""
@@ -154,7 +179,7 @@ class ServerCall(RpcStream):
         self.on_cancelled: Callable[[], None] | None = None
         """Called if the client has cancelled the call or left, or its deadline has passed."""
         self.on_waiting: Callable[[], None] | None = None
-        """If set on a stream, its large messages wait for room, too. Called when one has to."""
+        """Called when a large message of the client has to wait for room."""
         self.on_end: Callable[[], None] | None = None
         """Called once when no more requests come: the client has sent them all or has left, or the call has ended."""
 
@@ -163,7 +188,7 @@ class ServerCall(RpcStream):
     def head_received(self, head: Head, ended: bool) -> None:
         if self.head is not None:
             if ended and not self.is_over:
-                self.all_received()  # trailers of a client have no meaning in gRPC
+                self.data_received(b"", ended)  # trailers of a client have no meaning in gRPC
             return
         self.head = head
         calls = self.calls
@@ -205,8 +230,12 @@ class ServerCall(RpcStream):
         if self.method is None or self.method.takes_stream:
             if not self.is_over:
                 super().message_received(message)
+            if self.incoming is not None and (large := self.take_large()) is not None:
+                large.release()
         elif not self._has_request:
             self._has_request, self.request = True, message
+            if not self.peer_ended:
+                self.kept_bytes = len(message)
         else:
             self.fail(StatusCode.INTERNAL, "a second request came for a method that takes one")
 
@@ -220,42 +249,105 @@ class ServerCall(RpcStream):
         elif not self._has_request:
             self.fail(StatusCode.INTERNAL, "the call ended without a request")
         else:
-            if self.large is not None and self.calls.intake is not None:
-                self.calls.intake.arrived(self.large)
+            if self.incoming is not None:
+                self.incoming.arrived()
             self._begin(method)
 
     def open_window(self) -> None:
-        """Allows the client to send more. The rest of a large request may have to wait (intake.py)."""
-        intake, partial = self.calls.intake, self._partial
-        is_stream = self.method is None or self.method.takes_stream
-        if intake is None or (is_stream and self.on_waiting is None):
+        """Allows the client to send more. The rest of a large message may have to wait for room."""
+        account, partial = self.connection.account, self._partial
+        if account is None:
             super().open_window()
             return
-        missing = 0
+        if self.is_held or self.is_over:
+            return
+        size = missing = 0
         if partial is not None and len(partial) >= PREFIX_BYTES:
-            missing = PREFIX_BYTES + int.from_bytes(partial[1:PREFIX_BYTES], "big") - len(partial)
+            size = PREFIX_BYTES + int.from_bytes(partial[1:PREFIX_BYTES], "big")
+            missing = size - len(partial)
         if missing <= self.receive_window:
-            if is_stream and self.receive_window < STREAM_WINDOW_BYTES // 2:
+            is_stream = self.method is None or self.method.takes_stream
+            if is_stream and self.receive_window < STREAM_WINDOW_BYTES // 2 and size <= SMALL_BYTES:
                 self.widen_window(STREAM_WINDOW_BYTES)
             return
-        if self.large is None and not self.is_over:
-            try:
-                self.large = intake.enter(missing + len(partial or b""), self.open_window)
-            except ResourceExhausted as error:
-                if not is_stream:
-                    self.fail(StatusCode.RESOURCE_EXHAUSTED, str(error))
-                    return
-            if self.large is not None and self.large.waits and self.on_waiting is not None:
-                self.on_waiting()
-        if self.large is None or not self.large.waits:
+        holding = self._incoming(account)
+        if holding.place is not None:
+            return
+        if holding.has_room or holding.ask(size, self.open_window, size - missing + self.receive_window):
+            holding.wait_for_client()
             self.widen_window(missing)
+        elif self.on_waiting is not None:
+            self.on_waiting()
 
-    def take_large(self) -> LargeRequest | None:
-        """Returns the large message that has just arrived on a stream. Its receiver passes it to ``Intake.leave``."""
-        large, self.large = self.large, None
-        if large is not None and self.calls.intake is not None:
-            self.calls.intake.arrived(large)
+    def _incoming(self, account: Account) -> Holding:
+        if self.incoming is None:
+            self.incoming = Holding(account.requests, self.connection.peer, self.evict)
+        return self.incoming
+
+    def take_large(self) -> Holding | None:
+        """Returns the room of the message that has just arrived on a stream, if it is large. The caller releases it."""
+        large = self.incoming
+        if large is None or not large.has_room:
+            return None
+        self.incoming = None
+        large.arrived()
         return large
+
+    def unpack(self, message: bytes) -> bytes | None:
+        """Unpacks a message when its reader is ready, it is the connection's turn, and there is room for it."""
+        connection, holding = self.connection, self.incoming
+        account, bytes_max = connection.account, connection.limits.message_bytes_max
+        if account is None:
+            return super().unpack(message)
+        if self._messages or self.is_over:
+            self.is_held, self._unpacking = True, _Unpacking.AFTER_READER
+        elif holding is not None and self._unpacking is _Unpacking.WITH_ROOM:
+            self._unpacking = None
+            unpacked = self.decompress(message, bytes_max)
+            if unpacked is not None:
+                holding.count(len(unpacked))
+                holding.wait_for_client()  # which may not have ended the request yet
+            return unpacked
+        elif connection.unpacked_bytes > UNPACK_BYTES:
+            self.is_held = True
+            if connection.packed is None:
+                connection.packed = deque()
+                self.calls.loop.call_soon(_unpack_some, connection)
+            connection.packed.append(self.cut_on)
+        elif (unpacked := self.decompress(message, min(SMALL_BYTES, bytes_max))) is not None:
+            return unpacked
+        elif not self.is_over:
+            self.is_held = True
+            kept_bytes = self.arriving_bytes + (0 if self.peer_ended else self.receive_window)
+            self._incoming(account).queue(PACKED_GUESS_BYTES, self._unpack_large, kept_bytes)
+            if self.on_waiting is not None:
+                self.on_waiting()
+        return None
+
+    def _unpack_large(self) -> None:
+        self._unpacking = _Unpacking.WITH_ROOM
+        self.cut_on()
+
+    def all_taken(self) -> None:
+        if self._unpacking is _Unpacking.AFTER_READER:
+            self._unpacking = None
+            self.calls.loop.call_soon(self.cut_on)
+        self.taken(0 if self._partial is None else len(self._partial))
+
+    def evict(self, reason: str) -> None:
+        """Tells the client the reason, unless unread data is in the way. Only a call that has not begun is refused."""
+        is_stream = self.method is not None and self.method.takes_stream
+        has_begun = is_stream or (self._has_request and self.peer_ended)
+        if self.has_unsent or self.is_over:
+            super().evict(reason)
+            return
+        self.fail(StatusCode.UNAVAILABLE if has_begun else StatusCode.RESOURCE_EXHAUSTED, reason)
+        if self.on_cancelled is not None:
+            self.on_cancelled()
+
+    @property
+    def request_bytes(self) -> int:
+        return self.head_bytes + len(self.request)
 
     def _begin(self, method: Method) -> None:
         try:
@@ -266,6 +358,8 @@ class ServerCall(RpcStream):
     def run(self, work: "Callable[[ServerCall], Awaitable[None]]") -> None:
         """Does the rest in a task, which is cancelled if the call ends first. An exception ends the call."""
         self.task = self.calls.loop.create_task(self._run(work))
+        if self.incoming is not None:
+            self.incoming.wait_for_client()  # a task may last, as that of a lock does
 
     async def _run(self, work: "Callable[[ServerCall], Awaitable[None]]") -> None:
         try:
@@ -311,8 +405,10 @@ class ServerCall(RpcStream):
             if code:
                 method.failed[code] += 1
         self.calls.count -= 1
-        if self.large is not None and self.calls.intake is not None:
-            self.calls.intake.leave(self.large)
+        for holding in (self.incoming, self._room, self.backlog):
+            if holding is not None:
+                holding.release()
+        self.incoming = self._room = self.backlog = None
         if self.timer is not None:
             self.timer.cancel()
             self.timer = None
@@ -341,15 +437,19 @@ class ServerCall(RpcStream):
 
     def answer(self, response: bytes) -> None:
         """Ends a unary call with a response. Does nothing if the client has left."""
-        if self._has_room(len(response)):
+        room = self._room
+        if not self.is_over and not (self.connection.unsent_bytes > SMALL_BYTES and self._overdraws()):
             seconds = self._over()
             self.send_whole(HEAD, prefixed(response), TRAILERS_OK)
+            if room is not None:
+                self._hand_over(room)
             if seconds >= self.calls.report_from_s or self._unsent is not None:
                 self._report(StatusCode.OK, seconds)
 
     def answer_in_parts(self, parts: Sequence[bytes]) -> None:
         """Like ``answer`` for a large response, without joining its parts."""
-        if not self._has_room(sum(map(len, parts))):
+        room = self._room
+        if self.is_over or (self.connection.unsent_bytes > SMALL_BYTES and self._overdraws()):
             return
         seconds = self._over()
         try:
@@ -358,6 +458,8 @@ class ServerCall(RpcStream):
             self.send_head(TRAILERS_OK, end=True)
         except StreamGone:
             pass  # the client has left
+        if room is not None:
+            self._hand_over(room)
         self._report(StatusCode.OK, seconds)
 
     def _write_parts(self, parts: Sequence[bytes]) -> None:
@@ -365,13 +467,60 @@ class ServerCall(RpcStream):
         for part in (b"\0" + size.to_bytes(4, "big"), *parts):
             self.send_data(part)
 
+    def has_room(self, size_bytes: int, go_on: Callable[[], None]) -> bool:
+        """Whether the method may produce an answer of about this size now. A small one needs no room.
+
+        Otherwise ``go_on`` is called when there is room, unless the call ends first. A call that has room keeps it,
+        with the latest size, until its answer was sent. On a stream, :meth:`use_room` follows the answer.
+        """
+        account, room = self.connection.account, self._room
+        if account is None or size_bytes <= SMALL_BYTES or self.is_over:
+            return True
+        if room is None:
+            room = self._room = Holding(account.answers, self.connection.peer, self.evict)
+            if not room.ask(size_bytes, go_on) and self.incoming is not None and self.request:
+                self.incoming.wait_for_client()  # lets other large requests begin meanwhile
+        elif room.has_room:
+            room.count(size_bytes)
+        return room.has_room
+
+    async def room_for(self, size_bytes: int) -> None:
+        """Like :meth:`has_room`, for the call's task."""
+        has_room = asyncio.Event()
+        if not self.has_room(size_bytes, has_room.set):
+            await has_room.wait()
+
+    def use_room(self) -> None:
+        """The answer for which a stream has asked for room was passed to ``send``, or is not needed any more."""
+        room, self._room = self._room, None
+        if room is not None:
+            self._hand_over(room)
+
+    def _hand_over(self, room: Holding) -> None:
+        room.release()
+        if self.outgoing is not None:
+            room.ledger.enter(self.outgoing, self.outgoing.size_bytes, has_room=True)
+
+    def count_backlog(self, size_bytes: int, *, are_events: bool = False) -> None:
+        """Tells the account the size of the method's queue for the client. Sets ``backlog`` unless that is small."""
+        account = self.connection.account
+        if size_bytes > BACKLOG_FREE_BYTES and account is not None and not self.is_over:
+            if self.backlog is None:
+                ledger = account.events if are_events else account.answers
+                self.backlog = Holding(ledger, self.connection.peer, self.evict)
+            self.backlog.count(size_bytes)
+        elif self.backlog is not None:
+            self.backlog.release()
+            self.backlog = None
+
     def waits_for_client(self, go_on: Callable[[], None]) -> bool:
         """Whether the client should first read earlier responses. Then ``go_on`` is called when it has."""
         connection = self.connection
-        if connection.unsent_bytes <= UNREAD_RESPONSES_BYTES:
+        if connection.unsent_bytes <= SMALL_BYTES or not _has_to_read(connection):
             return False
         if connection.waiting is None:
             connection.waiting = deque()
+            self.calls.loop.call_later(LOOK_S, _look_at_reads, connection)
         connection.waiting.append(functools.partial(self._go_on, go_on))
         return True
 
@@ -384,16 +533,12 @@ class ServerCall(RpcStream):
         if self.connection.waiting:
             self.calls.loop.call_soon(_continue_reads, self.connection)
 
-    def _has_room(self, size: int) -> bool:
-        """Whether to send a response of this size. Ends the call with an error if the client reads too slowly."""
-        if self.is_over:
+    def _overdraws(self) -> bool:
+        """Ends a call without room for its answer if the account is overdrawn. Returns whether it did."""
+        account = self.connection.account
+        if account is None or not account.answers.is_overdrawn or self._room is not None:
             return False
-        connection = self.connection
-        waiting = connection.unsent_bytes
-        if waiting and waiting + size > connection.limits.unsent_bytes_max:
-            details = f"answers of {waiting} bytes wait for this client to read them"
-            self.fail(StatusCode.RESOURCE_EXHAUSTED, details)
-            return False
+        super().evict(TOO_SLOW)
         return True
 
     def send(self, *responses: bytes) -> None:
@@ -408,7 +553,12 @@ class ServerCall(RpcStream):
     async def write(self, message: bytes) -> None:
         """Sends a response on a stream and waits until it has left for the socket. Raises RpcError after the end."""
         self._is_open()
-        await super().write(message)
+        try:
+            self.write_nowait(message)
+        except StreamGone as gone:
+            raise self.error or RpcError(StatusCode.INTERNAL, str(gone)) from None
+        self.use_room()
+        await self.drained()
 
     def send_in_parts(self, parts: Sequence[bytes]) -> None:
         """Like ``send`` for a large response, without joining its parts."""
@@ -487,10 +637,35 @@ class ServerCall(RpcStream):
         return self.connection.certificate
 
 
+def _has_to_read(connection: Connection) -> bool:
+    account = connection.account
+    return account is not None and account.answers.is_crowded and connection.unsent_bytes > SMALL_BYTES
+
+
 def _continue_reads(connection: Connection) -> None:
     """Continues the calls of :meth:`ServerCall.waits_for_client` while the client reads."""
-    while connection.waiting and connection.unsent_bytes <= UNREAD_RESPONSES_BYTES:
+    while connection.waiting and not _has_to_read(connection):
         connection.waiting.popleft()()
+
+
+def _look_at_reads(connection: Connection) -> None:
+    """Also continues them when other clients have made room."""
+    _continue_reads(connection)
+    if connection.waiting:
+        asyncio.get_running_loop().call_later(LOOK_S, _look_at_reads, connection)
+    else:
+        connection.waiting = None
+
+
+def _unpack_some(connection: Connection) -> None:
+    """Continues the streams whose compressed messages wait for the connection's next turn."""
+    connection.unpacked_bytes = 0
+    while connection.packed and connection.unpacked_bytes <= UNPACK_BYTES:
+        connection.packed.popleft()()
+    if connection.packed:
+        asyncio.get_running_loop().call_soon(_unpack_some, connection)
+    else:
+        connection.packed = None
 
 
 def _status(code: StatusCode, details: str) -> bytes:

@@ -89,7 +89,7 @@ class SocketEnd(asyncio.BufferedProtocol):
         # Data that the kernel does not accept stays in the streams, where a small message can overtake a large one.
         # The limit is 1 and not 0, because asyncio's TLS transport would never resume writing with 0.
         self.transport.set_write_buffer_limits(high=1)
-        self.core.peer = _written(transport.get_extra_info("peername"))
+        self.core.peer = peer_name(transport.get_extra_info("peername"))
         self.core.certificate = transport.get_extra_info("peercert") or None
         raw = transport.get_extra_info("socket")
         if raw is not None and not self.core.is_client and raw.fileno() > self.core.limits.descriptor_max:
@@ -287,7 +287,8 @@ class SocketEnd(asyncio.BufferedProtocol):
             self._look_after(limits.ping_timeout_s)
 
 
-def _written(address: object) -> str:
+def peer_name(address: object) -> str:
+    """Returns the address of a socket as gRPC writes it."""
     if isinstance(address, tuple) and len(address) >= 2:
         host, port = address[:2]
         return f"ipv6:[{host}]:{port}" if ":" in str(host) else f"ipv4:{host}:{port}"

@@ -18,6 +18,7 @@ from paxos_rsm.server.etcd.gateway_calls import _from_json, _to_json
 from paxos_rsm.server.http_connection import BodyTooLarge, HttpConnection
 from paxos_rsm.server.http_responses import Response
 from paxos_rsm.server.rpc import StatusError
+from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import RpcError
 from tests.fuzz import values
 from tests.fuzz.target import Answered, Target, require, run, take_with
@@ -154,7 +155,7 @@ async def _answer_with_body(request):
 
 async def _converse(data):
     transport = _Transport()
-    connection = HttpConnection(_answer_with_body, lambda *_: None, set(), 9)
+    connection = HttpConnection(_answer_with_body, lambda *_: None, set(), 9, Account(*[1 << 20] * 4))
     connection.connection_made(transport)
     connection.data_received(data)
     connection.eof_received()

@@ -166,8 +166,8 @@ async def _watch(said):
             answers = await stage.call("watch", said, write)
         finally:
             if service is not None:
-                left = (service.queued_bytes, service.watches_bytes, len(service.streams), len(service.hub))
-                require(left == (0, 0, 0, 0), f"a closed stream is still stored: {left}")
+                left = (service.watches_bytes, len(service.streams), len(service.hub))
+                require(left == (0, 0, 0), f"a closed stream is still stored: {left}")
         _check_watches([watch_pb2.WatchResponse.FromString(answer) for answer in answers])
 
 

@@ -22,7 +22,7 @@ class _Call:
     """The server's end of a stream whose client reads everything. See ServerCall."""
 
     has_unsent = False
-    large = None
+    incoming = backlog = None
 
     def __init__(self):
         self.on_message = None
@@ -40,6 +40,9 @@ class _Call:
 
     def take_large(self):
         """Returns None: no message had to wait."""
+
+    def count_backlog(self, _size_bytes):
+        """Does nothing: there is no account."""
 
     def send(self, response):
         self.answers.append(response)
@@ -77,7 +80,7 @@ async def _converse(said):
         call.is_over = True
         call.on_end()
     require(not unforeseen, f"{unforeseen[:1]}")
-    require(service.queued_bytes == 0 and not service.streams, "a closed stream is still stored")
+    require(not service.streams, "a closed stream is still stored")
     for answer in call.answers:
         require(pb.ServerMessage.FromString(answer).WhichOneof("message") is not None, "an answer of no kind")
     if call.ended is not None and call.ended[0] is not StatusCode.OK:

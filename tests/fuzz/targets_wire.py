@@ -11,6 +11,7 @@ from dataclasses import replace
 from hpack import Decoder, Encoder, HPACKError
 
 from paxos_rsm.paxos.types import join_frames, split_frames
+from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.channel import Call
 from paxos_rsm.wire.codes import RpcError
 from paxos_rsm.wire.header_blocks import HeaderDecoder, HeaderError, _field
@@ -18,7 +19,6 @@ from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import PREFACE, ErrorCode, frame
 from paxos_rsm.wire.http2_streams import Stream
 from paxos_rsm.wire.http_stream import HttpStream
-from paxos_rsm.wire.intake import Intake
 from paxos_rsm.wire.limits import Limits
 from paxos_rsm.wire.lone_call import _response
 from paxos_rsm.wire.metadata import decode_metadata, decode_timeout
@@ -129,8 +129,10 @@ class _Http1(asyncio.Protocol):
 
 
 async def _serve(data, step):
-    calls, said = ServerCalls(SERVICE, intake=Intake(500, 1_000)), []
-    core = Connection(replace(LIMITS, first_window_bytes=64), said.append, calls.accept)
+    calls, said = ServerCalls(SERVICE, account=Account(10_000, 500, 10_000, 10_000)), []
+    core = Connection(
+        replace(LIMITS, first_window_bytes=64), said.append, calls.accept, account=calls.account
+    )
     core.serve_http = lambda call, head, ended: HttpStream(core, call, asyncio.Transport()).begin(
         _Http1(), head, ended
     )
@@ -147,6 +149,7 @@ async def _serve(data, step):
         if tasks:
             await asyncio.wait(tasks)
         require(calls.count == 0, f"{calls.count} calls are counted, but there are none")
+        require(not any(ledger.size_bytes for _, ledger in calls.account), "bytes are held for no call")
     return answers
 
 
@@ -276,6 +279,7 @@ TARGETS = (
             "wire.rpc_stream:RpcStream.data_received",
             "wire.rpc_stream:RpcStream._cut",
             "wire.server_call:ServerCall.open_window",
+            "wire.server_call:ServerCall.unpack",
         ),
         _make_requests,
         _however_cut(lambda data, step: run(_serve(data, step))),

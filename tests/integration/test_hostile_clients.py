@@ -16,6 +16,7 @@ from struct import pack
 import pytest
 
 from paxos_rsm._proto import kv_pb2
+from paxos_rsm.settings import Tuning
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.header_blocks import encode_field, encode_fields
 from paxos_rsm.wire.http2 import Connection
@@ -38,7 +39,9 @@ from paxos_rsm.wire.rpc_stream import RpcStream, prefixed
 PUT, RANGE, WATCH = (f"/etcdserverpb.{name}" for name in ("KV/Put", "KV/Range", "Watch/Watch"))
 MIB = 1024 * 1024
 LIMITS = Limits()
-CONNECTION_BYTES_MAX = LIMITS.open_headers_bytes_max + LIMITS.unread_bytes_max + LIMITS.unsent_bytes_max
+CONNECTION_BYTES_MAX = (
+    LIMITS.open_headers_bytes_max + Tuning().pending_bytes_max + 8 * Tuning().results_bytes_max
+)
 """The most bytes that a server keeps for one client, except for the current message."""
 MESSAGE_COPIES = 4
 """Copies of the current message: received, in decompressed pieces, and whole."""

@@ -40,7 +40,6 @@ from paxos_rsm.server.http_responses import (
 from paxos_rsm.server.rpc import StatusError, status_of_error
 from paxos_rsm.wire.channel import Call, Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.intake import Intake
 from paxos_rsm.wire.metadata import decode_metadata, decode_timeout, encode_metadata
 
 PREFIXES = ("/v3", "/v3beta")
@@ -48,17 +47,18 @@ PREFIXES = ("/v3", "/v3beta")
 STREAM_OBJECT_BYTES_MAX = 256 * 1024
 """Maximum size of one JSON request on a stream or a websocket."""
 
+JSON_FACTOR = 4
+"""Memory for a response while it is converted to JSON, as a multiple of its message."""
+
 BEARER = "Bearer"
 """The subprotocol of a websocket that has the token as its second one. Browsers cannot set other headers."""
 TOKEN_COOKIE = re.compile(r'(?:^|[;,]) *token="?([^;," ]+)')
 
 
 class JsonApi:
-    def __init__(self, request_bytes_max: int, intake: Intake) -> None:
-        """``intake`` limits the memory for large requests."""
+    def __init__(self, request_bytes_max: int) -> None:
         # Base64 needs four characters for three bytes. The rest is for field names.
         self._body_bytes_max = 2 * request_bytes_max + 64 * 1024
-        self._intake = intake
         self._routes = {f"{prefix}/{path}": route for path, route in routes().items() for prefix in PREFIXES}
 
     async def answer(self, request: Request, channel: Channel) -> Response:
@@ -89,10 +89,10 @@ class JsonApi:
     async def _answer_one(
         self, route: Route, request: Request, channel: Channel, about: Mapping[str, Any]
     ) -> Response:
-        async with self._intake.admitted(request.size_bytes) as arrived:
-            text = await request.body(self._body_bytes_max)
-            arrived()
-            data = await channel.unary(route.path, await from_json(route.request_type, text), **about)
+        text = await request.body(self._body_bytes_max)
+        data = await channel.unary(route.path, await from_json(route.request_type, text), **about)
+        del text
+        request.connection.hold_answer(JSON_FACTOR * len(data))
         return json_response(await to_json(route.response_type, data))
 
     async def _requests(self, route: Route, request: Request) -> AsyncIterator[bytes]:

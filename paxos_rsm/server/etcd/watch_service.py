@@ -16,8 +16,8 @@ revision, or several fragments if the client accepts them. Events are added to t
 waiting. A progress request is answered when all watches of the stream have caught up.
 
 **Limits.** Data that waits for its client to read is counted in bytes. A stream above the limit closes its gate: its
-watches get no events and read them from the store's history when half of the data is gone. The limit is lower while all
-streams together have too much. A full stream does not read requests, either.
+watches get no events and read them from the store's history when half of the data is gone. The limit is lower while the
+server's account is crowded (wire/account.py). A full stream does not read requests, either.
 
 **Slow readers.** A stream that reads nothing for ``watch_stall_ms`` while events wait ends with UNAVAILABLE. etcd's
 clients then continue from their position. A watch whose next events are compacted is ``canceled`` with
@@ -53,15 +53,13 @@ from paxos_rsm.server.identity import LOG_IN, Client, Identities, Login, claim_o
 from paxos_rsm.server.leadership import Leadership, requires_leader
 from paxos_rsm.server.rpc import StatusError, parse
 from paxos_rsm.structs import mutable
+from paxos_rsm.wire.account import BACKLOG_FREE_BYTES
 from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.server_call import ServerCall
 
 JOIN_BYTES_MAX = 256 * 1024
 """Maximum size of a response with several revisions. A single revision may be larger."""
-TOTAL_SHARE = 16
-"""Limit for all streams together, as a multiple of the limit for one."""
-CROWDED_BYTES_MAX = 64 * 1024
-"""Limit for each stream while all streams together are above their limit."""
 RESPONSE_BYTES = 64
 """Counted size of a response without its events, which is at least the real one."""
 WATCH_BYTES = 1024
@@ -98,7 +96,6 @@ class WatchService:
         self.tuning = tuning
         self.responses = WatchResponses(headers)
         self.streams: set[_Stream] = set()
-        self.queued_bytes = 0
         self.watches_bytes = 0
         self._due: deque[_Stream] = deque()
         self._loop = asyncio.get_running_loop()
@@ -489,7 +486,8 @@ class _Stream:
 
     def _account(self, size_bytes: int) -> None:
         self._queued_bytes += size_bytes
-        self._service.queued_bytes += size_bytes
+        if self._queued_bytes > BACKLOG_FREE_BYTES or self._call.backlog is not None:
+            self._call.count_backlog(self._queued_bytes, are_events=True)
         if size_bytes > 0 and not self._gate.full and self._queued_bytes > self._bytes_max():
             self._gate.full = True
             self._taken_at = self._loop.time()
@@ -497,9 +495,8 @@ class _Stream:
                 self._look_at_stall()
 
     def _bytes_max(self) -> int:
-        limit = self._tuning.watch_stream_bytes_max
-        crowded = self._service.queued_bytes > TOTAL_SHARE * limit
-        return min(limit, CROWDED_BYTES_MAX) if crowded else limit
+        limit, backlog = self._tuning.watch_stream_bytes_max, self._call.backlog
+        return min(limit, SMALL_BYTES) if backlog is not None and backlog.ledger.is_crowded else limit
 
     def wake(self) -> None:
         """Serves the stream soon, unless it waits for its client."""
@@ -515,7 +512,14 @@ class _Stream:
         if self._call.on_message is None and self._has_room:
             self._call.resume(self.received)
         if self._queue:
+            # Streams share their events, but each response is a copy.
+            first = self._queue[0]
+            is_large = isinstance(first, _Pending) and (size := first.size_bytes) > SMALL_BYTES
+            if is_large and not self._call.has_room(size, self.wake):
+                return
             self._send_some()
+            if is_large:
+                self._call.use_room()
         if self._queue:
             self.wake()
             return

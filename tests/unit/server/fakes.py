@@ -44,6 +44,7 @@ from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.etcd.response_headers import Headers
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.identity import SERVER, Identities
+from paxos_rsm.server.listening import client_account
 from paxos_rsm.server.rpc import StatusError, status_of_error
 from paxos_rsm.server.session_service import SessionService
 from paxos_rsm.server.slow_requests import SlowRequests
@@ -425,7 +426,7 @@ class FakeCall:
     """A call without a connection, whose client reads everything at once."""
 
     has_unsent = is_over = is_complete = False
-    on_cancelled = None
+    on_cancelled = backlog = None
     ready_at = 0.0
 
     def __init__(self, remaining_s=None, metadata=()):
@@ -457,9 +458,11 @@ class FakeCall:
 
 
 @asynccontextmanager
-async def serving(methods):
+async def serving(methods, account=None):
     """Starts a gRPC server with these methods on a free port, and opens a channel to it."""
-    server = Server(ServerCalls(methods, status_of=status_of_error))
+    server = Server(
+        ServerCalls(methods, account=account or client_account(config().tuning), status_of=status_of_error)
+    )
     port = server.add_port("127.0.0.1:0")
     await server.start()
     # Without probes, the client's window stays small, so that little data fills it.

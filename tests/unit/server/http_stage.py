@@ -11,7 +11,6 @@ from paxos_rsm.server.http_server import HttpServer
 from paxos_rsm.server.monitoring import Monitoring
 from paxos_rsm.server.origins import Origins
 from paxos_rsm.wire.inner_channel import InnerChannel
-from paxos_rsm.wire.intake import Intake
 from tests.unit.server.recipes import Stage, staged
 
 REQUEST_BYTES_MAX = 4_096
@@ -60,7 +59,7 @@ async def http_stage(*, leader=True, origins=frozenset(), hosts=(), has_gateway=
             Origins(origins, hosts),
             partial(InnerChannel, stage.server),
             REQUEST_BYTES_MAX,
-            Intake(1 << 20, 1 << 20),
+            stage.server.calls.account,
             has_gateway,
         )
         with PortHolder() as ports:

@@ -17,6 +17,7 @@ from paxos_rsm.replica import local_sessions
 from paxos_rsm.server import session_service
 from paxos_rsm.server.identity import SERVER, Identities
 from paxos_rsm.server.signed_tokens import SignedTokens
+from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import StatusCode
 from tests.unit.server.fakes import (
     CLUSTER,
@@ -40,7 +41,8 @@ from tests.unit.server.fakes import (
 class Stage:
     """One service, its replica, and any number of clients."""
 
-    def __init__(self, replica, service, channel):
+    def __init__(self, replica, service, channel, answers):
+        self.answers = answers
         self.replica = replica
         self.service = service
         self.channel = channel
@@ -55,12 +57,12 @@ class Stage:
 
 
 @asynccontextmanager
-async def staged(*, signed=None, **tuning):
+async def staged(*, signed=None, account=None, **tuning):
     replica = FakeReplica()
     identities = Identities(replica.kv, signed=signed)
     service = make_sessions(replica, config(**{"results_bytes_max": 1 << 20, **tuning}), identities)
-    async with serving(service.methods()) as (_, channel):
-        yield Stage(replica, service, channel)
+    async with serving(service.methods(), account) as (server, channel):
+        yield Stage(replica, service, channel, server.calls.account.answers)
 
 
 def revision_of(result):
@@ -274,36 +276,34 @@ async def test_a_client_that_does_not_read_is_cut_off_and_may_come_back():
         assert result.range.kvs[0].value == value
 
 
-async def test_all_streams_together_are_bounded_and_the_slowest_goes_first(monkeypatch):
-    monkeypatch.setattr(session_service, "TOTAL_SHARE", 1)
-    async with staged(results_bytes_max=10_000) as stage:
+async def test_a_stream_that_overdraws_the_account_ends():
+    async with staged(account=Account(1 << 20, 1 << 20, 150_000, 1)) as stage:
         stage.replica.hold()
         clients = [stage.client() for _ in range(3)]
-        for read_id, (client, size) in enumerate(zip(clients, (2_000, 6_000, 3_000), strict=True)):
+        for read_id, (client, size) in enumerate(zip(clients, (70_000, 90_000, 30_000), strict=True)):
             # Each client stays below its own limit.
             await client.send(pb.ClientMessage(read=pb.Read(id=read_id, requests=[get(b"x" * size)])))
             await until(lambda: stage.replica.reads_asked == read_id + 1)  # noqa: B023
         assert (await clients[1].ended())[0] == StatusCode.RESOURCE_EXHAUSTED
         assert len(stage.service.streams) == 2
-        assert stage.service.queued_bytes < 6_000 + 2 * session_service.READ_BYTES
         stage.replica.release()
         for read_id in (0, 2):
             assert (await clients[read_id].receive()).read_results.id == read_id
-        await until(lambda: stage.service.queued_bytes == 0)
+        await until(lambda: stage.answers.size_bytes == 0)
 
 
 async def test_what_a_dead_stream_had_waiting_is_not_counted_any_more(stage):
     stage.replica.hold()
     client = stage.client()
     for read_id in range(1, 4):
-        await client.send(pb.ClientMessage(read=pb.Read(id=read_id, requests=[get(b"a")])))
+        await client.send(pb.ClientMessage(read=pb.Read(id=read_id, requests=[get(bytes(5_000))])))
     await until(lambda: stage.replica.reads_asked == 3)
-    assert stage.service.queued_bytes > 0
+    assert stage.answers.size_bytes > 0
     client.call.cancel()
     await until(lambda: not stage.service.streams)
     stage.replica.release()
     await until(lambda: not stage.replica._reads)
-    assert stage.service.queued_bytes == 0
+    assert stage.answers.size_bytes == 0
 
 
 @pytest.mark.parametrize("size", [0, 2_000])

@@ -180,8 +180,8 @@ def service(**more):
 
 
 @asynccontextmanager
-async def running_server(intake=None, methods=None, **options) -> AsyncIterator[Server]:
-    server = Server(ServerCalls(methods or service(), intake=intake), **options)
+async def running_server(account=None, methods=None, **options) -> AsyncIterator[Server]:
+    server = Server(ServerCalls(methods or service(), account=account), **options)
     server.port = server.add_port("127.0.0.1:0")
     await server.start()
     try:

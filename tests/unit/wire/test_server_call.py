@@ -4,13 +4,13 @@ import weakref
 
 import pytest
 
+from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.channel import Call
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.header_blocks import encode_field, encode_fields
 from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import END_HEADERS, HEADERS, PREFACE, SETTINGS, frame
-from paxos_rsm.wire.intake import Intake
-from paxos_rsm.wire.limits import FIRST_WINDOW_BYTES, Limits
+from paxos_rsm.wire.limits import SMALL_BYTES, Limits
 from paxos_rsm.wire.rpc_stream import prefixed
 from paxos_rsm.wire.server_call import Method, ServerCalls
 from tests.unit.wire.helpers import connected, in_task, service
@@ -102,11 +102,11 @@ async def test_a_response_that_waits_for_its_client_is_reported():
 async def holding():
     """A server with room for one request of 200 kB, its channel, and the calls that it has not answered."""
     held = []
-    limits = Limits(first_window_bytes=FIRST_WINDOW_BYTES)
+    limits = Limits(first_window_bytes=SMALL_BYTES)
     gated = Method(lambda call: server.begin_gated(call), True, True)
     methods = service(Hold=Method(held.append), Gated=gated)
-    intake = Intake(300_000, 4 * FIRST_WINDOW_BYTES)
-    async with connected(limits=limits, intake=intake, methods=methods) as (server, channel):
+    account = Account(4 * (SMALL_BYTES + 3_000), 300_000, 1 << 20, 1 << 20)
+    async with connected(limits=limits, account=account, methods=methods) as (server, channel):
         yield server, channel, held
 
 
@@ -126,13 +126,13 @@ async def test_large_requests_wait_at_their_client_and_small_ones_overtake_them(
         await until(lambda: held)
         assert await channel.unary("/test.Service/Direct", b"small") == b"llams"
         assert len(held) == 1
-        assert server.traffic()[0] < (5 - waiting) * 201_000 + waiting * (FIRST_WINDOW_BYTES + 1_000)
+        assert server.traffic()[0] < (5 - waiting) * 201_000 + waiting * (SMALL_BYTES + 1_000)
         held.pop().answer(b"")
     await asyncio.gather(*calls)
-    assert server.calls.intake.bytes == 0
+    assert server.calls.account.requests.size_bytes == 0
 
 
-async def test_large_messages_of_streams_wait_if_the_service_wants_that(holding):
+async def test_large_messages_of_streams_wait_too(holding):
     server, channel, _ = holding
     received, waiting = [], []
 
@@ -149,13 +149,13 @@ async def test_large_messages_of_streams_wait_if_the_service_wants_that(holding)
     await until(lambda: waiting)
     (_, large), (size, nothing) = received
     assert (size, nothing) == (5, None)
-    server.calls.intake.leave(large)
+    large.release()
     await until(lambda: len(received) == 3)
     for _ in range(20):  # the window is opened again and again
         second.write_nowait(bytes(60_000))
     await until(lambda: len(received) == 23)
-    server.calls.intake.leave(received[2][1])
-    assert server.calls.intake.bytes == 0
+    received[2][1].release()
+    assert server.calls.account.requests.size_bytes == 0
 
 
 async def test_large_requests_that_end_while_they_wait_leave_no_gap(holding):
@@ -172,7 +172,7 @@ async def test_large_requests_that_end_while_they_wait_leave_no_gap(holding):
     await until(lambda: held)
     held.pop().answer(b"")
     await asyncio.gather(first, last)
-    assert server.calls.intake.bytes == 0
+    assert server.calls.account.requests.size_bytes == 0
 
 
 async def test_too_many_large_requests_are_refused_at_once(holding):
@@ -184,22 +184,6 @@ async def test_too_many_large_requests_are_refused_at_once(holding):
         await until(lambda: held)
         held.pop().answer(b"")
     await asyncio.gather(*others)
-
-
-async def test_reads_wait_for_a_client_that_has_to_read_earlier_responses():
-    """Their responses are three times as large as the limit for unread ones."""
-    unsent = []
-
-    def read(call):
-        if not call.waits_for_client(lambda: read(call)):
-            call.answer(bytes(1_000_000))
-            unsent.append(call.connection.unsent_bytes)
-
-    methods = service(Read=Method(read))
-    async with connected(limits=Limits(unsent_bytes_max=20_000_000), methods=methods) as (_, channel):
-        responses = await asyncio.gather(*(channel.unary("/test/Read", b"") for _ in range(50)))
-    assert sum(map(len, responses)) == 50_000_000
-    assert max(unsent) < 18_000_000
 
 
 OPENING = encode_fields(

@@ -21,6 +21,7 @@ from paxos_rsm.server.etcd.watch_hub import WatchHub
 from paxos_rsm.server.etcd.watch_service import WatchService
 from paxos_rsm.server.identity import Identities
 from paxos_rsm.server.rpc import methods_of
+from paxos_rsm.wire.account import Holding
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
 from tests.unit.server.fakes import FakeCall, FakeReplica, config, serving, until
@@ -58,7 +59,8 @@ class Client(WatchStream):
 class Served:
     """A watch service with its store, and streams to it."""
 
-    def __init__(self, replica, channel, service):
+    def __init__(self, replica, channel, service, account):
+        self.account = account
         self.replica = replica
         self.channel = channel
         self.service = service
@@ -79,11 +81,12 @@ async def served(**tuning):
     machine.on_compaction = hub.compacting
     headers = Headers(replica, 11, 22, lambda: machine.revision)
     service = WatchService(replica, hub, headers, config(**tuning).tuning, Identities(None))
-    async with serving(methods_of(names_of("Watch"), service)) as (_, channel):
-        yield Served(replica, channel, service)
+    async with serving(methods_of(names_of("Watch"), service)) as (server, channel):
+        account = server.calls.account
+        yield Served(replica, channel, service, account)
     # Streams that have ended must leave nothing behind.
     await until(lambda: not service.streams)
-    assert (len(hub), service.queued_bytes, service.watches_bytes) == (0, 0, 0)
+    assert (len(hub), account.events.size_bytes, service.watches_bytes) == (0, 0, 0)
 
 
 @pytest.fixture
@@ -473,7 +476,7 @@ async def test_a_slow_reader_costs_one_buffer_and_misses_nothing():
         value = b"v" * 5_000
         for number in range(100):
             server.put(b"k", b"%d " % number + value)
-            assert server.service.queued_bytes < 300_000
+            assert server.account.events.size_bytes < 300_000
             response = await quick.receive()
             assert response.events[-1].kv.value.startswith(b"%d " % number)
         assert len(server.hub) == 3
@@ -561,11 +564,12 @@ async def test_while_too_much_waits_over_all_everyone_is_allowed_less():
         streams = [server.stream() for _ in range(3)]
         for stream in streams:
             await stream.created(b"k")
-        server.service.queued_bytes += 16_000_000
+        others = Holding(server.account.events, "others", print)
+        others.count(70_000_000)
         while len(server.hub._head.index):
             server.put(b"k", b"v" * 10_000)
-        assert server.service.queued_bytes < 16_000_000 + 3 * 100_000
-        server.service.queued_bytes -= 16_000_000
+        assert server.account.events.size_bytes < 70_000_000 + 3 * 100_000
+        others.release()
         last = server.put(b"k", b"last")
         for stream in streams:
             while (await stream.receive()).events[-1].kv.mod_revision < last:

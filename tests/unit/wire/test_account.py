@@ -1,0 +1,139 @@
+"""The rule of the account: who waits, who goes next, and who is refused."""
+
+import asyncio
+
+import pytest
+
+from paxos_rsm.wire import account as module
+from paxos_rsm.wire.account import ARRIVAL_LOOKS, SLOW_LOOKS, TOO_MANY, TOO_SLOW, Holding, Ledger
+
+MB = 1_000_000
+
+
+class Story:
+    """A ledger with room for 100 MB, and what it has told its holdings."""
+
+    def __init__(self, at_once_mb=None):
+        self.ledger = Ledger(101 * MB, at_once_mb and at_once_mb * MB)
+        self.admitted, self.ended = [], []
+
+    def holding(self, name):
+        """The first letter of the name is the client."""
+        return Holding(self.ledger, name[0], lambda reason: self.ended.append((name, reason)))
+
+    def ask(self, name, mb, kept_mb=0):
+        holding = self.holding(name)
+        if holding.ask(mb * MB, lambda: self.admitted.append(name), kept_mb * MB):
+            self.admitted.append(name)
+        return holding
+
+    async def turns(self):
+        for _ in range(10):
+            await asyncio.sleep(0)
+
+    async def looks(self, count, each=lambda: None):
+        for _ in range(count):
+            each()
+            if self.ledger.timer is not None:
+                self.ledger.timer.cancel()
+                self.ledger._look()
+            await self.turns()
+
+
+@pytest.fixture(autouse=True)
+def only_the_test_looks(monkeypatch):
+    monkeypatch.setattr(module, "LOOK_S", 1_000)
+
+
+async def test_the_items_of_a_client_wait_for_room_in_order_of_arrival():
+    story = Story()
+    first, second, *_ = story.ask("a1", 60), story.ask("a2", 30), story.ask("a3", 50), story.ask("a4", 5)
+    second.release()
+    await story.turns()
+    assert story.admitted == ["a1", "a2"]
+    first.release()
+    await story.turns()
+    assert story.admitted == ["a1", "a2", "a3", "a4"]
+
+
+async def test_a_client_with_many_items_does_not_hold_up_another_one():
+    story = Story()
+    holdings = {name: story.ask(name, 100) for name in ("a1", "a2", "a3", "a4", "b1")}
+    for _ in holdings:
+        holdings[story.admitted[-1]].release()
+        await story.turns()
+    assert story.admitted == ["a1", "a2", "b1", "a3", "a4"]
+    assert story.ledger.size_bytes == 0
+
+
+async def test_one_item_gets_room_whatever_its_size_and_whatever_small_ones_hold():
+    story = Story()
+    story.holding("s").count(200 * MB)
+    story.ask("a", 1_000), story.ask("b", 1)
+    await story.turns()
+    assert story.admitted == ["a"]
+
+
+async def test_an_item_that_is_released_while_it_waits_loses_its_place():
+    story = Story()
+    first, second, _ = (story.ask(name, 100) for name in "abc")
+    second.release()
+    first.release()
+    await story.turns()
+    assert story.admitted == ["a", "c"]
+
+
+async def test_if_too_many_wait_the_client_with_most_of_them_is_refused():
+    story = Story()
+    for name in ("a1", "a2", "a3", "a4", "b1"):
+        story.ask(name, 100, kept_mb=40)
+    assert story.ended == [("a4", TOO_MANY), ("a3", TOO_MANY)]
+    assert story.ledger.by_client().keys() == {"a", "b"}
+
+
+async def test_a_request_that_arrives_slowly_lets_the_next_one_begin_and_still_counts():
+    story = Story(at_once_mb=4)
+    slow = story.ask("a", 3)
+    slow.wait_for_client()
+    second = story.ask("b", 3)
+    await story.looks(ARRIVAL_LOOKS)
+    assert (story.admitted, story.ledger.large_bytes // MB) == (["a", "b"], 6)
+    slow.arrived()
+    second.release()
+    story.ask("c", 3)
+    await story.looks(2 * SLOW_LOOKS)
+    assert (story.admitted, story.ended) == (["a", "b"], [])
+
+
+async def test_clients_that_do_not_read_or_only_trickle_lose_their_room_to_one_that_waits():
+    story = Story()
+    silent, trickling, reading, produced = (story.ask(name, 25) for name in "strp")
+    for holding in (silent, trickling, reading):
+        holding.wait_for_client()
+
+    def read():
+        trickling.moved(10_000)
+        reading.moved(MB)
+
+    await story.looks(3 * SLOW_LOOKS, read)
+    assert not story.ended, "the memory is not needed"
+    story.ask("w", 100)
+    await story.looks(SLOW_LOOKS - 1, read)
+    assert not story.ended
+    await story.looks(SLOW_LOOKS, read)
+    assert story.ended == [("s", TOO_SLOW), ("t", TOO_SLOW)]
+    reading.release(), produced.release()
+    await story.turns()
+    assert story.admitted[-1] == "w"
+
+
+async def test_small_items_that_crowd_the_ledger_cost_the_largest_slow_client_its_calls():
+    story = Story()
+    for name, mb in (("a", 20), ("b1", 15), ("b2", 15), ("c", 10)):
+        holding = story.holding(name)
+        holding.count(mb * MB)
+        holding.wait_for_client()
+    assert (story.ledger.is_crowded, story.ledger.is_overdrawn) == (True, False)
+    await story.looks(2 * SLOW_LOOKS)
+    assert [name for name, _ in story.ended] == ["b1", "b2"]
+    assert (story.ledger.is_crowded, story.ledger.timer) == (False, None)
