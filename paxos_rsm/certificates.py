@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.special_files import open_input
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -70,7 +71,8 @@ def end_of(file: Path) -> datetime:
             "checking certificate files needs the package `cryptography`: pip install 'paxos-rsm[tls]'"
         ) from None
     try:
-        return min(each.not_valid_after_utc for each in x509.load_pem_x509_certificates(file.read_bytes()))
+        with open_input(file) as pem:
+            return min(each.not_valid_after_utc for each in x509.load_pem_x509_certificates(pem.read()))
     except OSError as error:
         raise ConfigError(f"cannot read {file}: {error.strerror}") from None
     except ValueError:

@@ -79,7 +79,8 @@ class Sources:
         """Returns the values of etcd's variables, after those of the file that they name. Raises ConfigError."""
         variables, named = dict(self.etcd_variables), Sources(warnings=self.warnings)
         if file := variables.pop(ETCD_FILE_VARIABLE, None):
-            named._read_table_file(with_home(unquoted(file[0])))
+            path = with_home(unquoted(file[0]))
+            named._read_table_file(path, _text_of(path))
         given = [_of_etcd(_BY_ETCD_VARIABLE[name], *each) for name, each in variables.items()]
         return [*named.given, *_without_unstarted(given)]
 
@@ -113,19 +114,20 @@ class Sources:
         elif (has_ours and not keys) or (has_etcds and keys <= {*variables, *HEADING.findall(text)}):
             self._read_variables_file(file, variables)
         else:
-            self._read_table_file(file)
+            self._read_table_file(file, text)
 
     def _read_variables_file(self, file: Path, variables: Mapping[str, str]) -> None:
         self.read_variables(variables, f" in {file}")
         if named := variables.get(CONFIG_FILE_VARIABLE):
-            self._read_table_file(with_home(named))
+            table = with_home(named)
+            self._read_table_file(table, _text_of(table))
         if variables.get(DEBIAN_FLAGS_VARIABLE):
             self.warnings.append(
                 f"{DEBIAN_FLAGS_VARIABLE} in {file} counts only if a unit puts these flags on the command line"
             )
 
-    def _read_table_file(self, file: Path) -> None:
-        text, ending = _text_of(file), file.suffix.lower()
+    def _read_table_file(self, file: Path, text: str) -> None:
+        ending = file.suffix.lower()
         if not _toml_keys(text) and (
             ending in YAML_ENDINGS or (ending != ".toml" and YAML_LINE.search(text))
         ):

@@ -4,6 +4,7 @@ It is in UTF-8 or UTF-16, maybe with a byte-order mark, and a value may have bla
 """
 
 import codecs
+import io
 import os
 from collections.abc import Iterable, Iterator
 from itertools import chain
@@ -23,10 +24,12 @@ def encoding_of(first: bytes) -> str:
 
 
 def open_text(path: str | os.PathLike[str]) -> TextIO:
-    """Opens a text file and detects its encoding."""
-    with open(path, "rb") as file:
-        encoding = encoding_of(file.read(2))
-    return open(path, encoding=encoding)
+    """Opens a text file or a pipe, and detects its encoding. Raises OSError."""
+    from paxos_rsm.special_files import open_input  # clients do not need it
+
+    with open_input(path) as file:
+        data = file.read()
+    return io.TextIOWrapper(io.BytesIO(data), encoding_of(data))
 
 
 def lines_of(pieces: Iterable[bytes]) -> Iterator[str]:

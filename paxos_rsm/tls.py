@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.special_files import require_file
 from paxos_rsm.text_files import encoding_of
 
 if TYPE_CHECKING:
@@ -369,6 +370,7 @@ def _known(table: Mapping[str, T], name: str, kind: str) -> T:
 
 def _load(file: str | os.PathLike[str], load: Callable[[], T]) -> T:
     try:
+        require_file(file)
         return load()
     except ssl.SSLError as error:
         if error.reason in KEY_OF_ANOTHER:

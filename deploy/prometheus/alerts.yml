@@ -57,6 +57,7 @@ groups:
       - alert: PaxosDiskFillsUp
         expr: >
           paxos_rsm_disk_free_bytes{job=~".*paxos.*"} < 2 * paxos_rsm_log_bytes + 1e9
+          unless paxos_rsm_disk_free_bytes >= 2 * paxos_rsm_log_bytes + paxos_rsm_disk_bytes / 2
           or paxos_rsm_disk_full{job=~".*paxos.*"} == 1
         for: 5m
         labels: {severity: critical}

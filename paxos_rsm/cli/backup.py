@@ -4,7 +4,6 @@ A backup is received and restored in ``DIR/unfinished``, and gets its name in DI
 name has been restored once. Old backups are removed after that.
 """
 
-import asyncio
 import contextlib
 import os
 import re
@@ -22,7 +21,7 @@ from paxos_rsm.cli.answers import print_values
 from paxos_rsm.cli.failures import Failure, describe
 from paxos_rsm.cli.options import DURATION, Settings, UserPath, WholeRange, option, subcommand
 from paxos_rsm.cli.service import as_owner
-from paxos_rsm.cli.snapshot import restore_to, save_from_any
+from paxos_rsm.cli.snapshot import restore_to, save_backup
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.units import human_bytes
@@ -106,7 +105,7 @@ def _save_and_test(settings: Settings, directory: Path, keep: int | None) -> Non
     with _alone_in(directory) as unfinished:
         started = time.strftime(TIME, time.gmtime())
         received = unfinished / "backup.db"
-        saved = asyncio.run(save_from_any(settings, received))
+        saved = save_backup(settings, received)
         revision = _restore_on_trial(received, unfinished / "restored")
         path = directory / f"paxos-{started}-r{revision}.db"
         received.replace(path)

@@ -13,11 +13,13 @@ from rich.console import Console
 from rich.text import Text
 
 from paxos_rsm.cli.failures import EXIT_BAD_USAGE, EXIT_ERROR, Failure
-from paxos_rsm.cli.options import DURATION, HelpfulGroup, UserPath, option, subcommand
+from paxos_rsm.cli.files import PUBLIC, InputPath, OutputFile, OutputPath
+from paxos_rsm.cli.options import DURATION, HelpfulGroup, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.perf import perf
 from paxos_rsm.cli.stdin import text_lines
 from paxos_rsm.errors import HistoryError
+from paxos_rsm.special_files import STDIN, is_stream
 
 if TYPE_CHECKING:
     from paxos_rsm.checker import Model, Operation, Result
@@ -37,18 +39,20 @@ class BadHistory(Failure):
     exit_code = EXIT_BAD_USAGE
 
 
-class DrawingPath(UserPath):
+class DrawingPath(OutputPath):
     """A file to write after the check. Its directory is checked before."""
 
     def __init__(self) -> None:
-        super().__init__(dir_okay=False, writable=True)
+        super().__init__(is_binary=False, writable=True)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        path = os.fsdecode(super().convert(value, param, ctx))
-        directory = Path(path).parent
+        path = super().convert(value, param, ctx)
+        if is_stream(path):
+            return path
+        directory = path.parent
         if not directory.is_dir():
-            self.fail(f"the directory {str(directory)!r} for {Path(path).name!r} does not exist", param, ctx)
-        if not os.access(directory, os.W_OK) and not os.path.exists(path):
+            self.fail(f"the directory {str(directory)!r} for {path.name!r} does not exist", param, ctx)
+        if not os.access(directory, os.W_OK) and not path.is_symlink():
             self.fail(f"the directory {str(directory)!r} is not writable", param, ctx)
         return path
 
@@ -88,7 +92,7 @@ def check() -> None:
 
 
 @subcommand("history", check, connects=False)
-@click.argument("file", type=UserPath(exists=True, dir_okay=False, allow_dash=True))
+@click.argument("file", type=InputPath())
 @option(
     "--model MODEL",
     "Expected behaviour: revisions (a key-value store with revisions, transactions and ranges, as recorded by"
@@ -118,8 +122,8 @@ def history(
     file: Path,
     model_name: str,
     timeout_s: float,
-    html_path: str | None,
-    svg_path: str | None,
+    html_path: Path | None,
+    svg_path: Path | None,
     key: str | None,
     incomplete: bool,
     write_out: str,
@@ -141,17 +145,19 @@ def history(
     model = None if model_name == "revisions" else load_model(model_name)
     if incomplete and model is not None:
         raise click.UsageError("--incomplete goes with --model revisions", ctx)
+    if html_path and html_path == svg_path:
+        raise click.UsageError(f"--html and --svg both write to {html_path}; give different files", ctx)
     try:
-        operations = checker.read_history(text_lines() if str(file) == "-" else file)
+        operations = checker.read_history(text_lines() if file == Path(STDIN) else file)
         drawn = _key_named(operations, key)
         result = _verdict(operations, model, timeout_s, complete=not incomplete)
-        title = "History" if str(file) == "-" else file.name
+        title = "History" if file == Path(STDIN) else file.name
         if html_path:
             page = checker.draw_html(operations, result, model=model, key=drawn, title=title)
-            Path(html_path).write_text(page, encoding="utf-8")
+            _save_drawing(html_path, page)
         if svg_path:
             drawing = checker.draw_svg(operations, result, model=model, key=drawn)
-            Path(svg_path).write_text(drawing, encoding="utf-8")
+            _save_drawing(svg_path, drawing)
     except HistoryError as error:
         defaulted = ctx.get_parameter_source("model_name") is ParameterSource.DEFAULT
         hint = f" (without --model, the model {DEFAULT_MODEL} is used)" if defaulted else ""
@@ -165,6 +171,11 @@ def history(
     verdict = result.verdict
     if verdict is not checker.Verdict.LINEARIZABLE:
         ctx.exit(EXIT_ERROR if verdict is checker.Verdict.VIOLATION else EXIT_UNDECIDED)
+
+
+def _save_drawing(path: Path, text: str) -> None:
+    with OutputFile(path, "drawing", PUBLIC) as out:
+        out.write(text.encode())
 
 
 def _verdict(

@@ -14,6 +14,7 @@ from click.core import ParameterSource
 from paxos_rsm._version import __version__, describe_versions
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, EXIT_ERROR, EXIT_WARNINGS
+from paxos_rsm.cli.files import InputPath, OutputPath
 from paxos_rsm.cli.options import Settings, UserPath, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.service_endpoints import has_endpoints, use_service
@@ -37,7 +38,7 @@ CLIENT_COMMAND = re.compile(r"(?<=`)paxos-rsm (status|member|compaction|backup)\
 @option(
     "--certificate FILE",
     "Check when this certificate expires. May be given several times.",
-    UserPath(),
+    InputPath(exists=False, dir_okay=True),
     name="certificates",
     multiple=True,
 )
@@ -45,12 +46,12 @@ CLIENT_COMMAND = re.compile(r"(?<=`)paxos-rsm (status|member|compaction|backup)\
     "--bundle FILE.tar.gz",
     "Also write a support bundle: problems, overview, metrics and settings of the servers, and versions. "
     "It has no keys, values, passwords, tokens or private keys.",
-    UserPath(dir_okay=False),
+    OutputPath(),
 )
 @option(
     "--log FILE",
     "Add the log of a server to the bundle, without keys of slow requests. May be given several times.",
-    UserPath(exists=True, dir_okay=False),
+    InputPath(),
     name="logs",
     multiple=True,
 )

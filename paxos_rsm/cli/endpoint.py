@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import click
 
+from paxos_rsm.cli.answers import as_asked
 from paxos_rsm.cli.direct import ask, ask_any, ask_each
 from paxos_rsm.cli.failures import BadConnection, Failure, describe
 from paxos_rsm.cli.go_strings import go_duration, go_size
@@ -35,7 +36,7 @@ def _print_rows(
     settings: Settings, rows: Sequence[Row], columns: Sequence[str], right: Sequence[str]
 ) -> None:
     if settings.write_out == "json":
-        print_json([row.json for row in rows])
+        print_json(as_asked(settings, [row.json for row in rows]))
     elif settings.write_out == "fields":
         for row in rows:
             print_lines([*row.fields, b""])
@@ -154,7 +155,7 @@ def status(settings: Settings) -> None:
             ", ".join(answer.errors),
         )
         rest = mapping_lines({"errors": list(answer.errors), "endpoint": name})
-        return Row({"Endpoint": name, "Status": plain(answer)}, [*lines(answer), *rest], cells)
+        return Row({"Endpoint": name, "Status": plain(answer)}, [*lines(answer, settings.hex), *rest], cells)
 
     numbers = ("db size", "raft term", "raft index", "raft applied index")
     columns = ("endpoint", "id", "version", "db size", "is leader", "is learner", *numbers[1:], "errors")
@@ -174,7 +175,7 @@ def hashkv(settings: Settings, rev: int) -> None:
     from paxos_rsm.cli.answers.json import plain
 
     def row(name: str, answer: Any) -> Row:
-        fields = [*lines(answer), *mapping_lines({"endpoint": name, "hash": answer.hash})]
+        fields = [*lines(answer, settings.hex), *mapping_lines({"endpoint": name, "hash": answer.hash})]
         return Row({"Endpoint": name, "HashKV": plain(answer)}, fields, (name, str(answer.hash)))
 
     _print_each(settings, "HashKV", row, ("endpoint", "hash"), ("hash",), revision=rev)

@@ -137,7 +137,7 @@ def put(settings: Settings, /, **flags: Any) -> None:
       paxos-rsm put greeting hello
       paxos-rsm put config < config.toml              read the value from standard input
       paxos-rsm put --prev-kv greeting hi             also print the previous value
-      paxos-rsm put worker/7 up --lease 694d77aa9e38260f    attach the key to a lease
+      paxos-rsm put worker/7 up --lease 001d77aa9e38260f    attach the key to a lease
       paxos-rsm put greeting --ignore-value --lease 0       detach it from its lease, keep its value
       paxos-rsm put -- temperature -5                 a value that starts with a dash
     """

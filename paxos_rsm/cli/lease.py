@@ -16,6 +16,7 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.kv_requests import ask_store, execute
 from paxos_rsm.cli.options import LEASE_ID, Settings, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import Style
+from paxos_rsm.lease_ids import new_lease_id
 
 NOT_FOUND = "etcdserver: requested lease not found"
 BEATS = 3
@@ -28,10 +29,10 @@ def lease() -> None:
 
     Examples:
       paxos-rsm lease grant 60                        prints the lease ID, in hexadecimal
-      paxos-rsm put worker/7 up --lease 694d77aa9e38260f
-      paxos-rsm lease timetolive 694d77aa9e38260f --keys
-      paxos-rsm lease keep-alive 694d77aa9e38260f     renews it until Ctrl-C
-      paxos-rsm lease revoke 694d77aa9e38260f         also deletes its keys
+      paxos-rsm put worker/7 up --lease 001d77aa9e38260f
+      paxos-rsm lease timetolive 001d77aa9e38260f --keys
+      paxos-rsm lease keep-alive 001d77aa9e38260f     renews it until Ctrl-C
+      paxos-rsm lease revoke 001d77aa9e38260f         also deletes its keys
     """
 
 
@@ -45,8 +46,6 @@ def grant(settings: Settings, ttl: int, number: int | None) -> None:
       paxos-rsm lease grant 60
       id=$(paxos-rsm lease grant 60 | cut -d' ' -f2)
     """
-    from paxos_rsm.client.commands import new_lease_id
-
     request = {"TTL": ttl, "ID": number or new_lease_id()}
     show(settings, ask_store(settings, "lease_grant", request))
 
@@ -57,7 +56,7 @@ def revoke(settings: Settings, lease_id: int) -> None:
     """Revoke LEASE and delete its keys.
 
     Examples:
-      paxos-rsm lease revoke 694d77aa9e38260f
+      paxos-rsm lease revoke 001d77aa9e38260f
     """
     answer = ask_store(settings, "lease_revoke", {"ID": lease_id})
     show_or_say(settings, answer, f"lease {lease_id:016x} revoked")
@@ -70,8 +69,8 @@ def time_to_live(settings: Settings, lease_id: int, keys: bool) -> None:
     """Print the remaining time of LEASE. An expired lease is not an error.
 
     Examples:
-      paxos-rsm lease timetolive 694d77aa9e38260f
-      paxos-rsm lease timetolive 694d77aa9e38260f --keys
+      paxos-rsm lease timetolive 001d77aa9e38260f
+      paxos-rsm lease timetolive 001d77aa9e38260f --keys
     """
     answer = ask_any(settings, "Lease/LeaseTimeToLive", ID=lease_id, keys=keys)
     show(settings, answer, Style(hex=settings.hex, with_keys=keys))
@@ -94,8 +93,8 @@ def keep_alive(settings: Settings, lease_id: int, once: bool) -> None:
     """Renew LEASE repeatedly. Prints a line for each renewal.
 
     Examples:
-      paxos-rsm lease keep-alive 694d77aa9e38260f           until Ctrl-C or until the lease ends
-      paxos-rsm lease keep-alive 694d77aa9e38260f --once
+      paxos-rsm lease keep-alive 001d77aa9e38260f           until Ctrl-C or until the lease ends
+      paxos-rsm lease keep-alive 001d77aa9e38260f --once
 
     Exit codes: 0 also if the lease expires or is revoked; 1 with --once if there is no such lease.
     """

@@ -15,7 +15,7 @@ from paxos_rsm.certificates import end_of
 from paxos_rsm.cli.failures import BadInput, describe
 from paxos_rsm.cli.service import as_owner
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError
-from paxos_rsm.server.problems import REMEDIES, problems_of
+from paxos_rsm.server.problems import DISK_FREE_BYTES, REMEDIES, problems_of
 from paxos_rsm.storage.dry_files import DryFiles
 from paxos_rsm.storage.owners import check_owners, chown_command, foreign_files
 from paxos_rsm.storage.verify import Verdict, verify
@@ -108,8 +108,9 @@ def _owners(directory: Path) -> list[pb.Problem]:
 
 
 def _space(directory: Path) -> list[pb.Problem]:
+    """Judges a small disk like a large one, because the server's settings may be the defaults."""
     disk = shutil.disk_usage(directory)
-    return _judged(str(directory), disk_bytes=disk.total, disk_free_bytes=disk.free)
+    return _judged(str(directory), disk_bytes=max(disk.total, 2 * DISK_FREE_BYTES), disk_free_bytes=disk.free)
 
 
 def _judged(name: str, **figures: int) -> list[pb.Problem]:

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from paxos_rsm.addresses import is_secure, parse_address, secure_url
+from paxos_rsm.special_files import is_stream
 from paxos_rsm.spelling import nearest
 from paxos_rsm.text_files import listed, unquoted
 
@@ -31,6 +32,8 @@ ENVIRONMENT_PREFIX = "PAXOS_RSM"
 
 WRITE_OUT = ("simple", "json", "fields", "table")
 GLOBAL_SECTION = "Global options"
+NEW_LEASE_DIGITS = 14
+"""Maximum hexadecimal digits in the ID of a new lease, without leading zeros."""
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -145,7 +148,7 @@ def parse_duration_s(text: str) -> float:
 
 
 def parse_lease_id(text: str) -> int:
-    """Parses a lease ID such as ``694d77aa9e38260f``, with or without ``0x``. 0 means no lease."""
+    """Parses a lease ID such as ``001d77aa9e38260f``, with or without ``0x``. 0 means no lease."""
     try:
         number = int(text, 16)
     except ValueError:
@@ -156,6 +159,12 @@ def parse_lease_id(text: str) -> int:
         is_decimal = text.isdecimal() and int(text) < 2**63
         hint = f". If it is the decimal number of -w json, write {int(text):x}" if is_decimal else ""
         raise ValueError(f"{text!r} is not a lease ID: it has more than 63 bits{hint}")
+    if text.isdecimal() and len(str(int(text))) > NEW_LEASE_DIGITS and int(text) < 16**NEW_LEASE_DIGITS:
+        click.echo(
+            f"Warning: the lease ID {text} is read as hexadecimal. If it is the decimal number of -w json, write "
+            f"{int(text):016x}, or add --hex there",
+            err=True,
+        )
     return number
 
 
@@ -219,6 +228,8 @@ class UserPath(click.Path):
         path = user_path(os.fsdecode(value))
         if not path:  # it would mean the current directory
             self.fail("it is empty: give a path", param, ctx)
+        if not self.file_okay and not os.path.isdir(path) and (path == "-" or is_stream(path)):
+            self.fail(f"{path} is a pipe or a device: give a directory", param, ctx)
         return super().convert(path, param, ctx)
 
 
@@ -464,7 +475,10 @@ def global_options(*, connects: bool = True, root: bool = False) -> tuple[click.
             "Output format. [default: depends on the command]",
             click.Choice(WRITE_OUT, case_sensitive=False),
         ),
-        declare("--hex", "With -w simple: print keys and values in hexadecimal, as \\x61\\x62."),
+        declare(
+            "--hex",
+            "Print IDs in hexadecimal. With -w simple and -w table, also keys and values, as \\x61\\x62.",
+        ),
         declare(
             "--command-timeout",
             "Time limit for a command, including failover and retries. [default: 5s]",

@@ -19,7 +19,7 @@ TABLE_WIDTH_PIPED = 200
 
 @dataclass(frozen=True)
 class Style:
-    """Options of the output besides ``-w``. ``hex`` and ``value_only`` apply to the simple format only."""
+    """Options of the output besides ``-w``. ``value_only`` applies to the simple format only."""
 
     hex: bool = False
     value_only: bool = False
@@ -33,6 +33,11 @@ def text_of(data: bytes, length_max: int = 80) -> str:
     text = data.decode("utf-8", "backslashreplace")
     shown = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text[: length_max + 1])
     return shown if len(shown) <= length_max else shown[: length_max - 1] + "…"
+
+
+def escaped(data: bytes) -> str:
+    """Returns a key or a value as ``--hex`` prints it."""
+    return "".join(f"\\x{byte:02x}" for byte in data)
 
 
 def print_json(value: Any) -> None:

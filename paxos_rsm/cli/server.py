@@ -15,7 +15,8 @@ import click
 
 from paxos_rsm.cli.etcd_options import EtcdCommand, by_flag, show_versions
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import SectionOption, UserPath, option, subcommand
+from paxos_rsm.cli.files import InputPath
+from paxos_rsm.cli.options import SectionOption, option, subcommand
 from paxos_rsm.cli.service import as_owner, repair_config, warn
 from paxos_rsm.cli.variables import misspelled_for_etcd
 from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
@@ -84,7 +85,7 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
 @option(
     "--config-file",
     "File with any of these settings: TOML, variables as in /etc/default/paxos-rsm, or etcd's YAML.",
-    UserPath(),
+    InputPath(exists=False, dir_okay=True),
     allow_from_autoenv=False,
 )
 @option(

@@ -19,6 +19,7 @@ from click.shell_completion import ShellComplete
 
 from paxos_rsm.cli.failures import EXIT_BAD_USAGE, BadInput, describe
 from paxos_rsm.cli.options import Settings, UserPath, option, subcommand
+from paxos_rsm.special_files import is_null, is_stream
 
 if TYPE_CHECKING:
     from paxos_rsm.cli.app import Root
@@ -56,6 +57,10 @@ def shell(ctx: click.Context, settings: Settings, history: Path | None, no_histo
     """
     from paxos_rsm.cli.app import cli
 
+    if history is not None and (str(history) == "-" or is_stream(history)):
+        if not history.exists() or not is_null(history.stat()):
+            raise click.UsageError(f"--history is read and written, so {history} cannot be used; give a file")
+        no_history = True
     options = _as_arguments(settings)
     if sys.stdin.isatty():
         with _line_editing(Completer(cli, options), None if no_history else history or default_history()):

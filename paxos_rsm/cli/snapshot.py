@@ -1,7 +1,7 @@
 """``snapshot``: saves backups of the state, checks them, and creates new clusters from them.
 
-The server streams its state, followed by the SHA-256 of the data, which stays at the end of the file. The data is
-written to ``FILE.PID.part``, checked, synced and only then renamed to FILE. So an existing FILE is always complete.
+The server streams its state, followed by the SHA-256 of the data, which stays at the end of the file. A file gets
+its name only if the checksum matches (``files.py``).
 
 The ID of a new cluster depends on the backup, so members that were restored from different backups never form one.
 """
@@ -9,7 +9,6 @@ The ID of a new cluster depends on the backup, so members that were restored fro
 import asyncio
 import contextlib
 import hashlib
-import os
 import secrets
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
@@ -17,7 +16,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -25,7 +24,8 @@ from paxos_rsm.cli.answers import print_fields, print_values
 from paxos_rsm.cli.connect import dial
 from paxos_rsm.cli.direct import PACKAGE, ask_each, error_from
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import Settings, UserPath, WholeRange, command_group, option, subcommand
+from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, seekable
+from paxos_rsm.cli.options import Settings, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.server import server_options
 from paxos_rsm.cli.service import as_owner, repair_config
@@ -47,7 +47,7 @@ MEMBER_OPTIONS = frozenset(
     ["name", "data_dir", "initial_cluster", "initial_cluster_token", "initial_advertise_peer_urls"]
 )
 
-file_argument = click.argument("file", type=UserPath(exists=True, dir_okay=False))
+file_argument = click.argument("file", type=InputPath())
 
 
 @command_group("snapshot")
@@ -65,19 +65,20 @@ def snapshot() -> None:
 
 
 @subcommand("save", snapshot)
-@click.argument("file", type=UserPath(dir_okay=False))
+@click.argument("file", type=OutputPath())
 def save(settings: Settings, file: Path) -> None:
     """Save a backup of the state to FILE.
 
     The backup comes from the first of --endpoints that answers and is consistent. --command-timeout limits the wait for
     each part of it. FILE contains only the state, without sessions, members and votes, so any new cluster can start
-    with it (snapshot restore). The server may also be an etcd.
+    with it (snapshot restore). The server may also be an etcd. FILE may be a pipe; - is standard output.
 
     Examples:
       paxos-rsm snapshot save backup.db
       paxos-rsm snapshot save backup.db --endpoints 127.0.0.1:2381
+      paxos-rsm snapshot save - | gzip > backup.db.gz
     """
-    saved = asyncio.run(save_from_any(settings, file))
+    saved = save_backup(settings, file)
     if not print_values(settings, saved):
         click.echo(f"Snapshot saved at {file}")
 
@@ -103,23 +104,25 @@ def take(settings: Settings) -> None:
         raise failed
 
 
-async def save_from_any(settings: Settings, file: Path) -> dict[str, object]:
+def save_backup(settings: Settings, file: Path) -> dict[str, object]:
     """Saves a backup from the first endpoint that sends one. Returns where it is and what it is."""
+    with OutputFile(file, "backup") as out:
+        return {"path": str(file), **asyncio.run(_receive_from_any(settings, out))}
+
+
+async def _receive_from_any(settings: Settings, out: OutputFile) -> dict[str, object]:
     await dial(settings.endpoints, settings.dial_timeout_s)
     why: list[str] = []
     for endpoint in settings.endpoints:
         try:
-            size, checksum = await save_to(file, _blobs(endpoint, settings.command_timeout_s))
+            size, checksum = await receive(out, _blobs(endpoint, settings.command_timeout_s))
         except Unavailable as error:
             why.append(_named(endpoint, error))
-        except ClientError:
-            raise
-        except OSError as error:
-            raise Failure(
-                f"{file} cannot be written: {error.strerror or error}; no backup was saved"
-            ) from error
         else:
-            return {"path": str(file), "endpoint": endpoint, "size": size, "sha256": checksum}
+            return {"endpoint": endpoint, "size": size, "sha256": checksum}
+        if not out.start_again():
+            why.append("the output has only a part of the backup. Discard it, and save the backup again")
+            break
     raise Failure("; ".join(why) or "no endpoint was given")
 
 
@@ -157,28 +160,8 @@ async def _blobs(endpoint: str, timeout_s: float, package: str = PACKAGE) -> Asy
         await channel.close()
 
 
-async def save_to(file: Path, blobs: AsyncIterator[bytes]) -> tuple[int, str]:
-    """Writes ``blobs`` to ``file``, completely or not at all. Returns the size in bytes and the checksum."""
-    from paxos_rsm.storage.files import RealFiles
-
-    part = file.with_name(f"{file.name}.{os.getpid()}.part")
-    try:
-        # The file has all data of the cluster, so only its owner may read it.
-        with os.fdopen(
-            os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600), "wb"
-        ) as out:
-            size, checksum = await _write(out, blobs)
-            out.flush()
-            os.fsync(out.fileno())
-        part.replace(file)
-    except BaseException:
-        part.unlink(missing_ok=True)
-        raise
-    RealFiles().sync_directory(str(file.parent))
-    return size, checksum
-
-
-async def _write(out: BinaryIO, blobs: AsyncIterator[bytes]) -> tuple[int, str]:
+async def receive(out: OutputFile, blobs: AsyncIterator[bytes]) -> tuple[int, str]:
+    """Writes and checks a backup. Returns the size in bytes and the checksum."""
     digest = hashlib.sha256()
     held = b""  # the last bytes, which may belong to the checksum
     size = 0
@@ -215,7 +198,7 @@ def opened(path: Path) -> Iterator["File"]:
     """Opens a backup. Shows the progress of reading it if stderr is a terminal."""
     from paxos_rsm.storage.files import open_read_only
 
-    with contextlib.closing(open_read_only(str(path))) as file:
+    with seekable(path) as source, contextlib.closing(open_read_only(source.fileno())) as file:
         if not sys.stderr.isatty():
             yield file
             return
@@ -293,7 +276,7 @@ def _show_status(
 @option(
     "--config-file",
     "Settings of the server, such as /etc/default/paxos-rsm. Only those above are used.",
-    UserPath(),
+    InputPath(exists=False, dir_okay=True),
     allow_from_autoenv=False,
 )
 @option(
@@ -327,6 +310,7 @@ def restore(
       paxos-rsm snapshot restore backup.db                     a cluster of one, in default.paxos
       paxos-rsm snapshot restore backup.db --name n1 --data-dir new/n1 \\
           --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380
+      gunzip < backup.db.gz | paxos-rsm snapshot restore -
       paxos-rsm snapshot restore backup.db --bump-revision 1000000000 --mark-compacted
 
     Then start the server with the same --name, --data-dir, --initial-cluster and --initial-cluster-token. A cluster of

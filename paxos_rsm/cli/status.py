@@ -14,7 +14,7 @@ import click
 from rich.text import Text
 
 from paxos_rsm._version import describe_versions
-from paxos_rsm.cli.answers import print_fields
+from paxos_rsm.cli.answers import as_asked, print_fields
 from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters, missing_quorum
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
@@ -159,10 +159,10 @@ def _show(settings: Settings, digest: bool, clear: Callable[[], None] = lambda: 
     clear()
     rows.sort(key=lambda row: (not row.name, row.name))  # the order does not depend on which members answer
     if settings.write_out == "json":
-        print_json([as_json(row, digests.get(row.endpoint), digest) for row in rows])
+        print_json([as_asked(settings, as_json(row, digests.get(row.endpoint), digest)) for row in rows])
     elif settings.write_out == "fields":
         for row in rows:
-            print_fields(as_json(row, digests.get(row.endpoint), digest))
+            print_fields(as_asked(settings, as_json(row, digests.get(row.endpoint), digest)))
             click.echo("")
     elif settings.write_out == "simple":
         _print_simple(rows, digests)

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
@@ -27,8 +27,10 @@ from paxos_rsm.addresses import socket_path
 from paxos_rsm.cli.connect import open_streams
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import describe
+from paxos_rsm.cli.files import OutputFile
 from paxos_rsm.client.endpoints import Endpoint, address_of, endpoints_of_members
 from paxos_rsm.errors import ClientError
+from paxos_rsm.special_files import is_stream, open_input
 
 PACKAGES = (
     "grpcio",
@@ -83,10 +85,19 @@ def of_logs(files: Iterable[Path]) -> dict[str, bytes]:
     """Returns the ends of log files without keys and secrets. Raises OSError."""
     found: dict[str, bytes] = {}
     for number, file in enumerate(files, 1):
-        with file.open("rb") as log:
-            log.seek(max(0, os.fstat(log.fileno()).st_size - LOG_BYTES_MAX))
-            found[f"logs/{number}-{file.name}"] = without_secrets(log.read(LOG_BYTES_MAX))
+        with open_input(file) as log:
+            found[f"logs/{number}-{file.name}"] = without_secrets(_end_of(log))
     return found
+
+
+def _end_of(log: BinaryIO) -> bytes:
+    if log.seekable():
+        log.seek(max(log.tell(), os.fstat(log.fileno()).st_size - LOG_BYTES_MAX))
+        return log.read(LOG_BYTES_MAX)
+    end = b""
+    while more := log.read(LOG_BYTES_MAX):
+        end = (end + more)[-LOG_BYTES_MAX:]
+    return end
 
 
 def without_secrets(log: bytes) -> bytes:
@@ -96,17 +107,16 @@ def without_secrets(log: bytes) -> bytes:
 
 def write_bundle(path: Path, files: Mapping[str, bytes]) -> None:
     """Writes a ``.tar.gz`` that only its owner may read. An existing file is replaced when the new one is complete."""
-    folder, now = path.name.removesuffix(".gz").removesuffix(".tar"), time.time()
-    fresh = path.with_name(f".{path.name}.new")
-    with (
-        open(os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out,
-        tarfile.open(fileobj=out, mode="w:gz") as archive,
-    ):
+    folder = "support" if is_stream(path) else path.name.removesuffix(".gz").removesuffix(".tar")
+    now = time.time()
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
         for name, data in files.items():
             entry = tarfile.TarInfo(f"{folder}/{name}")
             entry.size, entry.mtime = len(data), int(now)
             archive.addfile(entry, io.BytesIO(data))
-    fresh.replace(path)
+    with OutputFile(path, "support bundle") as out:
+        out.write(packed.getvalue())
 
 
 def _by_name(overview: pb.OverviewResponse, given: Sequence[str]) -> dict[str, str]:

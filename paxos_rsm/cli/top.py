@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 from rich.console import Console, Group
 from rich.live import Live
 
+from paxos_rsm.cli.answers import as_asked
 from paxos_rsm.cli.connect import connected, run
 from paxos_rsm.cli.failures import describe
 from paxos_rsm.cli.options import DURATION, Settings, option, subcommand
@@ -61,7 +62,7 @@ def top(settings: Settings, once: bool, interval_s: float) -> None:
     if settings.write_out == "json" or once or not console.is_terminal or console.is_dumb_terminal:
         overview = run(settings, lambda client: _overview(settings, client))
         if settings.write_out == "json":
-            print_json(_plain(asdict(overview)))
+            print_json(as_asked(settings, _plain(asdict(overview))))
         else:
             console.print(draw(console, overview))
         return

@@ -11,7 +11,7 @@ from paxos_rsm.cli.failures import Failure, describe
 from paxos_rsm.cli.go_strings import go_size
 from paxos_rsm.cli.kv import complete_key
 from paxos_rsm.cli.options import Settings, WholeRange, option, subcommand
-from paxos_rsm.cli.output import print_json, text_of
+from paxos_rsm.cli.output import escaped, print_json, text_of
 from paxos_rsm.cli.undeletion import Deletion, OldKey, Outcome, Undeletion
 from paxos_rsm.errors import ClientError, Compacted
 from paxos_rsm.structs import frozen
@@ -214,7 +214,7 @@ def _show_keys(settings: Settings, keys: Sequence[OldKey], revision: int, until:
 
 
 def _key_text(settings: Settings, key: bytes) -> str:
-    return "".join(f"\\x{byte:02x}" for byte in key) if settings.hex else text_of(key, 200)
+    return escaped(key) if settings.hex else text_of(key, 200)
 
 
 def _key_json(key: bytes) -> dict[str, Any]:

@@ -27,7 +27,6 @@ from paxos_rsm.client.commands import (
     get_query,
     kv_command,
     lease_id,
-    new_lease_id,
     open_result,
     put_of,
     range_bounds,
@@ -467,6 +466,7 @@ class AsyncClient:
         Raises InvalidArgument if the number ``id`` is taken, and OutOfRange if the time is too long.
         """
         from paxos_rsm.client.leases import GrantResult
+        from paxos_rsm.lease_ids import new_lease_id
 
         number = lease_id(id) or new_lease_id()
         done = await self._execute("lease_grant", timeout_s, ID=number, TTL=checked_ttl(ttl_s))

@@ -10,7 +10,6 @@ from typing import Any, Literal, TypeAlias
 from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.endpoints import RNG
 from paxos_rsm.client.failures import error_of
 from paxos_rsm.client.reads import Answer
 from paxos_rsm.client.types import (
@@ -133,10 +132,6 @@ def lease_id(lease: LeaseRef) -> int:
     if type(number) is int and 0 <= number < 2**63:
         return number
     raise InvalidArgument(f"a lease is a Lease or its number of at most 63 bits, not {lease!r}")
-
-
-def new_lease_id() -> int:
-    return RNG.randrange(1, 2**63)
 
 
 def checked_ttl(ttl_s: int) -> int:

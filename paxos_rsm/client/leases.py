@@ -13,12 +13,12 @@ from paxos_rsm.client.calls import Calls
 from paxos_rsm.client.commands import (
     checked_ttl,
     kv_command,
-    new_lease_id,
     open_result,
 )
 from paxos_rsm.client.core import Core
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.kept_alive import KeptAlive
+from paxos_rsm.lease_ids import new_lease_id
 from paxos_rsm.steady_clock import steady_s
 
 TIME_TO_LIVE = "/paxos_rsm.v1.Lease/LeaseTimeToLive"

@@ -40,6 +40,7 @@ from paxos_rsm.replica.snapshot_thread import SnapshotThread
 from paxos_rsm.replica.surroundings import Clock
 from paxos_rsm.replica.timer_requests import Told
 from paxos_rsm.storage.base import LogWriter
+from paxos_rsm.storage.files import SMALL_DISK
 from paxos_rsm.storage.snapshot_files import SnapshotInfo
 from paxos_rsm.transport.handshake import Reason, Refusal
 
@@ -319,7 +320,7 @@ class ReplicaLoop:
         if self._disk_full:
             log.error(
                 "no space left for the log: this server neither votes nor leads until you free some space on its "
-                "disk. It then continues automatically"
+                f"disk. It then continues automatically. On a small disk, restart it with {SMALL_DISK}"
             )
         if is_full and self._running:
             self.replica.node.resign()

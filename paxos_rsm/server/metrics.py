@@ -72,10 +72,10 @@ class Metrics(Collector):
     def collect(self) -> Iterator[Metric]:
         """Yields the metrics. Called by the registry, in a thread."""
         yield from self._on_loop
+        disk = shutil.disk_usage(self._directory)
+        yield GaugeMetricFamily("paxos_rsm_disk_bytes", "Size of the disk of the data directory.", disk.total)
         yield GaugeMetricFamily(
-            "paxos_rsm_disk_free_bytes",
-            "Free bytes on the disk of the data directory.",
-            shutil.disk_usage(self._directory).free,
+            "paxos_rsm_disk_free_bytes", "Free bytes on the disk of the data directory.", disk.free
         )
 
     def _gauges(self) -> Iterator[Metric]:

@@ -16,6 +16,7 @@ from pathlib import Path
 from weakref import WeakSet
 
 from paxos_rsm import system
+from paxos_rsm.special_files import STDOUT, descriptor_of
 from paxos_rsm.spool import Spool
 
 REST_S = 1.0
@@ -28,19 +29,25 @@ Notice = Callable[[int], str]
 
 
 class AppendedFile:
-    """A file that grows at its end. If it is moved away, the next write creates a new one."""
+    """A file that grows at its end. If it is moved away, the next write creates a new one. ``-`` is stdout."""
 
     def __init__(self, path: Path, mode: int = 0o666) -> None:
         """Raises OSError if the file cannot be written."""
         self._path, self._mode = path, mode
         self._descriptor: int | None = None
-        if not path.is_fifo():
+        self._inherited = descriptor_of(STDOUT if str(path) == "-" else path)
+        if self._inherited is not None:
+            os.fstat(self._inherited)
+        elif not path.is_fifo():
             self.write(b"")
         elif not os.access(path, os.W_OK):  # to open a named pipe would wait for its reader
             raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
 
     def write(self, data: bytes) -> None:
         """Blocks. Raises OSError."""
+        if self._inherited is not None:
+            _write_all(self._inherited, data)
+            return
         if self._descriptor is None or self._has_moved(self._descriptor):
             self.close()
             self._descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, self._mode)

@@ -11,6 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import describe_versions, source_of
+from paxos_rsm.storage.files import SMALL_DISK
 from paxos_rsm.units import human_bytes
 
 REMEDIES = {
@@ -22,8 +23,8 @@ REMEDIES = {
     "PaxosReplicasDiffer": "The member replaces its state by itself. If it happens again, check its memory",
     "PaxosFilesLost": "Find the program that deletes or changes them, such as a job that cleans up `*.log` files, and "
     "exclude the data directory. The server writes lost files anew only while it runs",
-    "PaxosDiskFillsUp": "Free some space, or lower `--snapshot-log-bytes`. A server whose disk is full waits, and "
-    "continues by itself",
+    "PaxosDiskFillsUp": "Free some space. A server whose disk is full waits, and continues by itself. On a small disk, "
+    f"start the server with {SMALL_DISK}, and keep the store below a tenth of the disk (`--quota-backend-bytes`)",
     "PaxosNoSpareVoter": "Start or repair the missing member, or replace it",
     "PaxosMemberDown": "Start its server, or restart it if it hangs, and look at its log. If its disk is lost, "
     "replace the member",
@@ -71,6 +72,7 @@ WRITE_WAITS_MS = 10_000
 BEHIND_SLOTS = 10_000
 SLOW_SYNC_US = 250_000
 DISK_FREE_BYTES = 1_000_000_000
+"""Bytes that should be free besides twice the log. On a small disk, half of it is enough."""
 SHARE_MAX = 0.8
 """Used share of the quota, or of the file descriptors, that is a problem."""
 OLD_SHARE = 0.1
@@ -409,9 +411,10 @@ def _of_server(server: pb.ServerOverview, now_ms: int) -> Iterator[tuple[str, ..
     elif server.file_lost_at_ms and server.at_ms - server.file_lost_at_ms < LOST_FILES_MS:
         text = f"another program has deleted or changed files of {name} on {_utc(server.file_lost_at_ms)}"
         yield "PaxosFilesLost", name, f"{text}, such as {server.lost_file}"
+    spare_bytes = min(DISK_FREE_BYTES, server.disk_bytes // 2)
     if server.disk_full:
         yield "PaxosDiskFillsUp", name, f"the disk of {name} is full, so it neither votes nor leads"
-    elif server.disk_bytes and server.disk_free_bytes < 2 * server.status.log_bytes + DISK_FREE_BYTES:
+    elif server.disk_bytes and server.disk_free_bytes < 2 * server.status.log_bytes + spare_bytes:
         left = human_bytes(server.disk_free_bytes)
         yield "PaxosDiskFillsUp", name, f"{name} has little space left on its disk: {left}"
     if server.descriptors_max and server.descriptors > SHARE_MAX * server.descriptors_max:

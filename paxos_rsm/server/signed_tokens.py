@@ -8,13 +8,13 @@ the same key are valid, too. With only a public key, a server checks tokens and 
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from pathlib import Path
 from types import ModuleType
 from typing import Any, NamedTuple
 
 from paxos_rsm.config import auth_token_options
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.rpc import StatusError
+from paxos_rsm.special_files import open_input
 from paxos_rsm.structs import mutable
 from paxos_rsm.units import parse_duration_ms
 from paxos_rsm.wire.codes import StatusCode
@@ -107,7 +107,8 @@ def _read(options: Mapping[str, str], name: str) -> bytes:
     if not file:
         return b""
     try:
-        data = Path(file).read_bytes()
+        with open_input(file) as key:
+            data = key.read()
     except OSError as error:
         raise ConfigError(f"--auth-token: cannot read {name}={file}: {error.strerror}") from None
     if not data:

@@ -22,6 +22,9 @@ from paxos_rsm.errors import DirectoryUnusable, DiskFull, LogIOError, StorageErr
 SECTOR_BYTES = 512
 """Smallest unit that a disk writes atomically."""
 
+SMALL_DISK = "`--log-segment-bytes 1MiB --snapshot-log-bytes 2MiB`"
+"""Settings for a small disk. The first one limits the space that the log reserves, and the second one its growth."""
+
 _ZEROS = bytes(1 << 20)
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 _NOT_ALLOWED = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOTDIR, errno.EISDIR)
@@ -124,7 +127,7 @@ def storage_error(error: OSError, what: str) -> StorageError:
     if is_no_space(error):
         return DiskFull(
             f"no space left while {what}: {error.strerror}. This server has stopped voting; free some space on the "
-            "disk and start it again"
+            f"disk and start it again. On a small disk, start it with {SMALL_DISK}"
         )
     if error.errno in _NOT_ALLOWED:
         return DirectoryUnusable(
@@ -265,6 +268,8 @@ def shared_lock(path: str) -> Lock:
     return _RealFile(fd)
 
 
-def open_read_only(path: str) -> File:
-    """Opens an existing file for reading only. Writing to it raises OSError."""
-    return _RealFile(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+def open_read_only(source: str | int) -> File:
+    """Opens an existing file, given its path or a descriptor, for reading only."""
+    return _RealFile(
+        os.dup(source) if isinstance(source, int) else os.open(source, os.O_RDONLY | os.O_CLOEXEC)
+    )

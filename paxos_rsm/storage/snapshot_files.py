@@ -384,6 +384,6 @@ def _io(what: str) -> Iterator[None]:
             # No vote depends on it. The server continues, unlike one whose log is out of space.
             raise DiskFull(
                 f"no space left while {what}: {error.strerror}. Free some space on that disk. Meanwhile a running "
-                "server continues, and its log grows until a snapshot fits"
+                "server continues, and its log grows until a snapshot fits. The disk needs space for three snapshots"
             ) from error
         raise storage_error(error, what) from error

@@ -7,13 +7,14 @@ import os
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from paxos_rsm.cli.answers.ids import with_hex_ids
 from paxos_rsm.cli.options import Settings
 from paxos_rsm.cli.output import Style, print_json, print_lines
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-__all__ = ["print_fields", "print_values", "show"]
+__all__ = ["as_asked", "print_fields", "print_values", "show"]
 
 
 def show(settings: Settings, answer: "Message", style: Style | None = None, **more: object) -> None:
@@ -22,11 +23,11 @@ def show(settings: Settings, answer: "Message", style: Style | None = None, **mo
     if settings.write_out == "json":
         from paxos_rsm.cli.answers import json
 
-        print_lines([json.line(answer, **more)])
+        print_lines([json.line(answer, settings.hex, **more)])
     elif settings.write_out == "fields":
         from paxos_rsm.cli.answers import fields
 
-        print_lines([*fields.lines(answer), *fields.mapping_lines(more)])
+        print_lines([*fields.lines(answer, settings.hex), *fields.mapping_lines(more)])
     elif settings.write_out == "table":
         from paxos_rsm.cli.answers import table
 
@@ -43,6 +44,11 @@ def show_or_say(settings: Settings, answer: "Message", *lines: str) -> None:
         show(settings, answer)
     else:
         print_lines(map(os.fsencode, lines))
+
+
+def as_asked(settings: Settings, values: Any) -> Any:
+    """Returns values for ``-w json`` or ``-w fields``, with their IDs in hexadecimal if ``--hex`` is given."""
+    return with_hex_ids(values) if settings.hex else values
 
 
 def print_fields(values: Mapping[str, Any]) -> None:

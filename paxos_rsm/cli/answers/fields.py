@@ -8,6 +8,7 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import cluster_pb2, maintenance_pb2, watch_pb2
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.cli.answers.ids import HexId, with_hex_ids
 from paxos_rsm.cli.go_strings import quote
 
 PRINTED: dict[type[Message], tuple[str, ...]] = {
@@ -36,8 +37,8 @@ NAMES = {
 """Printed names that differ from the capitalized name of the field. A nested message's name prefixes its fields."""
 
 
-def lines(message: Message, prefix: str = "") -> Iterator[bytes]:
-    """Yields the lines of a response. A missing header is printed with zeros."""
+def lines(message: Message, hex_ids: bool = False, prefix: str = "", within: str = "") -> Iterator[bytes]:
+    """Yields the lines of a response, or of its field ``within``. A missing header is printed with zeros."""
     kind: Any = type(message)  # mypy does not know that it can be hashed
     for field, shown in _printed(kind):
         value = getattr(message, field.name)
@@ -45,9 +46,9 @@ def lines(message: Message, prefix: str = "") -> Iterator[bytes]:
             if field.enum_type is not None:
                 yield f'"{prefix}{shown}" : {field.enum_type.values_by_number[each].name}'.encode()
             elif field.message_type is None:
-                yield _line(f"{prefix}{shown}", each)
+                yield _line(f"{prefix}{shown}", with_hex_ids(each, field.name, within) if hex_ids else each)
             elif field.is_repeated or field.name == "header" or message.HasField(field.name):
-                yield from lines(each, shown)
+                yield from lines(each, hex_ids, shown, field.name)
     if isinstance(message, cluster_pb2.ClusterMember):
         yield b""
 
@@ -75,7 +76,7 @@ def _capitalized(name: str) -> str:
 def _line(name: str, value: Any) -> bytes:
     if isinstance(value, bool):
         shown = str(value).lower()
-    elif isinstance(value, bytes | str):
+    elif isinstance(value, bytes | str) and not isinstance(value, HexId):
         shown = quote(value if isinstance(value, bytes) else value.encode("utf-8", "surrogateescape"))
     elif isinstance(value, list | tuple):
         shown = f"[{' '.join(map(str, value))}]"

@@ -11,12 +11,16 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm._proto import lease_pb2, watch_pb2
+from paxos_rsm.cli.answers.ids import with_hex_ids
 
 TEXT_BESIDE = frozenset({"key", "value"})
 
 
-def line(answer: Message, **more: object) -> bytes:
-    return json.dumps({**as_json(answer), **more}, ensure_ascii=False, separators=(",", ":")).encode()
+def line(answer: Message, hex_ids: bool = False, /, **more: object) -> bytes:
+    shown = {**as_json(answer), **more}
+    return json.dumps(
+        with_hex_ids(shown) if hex_ids else shown, ensure_ascii=False, separators=(",", ":")
+    ).encode()
 
 
 def as_json(answer: Message) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import cluster_pb2, lease_pb2, maintenance_pb2, watch_pb2
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.cli.output import Style
+from paxos_rsm.cli.output import Style, escaped
 
 
 def lines(answer: Message, style: Style) -> Iterator[bytes]:
@@ -69,7 +69,7 @@ def lines(answer: Message, style: Style) -> Iterator[bytes]:
 
 def _kv(kv: pb.KeyValue, style: Style) -> Iterator[bytes]:
     for data in [kv.value] if style.value_only else [kv.key, kv.value]:
-        yield b"".join(b"\\x%02x" % byte for byte in data) if style.hex else data
+        yield escaped(data).encode() if style.hex else data
 
 
 def member_cells(member: cluster_pb2.ClusterMember) -> list[str]:

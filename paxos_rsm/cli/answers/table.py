@@ -7,10 +7,12 @@ from google.protobuf.message import Message
 from paxos_rsm._proto import cluster_pb2, lease_pb2, maintenance_pb2, watch_pb2
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.answers.simple import lines, member_cells
-from paxos_rsm.cli.output import Style, print_lines, print_table, text_of
+from paxos_rsm.cli.output import Style, escaped, print_lines, print_table, text_of
 
 MEMBER_COLUMNS = ("id", "status", "name", "peer addrs", "client addrs", "is learner")
 REVISIONS = ("create revision", "mod revision", "version")
+CELL_LENGTH_MAX = 80
+"""Maximum characters of a key or a value."""
 
 
 def print_answer(answer: Message, style: Style) -> None:
@@ -30,7 +32,7 @@ def print_answer(answer: Message, style: Style) -> None:
                 if kind := response.WhichOneof("response"):
                     print_answer(getattr(response, kind), style)
         case watch_pb2.WatchResponse() if answer.events:
-            _print_events(answer.events)
+            _print_events(answer.events, style)
         case (
             cluster_pb2.MemberListResponse()
             | cluster_pb2.MemberAddResponse()
@@ -45,7 +47,7 @@ def print_answer(answer: Message, style: Style) -> None:
         case lease_pb2.LeaseLeasesResponse():
             print_table(("lease",), [(f"{lease.ID:016x}",) for lease in answer.leases])
         case lease_pb2.LeaseTimeToLiveResponse():
-            keys = ", ".join(map(text_of, answer.keys))
+            keys = ", ".join(_cell(key, style) for key in answer.keys)
             row = (f"{answer.ID:016x}", str(answer.grantedTTL), str(answer.TTL), keys)
             columns = ("lease", "granted (s)", "remaining (s)", "keys")
             shown = len(columns) if style.with_keys else len(columns) - 1
@@ -56,14 +58,18 @@ def print_answer(answer: Message, style: Style) -> None:
             print_lines(lines(answer, style))
 
 
+def _cell(data: bytes, style: Style) -> str:
+    return text_of(escaped(data[:CELL_LENGTH_MAX]).encode() if style.hex else data, CELL_LENGTH_MAX)
+
+
 def _print_kvs(kvs: Iterable[pb.KeyValue], style: Style) -> None:
     kvs = list(kvs)
     with_lease = any(kv.lease for kv in kvs)
     columns = ["key", *["value"] * style.with_value, *REVISIONS, *["lease"] * with_lease]
     rows = [
         [
-            text_of(kv.key),
-            *[text_of(kv.value)] * style.with_value,
+            _cell(kv.key, style),
+            *[_cell(kv.value, style)] * style.with_value,
             *map(str, (kv.create_revision, kv.mod_revision, kv.version)),
             *[f"{kv.lease:x}" if kv.lease else ""] * with_lease,
         ]
@@ -72,14 +78,21 @@ def _print_kvs(kvs: Iterable[pb.KeyValue], style: Style) -> None:
     print_table(columns, rows, right=REVISIONS)
 
 
-def _print_events(events: Iterable[watch_pb2.Event]) -> None:
+def _print_events(events: Iterable[watch_pb2.Event], style: Style) -> None:
     with_previous = any(event.HasField("prev_kv") for event in events)
     rows = []
     for event in events:
         kv, kind = event.kv, watch_pb2.Event.EventType.Name(event.type)
-        before = [text_of(event.prev_kv.value)] if with_previous else []
+        before = [_cell(event.prev_kv.value, style)] if with_previous else []
         rows.append(
-            [kind, text_of(kv.key), text_of(kv.value), *before, str(kv.mod_revision), str(kv.version)]
+            [
+                kind,
+                _cell(kv.key, style),
+                _cell(kv.value, style),
+                *before,
+                str(kv.mod_revision),
+                str(kv.version),
+            ]
         )
     columns = ("event", "key", "value", *["before"] * with_previous, "mod revision", "version")
     print_table(columns, rows, right=("mod revision", "version"))

@@ -14,7 +14,6 @@ If the deletion fails, the key disappears with its lease.
 
 import asyncio
 import logging
-import secrets
 from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any
@@ -22,6 +21,7 @@ from weakref import WeakValueDictionary
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.errors import PaxosRsmError
+from paxos_rsm.lease_ids import new_lease_id
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.types import (
     Compare,
@@ -114,7 +114,7 @@ class KeyQueue:
     async def _enter(self, name: bytes, lease: int, value: bytes, call: ServerCall) -> Place:
         is_granted_here = not lease
         if is_granted_here:
-            lease = secrets.randbelow(2**63 - 1) + 1
+            lease = new_lease_id()
         key, first = place_key(name, lease), first_created(name + b"/")
         txn = Txn(
             (is_created_at(key, 0),),

@@ -9,13 +9,13 @@ Only the leader knows the remaining time.
 """
 
 import asyncio
-import secrets
 from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import Any
 
 from paxos_rsm._proto import kv_pb2, lease_pb2
 from paxos_rsm.codec.kv import command_from_request
+from paxos_rsm.lease_ids import new_lease_id
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.keep_alives import LATE_SHARE, KeepAlives
@@ -48,7 +48,7 @@ class LeaseService:
         if not request.ID:
             # Drawn here, because the log must determine the state.
             while not request.ID or self._machine.lease(request.ID) is not None:
-                request.ID = secrets.randbits(63)
+                request.ID = new_lease_id()
         response = await self._change(request, call)
         self.clients.used(request.ID, self._calls.identities.client_of(call))
         return response

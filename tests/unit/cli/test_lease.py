@@ -14,7 +14,7 @@ def test_grant_prints_its_number(client):
     result = run("lease", "grant", "100", "--id", "ff")
     assert (result.exit_code, result.stdout) == (0, "lease 00000000000000ff granted with TTL(100s)\n")
     number = int(run("lease", "grant", "5").stdout.split()[1], 16)
-    assert 0 < number < 2**63
+    assert 0 < number < 2**53
     assert client.machine.lease_ids() == sorted([255, number])
     again = refused("lease", "grant", "100", "--id", "ff", code=1)
     assert again == "Error: etcdserver: lease already exists\n"
@@ -25,6 +25,22 @@ def test_grant_in_other_forms(client):
     assert shown("lease", "grant", "100", "--id", "ff") == {**header, "ID": 255, "TTL": 100, "Error": ""}
     told = run("lease", "-w", "fields", "grant", "100", "--id", "fe").stdout
     assert told.endswith('"ID" : 254\n"TTL" : 100\n'), "global options may stand after the group, too"
+
+
+def test_hex_prints_ids_as_other_commands_take_them(client):
+    granted = shown("lease", "grant", "100", "--id", "ff", "--hex")
+    assert (granted["ID"], granted["member_id"], granted["TTL"]) == ("00000000000000ff", "16", 100)
+    run("put", "k", "v", "--lease", granted["ID"])
+    assert shown("get", "k", "--hex")["kvs"][0]["lease"] == granted["ID"]
+    fields = run("get", "k", "--hex", "-w", "fields").stdout
+    assert '"ClusterID" : b\n' in fields
+    assert '"Lease" : 00000000000000ff\n' in fields
+    assert "\\x6b" in run("get", "k", "--hex", "-w", "table").stdout
+
+
+def test_a_decimal_id_gets_a_hint(client):
+    assert "-w json, write 0010000000000000" in run("lease", "revoke", str(2**52)).stderr
+    assert "Warning" not in run("lease", "revoke", "0012345678901234").stderr
 
 
 def test_revoke_takes_the_keys_with_it(client):

@@ -39,7 +39,7 @@ def test_its_options_stand_before_each_line_which_may_say_otherwise(client):
     line = ["shell", "--endpoints", "a:1,b:2", "--command-timeout", "250ms", "-w", "fields", "--hex"]
     result = run(*line, stdin=b"get k\nget k -w simple --endpoints c:3\n", env={"PAXOS_RSM_ENDPOINTS": "e:9"})
     assert result.exit_code == 0
-    assert result.stdout.startswith('"ClusterID" : 11\n')
+    assert result.stdout.startswith('"ClusterID" : b\n')
     clients = [arguments for what, arguments in client.calls if what == "client"]
     assert [each["endpoints"] for each in clients] == [("a:1", "b:2"), ("c:3",)]
     assert [each["timeout_s"] for each in clients] == [0.25, 0.25]

@@ -7,9 +7,11 @@ import pytest
 
 from paxos_rsm.cli import snapshot as module
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.snapshot import save_to
+from paxos_rsm.cli.files import OutputFile
+from paxos_rsm.cli.snapshot import receive
 from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.config import ServerConfig
+from paxos_rsm.errors import Unavailable
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.storage.backup_format import HEAD_BYTES, BackupHead, write_backup
@@ -18,13 +20,18 @@ from paxos_rsm.storage.files import RealFiles
 from paxos_rsm.storage.identity import read_identity
 from tests.databases import add_access_control, content, database_of, random_store
 from tests.unit.cli.fake_servers import Member, serving
-from tests.unit.cli.helpers import refused, run, shown
+from tests.unit.cli.helpers import refused, run, shown, spawn
 from tests.unit.storage.helpers import backup_bytes
 
 
 async def pieces(*blobs):
     for blob in blobs:
         yield blob
+
+
+async def save_to(file, blobs):
+    with OutputFile(file, "backup") as out:
+        return await receive(out, blobs)
 
 
 def test_the_first_server_that_answers_is_saved_for_the_owner_alone(tmp_path, nobody):
@@ -61,7 +68,7 @@ async def test_only_complete_data_replaces_the_old_file(tmp_path):
 
 
 def test_a_file_that_cannot_be_written_is_named(tmp_path, monkeypatch):
-    async def full(out, blobs):
+    def full(descriptor):
         raise OSError(errno.ENOSPC, "No space left on device")
 
     with serving(member := Member(1)):
@@ -69,7 +76,7 @@ def test_a_file_that_cannot_be_written_is_named(tmp_path, monkeypatch):
         assert refused("snapshot", "save", str(file), "--endpoints", member.endpoint, code=1) == (
             f"Error: {file} cannot be written: No such file or directory; no backup was saved\n"
         )
-        monkeypatch.setattr(module, "_write", full)
+        monkeypatch.setattr(os, "fsync", full)
         sentence = refused("snapshot", "save", str(tmp_path / "b"), "--endpoints", member.endpoint, code=1)
         assert f"{tmp_path / 'b'} cannot be written: No space left on device" in sentence
     assert os.listdir(tmp_path) == []
@@ -89,6 +96,33 @@ async def test_two_at_once_do_not_mix(tmp_path, monkeypatch):
 
     await save_to(tmp_path / "b", slow())
     assert (tmp_path / "b").read_bytes() == one
+
+
+def test_the_next_server_is_asked_unless_a_pipe_has_a_part(tmp_path, monkeypatch):
+    whole = b"state" + hashlib.sha256(b"state").digest()
+
+    async def blobs(endpoint, timeout_s):
+        if endpoint == first.endpoint:
+            yield b"part" * 20
+            raise Unavailable("gone")
+        yield whole
+
+    monkeypatch.setattr(module, "_blobs", blobs)
+    reading, writing = os.pipe()
+    with serving(first := Member(1), second := Member(2)), open(reading, "rb") as pipe:
+        save = ("snapshot", "save", "--endpoints", f"{first.endpoint},{second.endpoint}")
+        assert run(*save, str(tmp_path / "b")).exit_code == 0
+        assert (tmp_path / "b").read_bytes() == whole
+        assert "only a part of the backup" in refused(*save, f"/dev/fd/{writing}", code=1)
+        os.close(writing)
+        assert pipe.read() == b"part" * 20
+
+
+def test_standard_output_gets_the_backup_without_messages():
+    with serving(member := Member(1)):
+        done = spawn("snapshot", "save", "-", "--endpoints", member.endpoint)
+    assert done.stdout == b"state and more" + hashlib.sha256(b"state and more").digest()
+    assert (done.returncode, done.stderr) == (0, b"Snapshot saved at /dev/stdout\n")
 
 
 def test_the_reason_of_each_endpoint_is_told(tmp_path, nobody):

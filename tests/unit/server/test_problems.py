@@ -239,6 +239,17 @@ def test_a_backup_of_any_member_counts_and_without_one_the_start_does():
     assert told(*late) == [("PaxosBackupOld", "no backup was taken for 3 days")]
 
 
+def test_a_small_disk_is_well_until_it_is_half_full():
+    def found(free_mib):
+        return problems_of(
+            [server(1, disk_bytes=48 << 20, disk_free_bytes=free_mib << 20), server(2), server(3)], NOW
+        )
+
+    assert found(40) == []
+    [problem] = found(20)
+    assert "--log-segment-bytes 1MiB --snapshot-log-bytes 2MiB" in problem.remedy
+
+
 def test_alerts_and_manual_have_the_same_names_limits_and_remedies():
     alerts = (ROOT / "deploy/prometheus/alerts.yml").read_text(encoding="utf-8").split("- alert: ")[1:]
     rules = {rule.partition("\n")[0]: rule for rule in alerts}

@@ -1,0 +1,103 @@
+import contextlib
+import io
+import os
+import tarfile
+from pathlib import Path
+
+import click
+import pytest
+
+from paxos_rsm.cli.app import cli
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, seekable
+from paxos_rsm.cli.support_bundle import of_logs, write_bundle
+from tests.unit.cli.helpers import refused
+
+
+def save(path, data=b"new"):
+    with OutputFile(path, "backup") as out:
+        out.write(data)
+
+
+@contextlib.contextmanager
+def pipe_with(data):
+    """Yields a path as the shell's ``<(...)`` gives it."""
+    reading, writing = os.pipe()
+    with open(writing, "wb") as writer:
+        writer.write(data)
+    with open(reading, "rb"):
+        yield Path(f"/dev/fd/{reading}")
+
+
+def test_a_link_stays_and_its_target_is_replaced(tmp_path):
+    (link := tmp_path / "link").symlink_to("target")
+    for data in (b"first", b"second"):
+        save(link, data)
+        assert (link.is_symlink(), (tmp_path / "target").read_bytes()) == (True, data)
+    (loop := tmp_path / "loop").symlink_to("loop")
+    with pytest.raises(Failure, match="symbolic links"):
+        save(loop)
+    assert sorted(os.listdir(tmp_path)) == ["link", "loop", "target"]
+
+
+def test_a_named_pipe_stays_and_a_reader_that_leaves_is_a_failure(tmp_path):
+    os.mkfifo(pipe := tmp_path / "pipe")
+    with open(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb") as reader:
+        save(pipe)
+        assert reader.read() == b"new"
+        with pytest.raises(Failure, match="its reader has left"), OutputFile(pipe, "backup") as out:  # noqa: PT012
+            out.write(b"more")
+            reader.close()
+    assert pipe.is_fifo()
+
+
+def test_a_redirected_descriptor_is_continued(tmp_path):
+    with open(tmp_path / "file", "wb", buffering=0) as file:
+        file.write(b"old ")
+        save(Path(f"/dev/fd/{file.fileno()}"))
+    assert (tmp_path / "file").read_bytes() == b"old new"
+
+
+def test_input_from_a_pipe_can_be_read_twice():
+    with pipe_with(b"state") as path, seekable(path) as file:
+        assert [os.pread(file.fileno(), 9, 0) for _ in range(2)] == [b"state"] * 2
+
+
+def test_a_bundle_takes_the_end_of_a_pipe_and_goes_into_a_pipe(monkeypatch):
+    monkeypatch.setattr("paxos_rsm.cli.support_bundle.LOG_BYTES_MAX", 4)
+    with pipe_with(b"0123456789") as log:
+        logs = of_logs([log])
+    reading, writing = os.pipe()
+    write_bundle(Path(f"/dev/fd/{writing}"), logs)
+    os.close(writing)
+    with open(reading, "rb") as pipe, tarfile.open(fileobj=io.BytesIO(pipe.read())) as archive:
+        assert archive.extractfile(f"support/logs/1-{log.name}").read() == b"6789"
+
+
+def test_what_cannot_work_is_refused_at_once(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    os.mkfifo("pipe")
+    for name in ("pipe", "-"):
+        assert "give a directory" in refused("backup", "--to", name)
+        assert "give a file" in refused("shell", "--history", name)
+    assert "is a directory" in refused("snapshot", "save", ".")
+    monkeypatch.setattr("sys.__stdout__", None)
+    assert "/dev/stdout is closed" in refused("snapshot", "save", "-")
+    ours, theirs = os.openpty()
+    with open(ours, "rb"), open(theirs, "rb"):
+        assert "is a terminal" in refused("snapshot", "save", f"/dev/fd/{theirs}")
+        assert "is a terminal" in refused("snapshot", "status", f"/dev/fd/{theirs}")
+    assert os.listdir() == ["pipe"]
+
+
+def test_every_file_of_a_command_has_a_type_that_knows_pipes():
+    def others(command, ctx):
+        for each in command.params:
+            is_file = isinstance(each.type, click.Path) and each.type.file_okay
+            if is_file and not isinstance(each.type, InputPath | OutputPath):
+                yield f"{command.name} {each.name}"
+        for name in command.list_commands(ctx) if isinstance(command, click.Group) else ():
+            yield from others(command.get_command(ctx, name), ctx)
+
+    # These commands check the path themselves.
+    assert set(others(cli, click.Context(cli))) == {"doctor data_dir", "verify directory", "shell history"}

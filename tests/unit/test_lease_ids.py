@@ -1,0 +1,8 @@
+from paxos_rsm.lease_ids import new_lease_id
+
+
+def test_new_ids_differ_and_survive_floating_point():
+    ids = {new_lease_id() for _ in range(1000)}
+    assert len(ids) == 1000
+    assert all(0 < each < 2**53 for each in ids)
+    assert max(ids) > 2**52, "fewer bits would collide more often"
