@@ -31,7 +31,7 @@ async def test_the_life_of_a_lease(stage):
 async def test_an_id_is_drawn_where_none_is_given_and_a_new_lease_has_all_its_time(stage):
     drawn = {int((await stage.call("Lease/LeaseGrant TTL: 60")).ID) for _ in range(20)}
     assert len(drawn) == 20
-    assert all(0 < lease < 2**63 for lease in drawn)
+    assert all(0 < lease < 2**53 for lease in drawn)
     assert (await stage.call(f"Lease/LeaseTimeToLive ID: {drawn.pop()}")).TTL == 60
 
 
