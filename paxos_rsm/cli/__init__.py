@@ -19,13 +19,13 @@ def main() -> None:
     """Runs the command line of this process and raises SystemExit."""
     if quick.answer(sys.argv[1:]):
         sys.exit()
+    # Objects created by imports stay alive, so garbage collections during the imports would free nothing.
+    gc.set_threshold(IMPORTED_OBJECTS_MAX)
     from paxos_rsm.process import (
         open_standard_streams,  # only now, because the quick answer keeps no file open
     )
 
     open_standard_streams()
-    # Objects created by imports stay alive, so garbage collections during the imports would free nothing.
-    gc.set_threshold(IMPORTED_OBJECTS_MAX)
     atexit.register(gc.freeze)  # otherwise the interpreter collects them one by one before it exits
     try:
         import click  # noqa: F401
