@@ -63,6 +63,7 @@ if TYPE_CHECKING:  # not from typing, whose import takes longer than a command s
         WatchEvent,
     )
     from paxos_rsm.config import ServerConfig
+    from paxos_rsm.interpreter import freeze_support
     from paxos_rsm.objects import Events as Events
     from paxos_rsm.objects import Leased as Leased
     from paxos_rsm.objects import Replicated as Replicated
@@ -120,12 +121,14 @@ __all__ = [
     "Watch",
     "WatchEvent",
     "__version__",
+    "freeze_support",
 ]
 
 _OF_OBJECTS = ("Events", "Leased", "Replicated", "command", "query")
 """Names that need an extra. So they are not in ``__all__``: ``from paxos_rsm import *`` works without it."""
 _HOMES = {
     "__version__": "paxos_rsm._version",
+    "freeze_support": "paxos_rsm.interpreter",
     "Server": "paxos_rsm.server.app",
     "ServerConfig": "paxos_rsm.config",
     "SharedServer": "paxos_rsm.shared_server",

@@ -31,14 +31,16 @@ from functools import partial
 from typing import Any, Self, TypeVar
 
 import paxos_rsm
-from paxos_rsm import system
+from paxos_rsm import interpreter, system
 from paxos_rsm.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.client.endpoints import Endpoint, advertised, parse_endpoints
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError, StorageError
+from paxos_rsm.printable import printable
 from paxos_rsm.process import after_exit_handlers, reserve_standard_descriptors
+from paxos_rsm.server.logging import STANDARD, fields_text
 from paxos_rsm.server.other_members import OTHERS_NAME
-from paxos_rsm.server.shared_process import SOCKET_NAME, settings_of
+from paxos_rsm.server.shared_process import SOCKET_NAME, as_record, object_in, settings_of
 from paxos_rsm.spool import Spool
 from paxos_rsm.storage.files import RealFiles
 from paxos_rsm.storage.identity import coming_identity
@@ -57,7 +59,7 @@ OUTPUT_NAME = "stderr"
 """File in the data directory for what the server says when no worker listens, and when it crashes."""
 OUTPUT_BYTES_MAX = 1 << 20
 """Size of this file at which the next server begins it anew."""
-REMEDY = "If that is not Python, name one with multiprocessing.set_executable"
+REMEDY = f"If that is not Python, {interpreter.REMEDY}"
 OF_SYSTEMD = ("NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 """Environment variables that are meant for the application only."""
 
@@ -224,6 +226,8 @@ class _Supervisor(threading.Thread):
                     f"the data directory {self._config.data_dir} cannot be used: {error.strerror or error}. Let all "
                     "processes run as the same user, with a directory on a local disk"
                 )
+            except ConfigError as error:
+                self._fail(str(error))
             except Exception as error:
                 self._spooled(log.error, "bug in SharedServer", exc_info=error)
                 self._fail(f"{type(error).__name__}: {error}")
@@ -250,7 +254,9 @@ class _Supervisor(threading.Thread):
 
     def _fail(self, reason: str) -> None:
         if reason != self.failure:
-            self._spooled(log.error, "the server of %s cannot start: %s", self._config.name, reason)
+            self._spooled(
+                log.error, "the server of %s cannot start: %s", self._config.name, printable(reason)
+            )
         self.failure = reason
         self.settled.set()
 
@@ -276,7 +282,7 @@ class _Supervisor(threading.Thread):
             while not self._ended.is_set() and (data := connection.recv(1 << 16)):
                 *lines, received = (received + data).split(b"\n")
                 for line in lines:
-                    self._take(json.loads(line))
+                    self._take(line.decode(errors="replace"))
         self._connection = None
         if self.settled.is_set() and not self.failure and not self._ended.is_set():
             self._spooled(
@@ -298,6 +304,8 @@ class _Supervisor(threading.Thread):
         """Returns what the server compares with its own settings and code."""
         loaded = {name: sys.modules.get(name) for name in ("paxos_rsm", *_modules_of(self._config))}
         files = {name: getattr(module, "__file__", None) for name, module in loaded.items()}
+        if interpreter.is_frozen():  # each process may unpack the modules into another folder
+            files = {"application": sys.executable}
         return {
             "pid": os.getpid(),
             "since": self._since,
@@ -305,11 +313,12 @@ class _Supervisor(threading.Thread):
             "files": {name: os.path.abspath(file) for name, file in files.items() if file},
         }
 
-    def _take(self, message: dict[str, Any]) -> None:
-        if "failure" in message:
-            self._fail(message["failure"])
-        elif "ready" not in message:
-            self._spooled(_log, message)
+    def _take(self, line: str) -> None:
+        message = object_in(line)
+        if "msg" in message or not message.keys() & {"failure", "ready"}:
+            self._spooled(_log, as_record(line))
+        elif "failure" in message:
+            self._fail(str(message["failure"]))
         elif message["ready"]:
             self._ready()
         else:
@@ -321,7 +330,7 @@ class _Supervisor(threading.Thread):
     def _start_server(self) -> None:
         """Starts the server process and uses it, unless another process has locked the data directory."""
         directory = self._config.data_dir
-        os.makedirs(directory, 0o700, exist_ok=True)
+        _make_folders(directory)
         with _held(socket.socket(socket.AF_UNIX)) as connection:
             with _held(io.FileIO(os.open(f"{directory}/LOCK", os.O_RDWR | os.O_CREAT, 0o600), "r+")) as lock:
                 try:
@@ -341,6 +350,7 @@ class _Supervisor(threading.Thread):
                     with suppress(FileNotFoundError):
                         os.unlink(address)  # of an earlier server
                     listener.bind(address)
+                    os.chmod(address, 0o600)  # before it accepts connections
                     listener.listen(socket.SOMAXCONN)
                     connection.connect(address)  # now, because a server without workers ends
                     self._run_process(lock.fileno(), listener.fileno())
@@ -361,29 +371,29 @@ class _Supervisor(threading.Thread):
         return True
 
     def _run_process(self, lock: int, listener: int) -> None:
-        from multiprocessing.spawn import get_executable  # a program that contains Python may have set it
-
         order = {"introduction": self._introduction(), "linger_s": self._linger_s}
         path = os.pathsep.join(each or os.getcwd() for each in sys.path)
         environment = {name: value for name, value in os.environ.items() if name not in OF_SYSTEMD}
-        command = [
-            os.fsdecode(get_executable() or "python"),
-            "-m",
-            "paxos_rsm.server.shared_process",
-            self._config.name,
-        ]
+        environment |= {"PYTHONPATH": path, "PYTHONSAFEPATH": "1"}
+        if interpreter.runs_modules_itself():
+            # The server needs its own unpacked files, because it may outlive this process.
+            environment["PYINSTALLER_RESET_ENVIRONMENT"] = "1"
+        command = [*interpreter.module_command("paxos_rsm.server.shared_process"), self._config.name]
         output_path = f"{self._config.data_dir}/{OUTPUT_NAME}"
         is_long = os.path.exists(output_path) and os.path.getsize(output_path) > OUTPUT_BYTES_MAX
         ours, theirs = socket.socketpair()
         with ours:
-            with theirs, open(output_path, "wb" if is_long else "ab") as output:
+            with theirs, open(output_path, "wb" if is_long else "ab", opener=system.open_private) as output:
+                if os.path.isfile(output_path):
+                    with suppress(PermissionError):
+                        os.fchmod(output.fileno(), 0o600)  # earlier releases left it to the umask
                 try:
                     process = subprocess.Popen(
                         command,
                         stdin=theirs.fileno(),
                         stdout=output,
                         stderr=output,
-                        env={**environment, "PYTHONPATH": path, "PYTHONSAFEPATH": "1"},
+                        env=environment,
                         start_new_session=True,
                     )
                 except OSError as error:
@@ -393,11 +403,21 @@ class _Supervisor(threading.Thread):
                 socket.send_fds(ours, [b" "], [lock, listener])
                 ours.sendall(json.dumps(order).encode())
                 ours.shutdown(socket.SHUT_WR)
+            if interpreter.runs_modules_itself():  # this process does not fork: it is the server
+                threading.Thread(target=process.wait, name="paxos_rsm server's end", daemon=True).start()
+                return
             process.wait()
         if process.returncode:
             self._fail(
                 f"{' '.join(command)} ended with status {process.returncode}; {output_path} says why. {REMEDY}"
             )
+
+
+def _make_folders(path: str) -> None:
+    """Like ``os.makedirs``, which would leave the permissions of new parents to the umask."""
+    if not os.path.exists(parent := os.path.dirname(path)):
+        _make_folders(parent)
+    os.makedirs(path, 0o700, exist_ok=True)
 
 
 def _modules_of(config: ServerConfig) -> list[str]:
@@ -409,9 +429,10 @@ def _modules_of(config: ServerConfig) -> list[str]:
 def _log(fields: Mapping[str, Any]) -> None:
     """Logs a message of the server in this process."""
     more = {name: value for name, value in fields.items() if name not in ("time", "level", "logger", "msg")}
-    text = " ".join([fields["msg"], *(f"{name}={value}" for name, value in more.items())])
+    text = f"{printable(fields['msg'])} {fields_text(more)}".rstrip()
     logger = logging.getLogger(f"{paxos_rsm.__name__}.{fields['logger']}")
-    logger.log(getattr(logging, fields["level"].upper()), "%s", text, extra=more)
+    level = logging.getLevelNamesMapping().get(fields["level"].upper(), logging.ERROR)
+    logger.log(level, "%s", text, extra={name: more[name] for name in more.keys() - STANDARD})
 
 
 # ---- forks and the end of the process ------------------------------------------------------------------------

@@ -246,3 +246,8 @@ def _set_time_slice() -> None:
     # struct sched_attr: size, policy, flags, nice, priority, runtime, deadline, period
     attributes = struct.pack("IIQiIQQQ", 48, os.SCHED_OTHER, 0, priority, 0, TIME_SLICE_NS, 0, 0)
     _libc().syscall(number, 0, attributes, 0)
+
+
+def open_private(path: str | os.PathLike[str], flags: int) -> int:
+    """An ``opener`` for :func:`open`. Only the owner can use a file that it creates, whatever the umask."""
+    return os.open(path, flags, 0o600)

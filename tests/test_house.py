@@ -14,6 +14,8 @@ PACKAGE = "paxos_rsm"
 # Modules without a test file, each with the reason. This list should stay short.
 WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/grpcio.py": "tests/integration/test_stubs_example.py uses it",
+    "paxos_rsm/_pyinstaller/hook-paxos_rsm.py": "only PyInstaller can run it",
+    "paxos_rsm/_pyinstaller/rthooks/run_paxos_rsm.py": "tests/unit/test_interpreter.py runs it",
     "paxos_rsm/_version.py": "one constant",
     "paxos_rsm/paxos/messages.py": "dataclasses only; their codec has tests/unit/codec/test_messages.py",
     "paxos_rsm/paxos/ready.py": "dataclasses only",

@@ -9,7 +9,6 @@ import itertools
 import json
 import math
 import secrets
-import sys
 from asyncio.subprocess import PIPE, Process
 from bisect import bisect_left
 from collections import Counter
@@ -25,8 +24,8 @@ from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, BadConnection, Failure
 from paxos_rsm.cli.load import Job
 from paxos_rsm.cli.options import DURATION, Settings, WholeRange, option, subcommand
 from paxos_rsm.cli.output import print_table
+from paxos_rsm.interpreter import module_command
 
-LOAD_COMMAND = (sys.executable, "-m", "paxos_rsm.cli.load")
 LINE_BYTES_MAX = 64 * 1024 * 1024
 """Maximum length of a line from a load process. The last one has all its latencies."""
 GRACE_S = 10.0
@@ -84,7 +83,7 @@ class _Load:
     @classmethod
     async def start(cls, job: Job) -> "_Load":
         process = await asyncio.create_subprocess_exec(
-            *LOAD_COMMAND,
+            *module_command("paxos_rsm.cli.load"),
             stdin=PIPE,
             stdout=PIPE,
             limit=LINE_BYTES_MAX,

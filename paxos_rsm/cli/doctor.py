@@ -18,6 +18,7 @@ from paxos_rsm.cli.files import InputPath, OutputPath
 from paxos_rsm.cli.options import Settings, UserPath, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.service_endpoints import has_endpoints, use_service
+from paxos_rsm.printable import printable
 
 if TYPE_CHECKING:
     from paxos_rsm._proto import admin_pb2 as pb
@@ -184,7 +185,7 @@ def _show(
         print_table(("severity", "problem", "what to do"), cells)
     else:
         for each in problems:
-            click.echo(f"{_severity(each)}: {each.text}.\n  {each.remedy}.")
+            click.echo(f"{_severity(each)}: {printable(each.text)}.\n  {printable(each.remedy)}.")
         if sound:
             click.echo(f"No problem was found in {', '.join(sound)}.")
     if settings.write_out not in ("json", "fields"):

@@ -5,6 +5,7 @@ import re
 import click
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.printable import printable
 
 EXIT_ERROR = 1
 EXIT_BAD_CONNECTION = 2
@@ -52,7 +53,7 @@ def describe(error: BaseException) -> str:
         message += "; the cluster has access control, so give --user or a certificate"
     elif message.startswith("No usable temporary directory"):
         message += "; set TMPDIR to a directory that can be written"
-    return " ".join(message.split())
+    return printable(" ".join(message.split()))
 
 
 def exit_code_of(error: BaseException) -> int:
@@ -76,4 +77,4 @@ def plain_reason(error: str) -> str:
         return "a port for peers, not for clients"
     if error.startswith("UNIMPLEMENTED"):
         return "not a paxos_rsm server"
-    return " ".join(error.split())
+    return printable(" ".join(error.split()))

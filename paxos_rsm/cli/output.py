@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from paxos_rsm.printable import printable
+
 if TYPE_CHECKING:
     from rich.console import Console
     from rich.table import Table
@@ -31,7 +33,7 @@ class Style:
 def text_of(data: bytes, length_max: int = 80) -> str:
     """Returns ``data`` as text to read: escapes other bytes and truncates it to ``length_max``."""
     text = data.decode("utf-8", "backslashreplace")
-    shown = "".join(char if char.isprintable() else ascii(char)[1:-1] for char in text[: length_max + 1])
+    shown = printable(text[: length_max + 1])
     return shown if len(shown) <= length_max else shown[: length_max - 1] + "…"
 
 
@@ -44,7 +46,8 @@ def print_json(value: Any) -> None:
     import json  # most commands print none
 
     is_utf8 = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"
-    click.echo(json.dumps(value, ensure_ascii=not is_utf8))
+    text = json.dumps(value, ensure_ascii=not is_utf8)
+    click.echo(text if text.isprintable() else json.dumps(value))  # Unicode has terminal codes, too
 
 
 def print_lines(lines: Iterable[bytes]) -> None:
@@ -93,7 +96,7 @@ def fitting_table(
             )
         for row in rows:
             cells = [row[at] for at in shown]
-            table.add_row(*(cell if isinstance(cell, Text) else Text(cell) for cell in cells))
+            table.add_row(*(cell if isinstance(cell, Text) else Text(printable(cell)) for cell in cells))
         return table
 
     for count in range(len(optional) + 1):

@@ -17,6 +17,7 @@ from contextlib import suppress
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any, BinaryIO
+from urllib.parse import quote
 
 from google.protobuf.json_format import MessageToDict
 from google.protobuf.message import Message
@@ -46,14 +47,20 @@ PACKAGES = (
 LOG_BYTES_MAX = 32 * 2**20
 """Maximum bytes of each log file, counted from its end."""
 
-SECRET_FIELDS = re.compile(
-    rb'((?<!\w)(?:NAMES)=|"(?:NAMES)": ?)("(?:[^"\\\n]|\\.)*"|[^\s,}"]*)'.replace(
-        b"NAMES", b"key|range_end|value|password|token|authorization"
+SECRETS = re.compile(
+    rb"""
+    BEGINNING .*? (?:-----END[ ][A-Z ]*-----|\Z)
+    | ( (?<!\w)(?:NAMES)= | \\?"(?:NAMES)\\?":[ ]? ) (?!BEGINNING)
+      (?: "(?:[^"\\\n]|\\[^\n])*"?                              # quoted
+        | \\"(?:\\\\\\?[^\n]|\\[^"\\\n]|[^"\\\n])*(?:\\")?      # quoted, in a string of an application's JSON
+        | (?<==)[^\s"]*
+        | [^\s,}"]* )
+    """.replace(b"NAMES", b"key|range_end|value|password|token|authorization").replace(
+        b"BEGINNING", b"-----BEGIN[ ][A-Z ]*PRIVATE[ ]KEY-----"
     ),
-    re.IGNORECASE,
+    re.IGNORECASE | re.DOTALL | re.VERBOSE,
 )
-"""Fields to remove, in both formats of the server's log. Lines about slow requests have keys."""
-PRIVATE_KEYS = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|\Z)", re.DOTALL)
+"""Private keys, and fields to remove in both formats of the server's log. Lines about slow requests have keys."""
 LEFT_OUT = b'"(left out)"'
 
 
@@ -91,18 +98,19 @@ def of_logs(files: Iterable[Path]) -> dict[str, bytes]:
 
 
 def _end_of(log: BinaryIO) -> bytes:
+    """Returns the last whole lines, because the rest of a line may begin within a key."""
+    wanted = LOG_BYTES_MAX + 1  # one more shows whether the log is longer
     if log.seekable():
-        log.seek(max(log.tell(), os.fstat(log.fileno()).st_size - LOG_BYTES_MAX))
-        return log.read(LOG_BYTES_MAX)
+        log.seek(max(log.tell(), os.fstat(log.fileno()).st_size - wanted))
     end = b""
     while more := log.read(LOG_BYTES_MAX):
-        end = (end + more)[-LOG_BYTES_MAX:]
-    return end
+        end = (end + more)[-wanted:]
+    return end[max(end.find(b"\n"), 0) + 1 :] if len(end) == wanted else end
 
 
 def without_secrets(log: bytes) -> bytes:
     """Replaces keys, values, passwords, tokens and private keys in lines of a log."""
-    return SECRET_FIELDS.sub(rb"\1" + LEFT_OUT, PRIVATE_KEYS.sub(LEFT_OUT, log))
+    return SECRETS.sub(rb"\1" + LEFT_OUT, log)
 
 
 def write_bundle(path: Path, files: Mapping[str, bytes]) -> None:
@@ -125,7 +133,7 @@ def _by_name(overview: pb.OverviewResponse, given: Sequence[str]) -> dict[str, s
     members = {member.member_id: member for server in overview.servers for member in server.status.members}
     usable = endpoints_of_members({key: member.client_urls for key, member in members.items()}, given)
     found: dict[str, str] = {
-        members[key].name: own[0] for key, own in usable.items() if own and key in running
+        quote(members[key].name, safe=""): own[0] for key, own in usable.items() if own and key in running
     }
     return found or {address_of(each): each for each in given}
 

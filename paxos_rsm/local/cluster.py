@@ -34,6 +34,7 @@ from paxos_rsm._proto import admin_pb2
 from paxos_rsm.certificates import AUTHORITY, issue, make_authority
 from paxos_rsm.client.calls import ask_each
 from paxos_rsm.client.endpoints import Endpoint
+from paxos_rsm.interpreter import module_command
 from paxos_rsm.local.disks import SmallDisk
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.local.fork_server import CAN_FORK, ForkedProcess, fork_process
@@ -41,6 +42,7 @@ from paxos_rsm.local.links import CLIENTS, Links
 from paxos_rsm.local.ports import PortHolder, port_is_free
 from paxos_rsm.local.shim import ServerFaults, preload_library
 from paxos_rsm.process import reserve_standard_descriptors
+from paxos_rsm.system import open_private
 from paxos_rsm.tls import Tls
 from paxos_rsm.wire.codes import RpcError
 
@@ -164,7 +166,7 @@ class LocalServer:
         if self._disk is not None:
             self._disk.mount()
         self.log_path.parent.mkdir(parents=True, exist_ok=True)
-        with self.log_path.open("ab") as log:
+        with open(self.log_path, "ab", opener=open_private) as log:
             if self._command is None:
                 arguments = [*SERVER_ARGUMENTS, *self.flags]
                 self._process = fork_process(arguments, self.environment, log.fileno())
@@ -322,7 +324,7 @@ def _ask(
 
 def server_command() -> list[str]:
     """Returns the command that starts a server with this interpreter and package, regardless of PATH."""
-    return [sys.executable, "-m", "paxos_rsm.cli", *SERVER_ARGUMENTS]
+    return [*module_command("paxos_rsm.cli.__main__"), *SERVER_ARGUMENTS]
 
 
 def _name_of(machine: type | str) -> str:

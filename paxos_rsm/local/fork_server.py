@@ -26,6 +26,8 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import IO
 
+from paxos_rsm.interpreter import module_command
+
 CAN_FORK = sys.platform == "linux"
 """Only on Linux: system libraries of other systems may not work after a fork."""
 
@@ -83,12 +85,13 @@ class ForkedProcess:
 
 class _ForkServer:
     def __init__(self, environment: Mapping[str, str]) -> None:
+        command = module_command("paxos_rsm.cli.forked_server")
         self.owner = os.getpid()
         self._lock = threading.Lock()
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(
-                [sys.executable, "-m", "paxos_rsm.cli.forked_server", str(theirs.fileno())],
+                [*command, str(theirs.fileno())],
                 stdin=subprocess.DEVNULL,
                 env=dict(environment),
                 pass_fds=[theirs.fileno()],

@@ -24,13 +24,12 @@ Calls are thread-safe. They take effect on all their links at once, and return w
 import contextlib
 import json
 import subprocess
-import sys
 import threading
 from collections.abc import Collection, Iterable, Mapping
 from itertools import combinations, permutations
-from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
+from paxos_rsm.interpreter import module_command, python, runs_modules_itself
 from paxos_rsm.local import proxy
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.local.ports import PortHolder
@@ -58,7 +57,7 @@ class _Proxy:
         self._lock = threading.Lock()
         # Run by its path, without its folder on sys.path: it needs nothing of the package.
         self.process = subprocess.Popen(
-            [sys.executable, "-P", str(Path(proxy.__file__))],
+            module_command(proxy.__name__) if runs_modules_itself() else [python(), "-P", proxy.__file__],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             start_new_session=True,  # Ctrl-C must reach only the program that runs the cluster

@@ -32,6 +32,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError, PaxosRsmError, ResourceExhausted
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.printable import printable
 from paxos_rsm.process import on_sigterm, open_standard_streams, reserve_standard_descriptors
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server import admin_service, health, session_service
@@ -584,7 +585,7 @@ def _say_error(error: BaseException, name: str) -> None:
         text = (
             f"a bug in paxos_rsm stopped this server: {type(error).__name__}: {text}; see the log for details"
         )
-    sys.stderr.write(f"Error: {text}\n")
+    sys.stderr.write(f"Error: {printable(text)}\n")
 
 
 def tune_process() -> None:

@@ -34,8 +34,6 @@ BATCH_MAX = 1_000
 CLOSE_S = 3.0
 """Seconds that a stopping server waits for the remaining lines."""
 
-FILE_MODE = 0o600
-
 ACTIONS: Mapping[type, str] = {
     kv.Range: "get",
     kv.Put: "put",
@@ -77,7 +75,7 @@ class AuditLog:
         self._told = 0
         """Number of missing lines that the file already reports."""
         try:
-            self._file = AppendedFile(self._path, FILE_MODE)
+            self._file = AppendedFile(self._path)
         except OSError as error:
             raise ConfigError(f"--audit-log: cannot write {self._path}: {error.strerror}") from None
         self._thread = Thread(target=self._run, name="audit log", daemon=True)

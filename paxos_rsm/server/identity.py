@@ -221,7 +221,9 @@ class Identities:
             return None
         if caller is None or not caller.revision:
             return USER_EMPTY
-        return self._machine.access.may_administer(caller) if is_root else None
+        if caller.user not in self.access.users:  # the name in a certificate
+            return USER_NOT_FOUND
+        return self.access.may_administer(caller) if is_root else None
 
     def session_refusal(self, login: Login) -> KvError | None:
         """Returns the error that refuses a session, which only users may have. Access control must be enabled."""

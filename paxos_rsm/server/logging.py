@@ -16,7 +16,7 @@ import asyncio
 import json
 import logging
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime
 from functools import partial
@@ -139,7 +139,7 @@ class Formatter(logging.Formatter):
         fields = dict(self._fields(record))
         if self._as_json:
             return json.dumps(fields, default=str)
-        return " ".join(f"{key}={_quoted(str(value))}" for key, value in fields.items())
+        return fields_text(fields)
 
     def _fields(self, record: logging.LogRecord) -> Iterator[tuple[str, Any]]:
         stamp = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
@@ -150,6 +150,11 @@ class Formatter(logging.Formatter):
         yield from ((key, value) for key, value in vars(record).items() if key not in STANDARD)
         if record.exc_info:
             yield "traceback", self.formatException(record.exc_info)
+
+
+def fields_text(fields: Mapping[str, Any]) -> str:
+    """Returns ``key=value`` for each field, in one line that can be printed."""
+    return " ".join(f"{_quoted(key)}={_quoted(str(value))}" for key, value in fields.items())
 
 
 def _quoted(text: str) -> str:

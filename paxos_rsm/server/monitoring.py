@@ -85,13 +85,18 @@ class Monitoring:
         for path, file in page_files().items():
             self._pages[path] = partial(_send, file)
 
+    def pages(
+        self, authorization: str = "", certificate: Any = None
+    ) -> dict[str, Callable[[Query], Awaitable[Response]]]:
+        """Returns all pages for one client, by path."""
+        return {"/overview": lambda _: self._overview(authorization, certificate), **self._pages}
+
     async def answer(
         self, method: str, path: str, query: str = "", authorization: str = "", certificate: Any = None
     ) -> Response:
         if method == "OPTIONS":
             return Response(HTTPStatus.OK, headers={"Allow": "GET, HEAD, OPTIONS"})  # HAProxy's default check
-        pages = {"/overview": lambda _: self._overview(authorization, certificate), **self._pages}
-        respond = pages.get(path)
+        respond = self.pages(authorization, certificate).get(path)
         if respond is None:
             return Response(
                 HTTPStatus.NOT_FOUND,

@@ -9,6 +9,7 @@ import os
 from typing import TYPE_CHECKING
 
 from paxos_rsm.addresses import is_loopback
+from paxos_rsm.system import open_private
 
 if TYPE_CHECKING:  # workers import this module, too
     from paxos_rsm.paxos.membership import Configuration
@@ -50,6 +51,6 @@ async def record_others(replica: "ReplicaLoop", directory: "DataDirectory") -> N
 
 
 def _replace_text(path: str, text: str) -> None:
-    with open(f"{path}.new", "w", encoding="utf-8") as file:
+    with open(f"{path}.new", "w", encoding="utf-8", opener=open_private) as file:
         file.write(text)
     os.replace(f"{path}.new", path)

@@ -18,6 +18,7 @@ from weakref import WeakSet
 from paxos_rsm import system
 from paxos_rsm.special_files import STDOUT, descriptor_of
 from paxos_rsm.spool import Spool
+from paxos_rsm.system import open_private
 
 REST_S = 1.0
 """Seconds that a process waits at its end until all queued lines are written."""
@@ -31,9 +32,9 @@ Notice = Callable[[int], str]
 class AppendedFile:
     """A file that grows at its end. If it is moved away, the next write creates a new one. ``-`` is stdout."""
 
-    def __init__(self, path: Path, mode: int = 0o666) -> None:
+    def __init__(self, path: Path) -> None:
         """Raises OSError if the file cannot be written."""
-        self._path, self._mode = path, mode
+        self._path = path
         self._descriptor: int | None = None
         self._inherited = descriptor_of(STDOUT if str(path) == "-" else path)
         if self._inherited is not None:
@@ -50,7 +51,7 @@ class AppendedFile:
             return
         if self._descriptor is None or self._has_moved(self._descriptor):
             self.close()
-            self._descriptor = os.open(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, self._mode)
+            self._descriptor = open_private(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
         _write_all(self._descriptor, data)
 
     def close(self) -> None:

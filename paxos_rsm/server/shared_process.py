@@ -26,12 +26,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from typing import Any
 
+from paxos_rsm.interpreter import is_frozen
+from paxos_rsm.printable import printable
 from paxos_rsm.settings import OPTIONS, ServerConfig, Tuning
 from paxos_rsm.storage.files import Lock, RealFiles, held_lock
 
 SOCKET_NAME = "workers"
 UNSENT_BYTES_MAX = 1 << 20
 """Maximum bytes of the log that wait for a worker to read. Further lines go to the next worker."""
+INTRODUCTION_BYTES_MAX = 1 << 20
+"""Maximum length of a worker's line."""
 
 Settings = dict[str, Any]
 
@@ -47,6 +51,32 @@ def config_of(settings: Settings) -> ServerConfig:
         name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()
     }
     return ServerConfig(**{**values, "tuning": Tuning(**settings["tuning"])})
+
+
+def object_in(line: str | bytes) -> dict[str, Any]:
+    """Returns the JSON object in a line, or an empty one for any other line."""
+    try:
+        found = json.loads(line)
+    except (ValueError, RecursionError):
+        return {}
+    return found if isinstance(found, dict) else {}
+
+
+def as_record(line: str) -> dict[str, Any]:
+    """Returns the fields of a line of the log. Any other line becomes the message of an error."""
+    fields = object_in(line)
+    return fields if _is_record(fields) else {"level": "error", "logger": "server", "msg": line}
+
+
+def _is_record(fields: Mapping[str, Any]) -> bool:
+    return all(isinstance(fields.get(name), str) for name in ("level", "logger", "msg"))
+
+
+def _is_introduction(fields: Mapping[str, Any]) -> bool:
+    match fields:
+        case {"pid": int(), "since": int() | float(), "config": {"tuning": dict()}, "files": dict()}:
+            return True
+    return False
 
 
 class Worker:
@@ -117,14 +147,14 @@ class Workers(threading.Thread):
         """
         *lines, self._line = (self._line + text).split("\n")
         for line in lines:
-            if line.startswith("{") and self._send_to_one(line):
-                continue
             if line.startswith("Error: "):
                 self._tell({"failure": line.removeprefix("Error: ")})
-            elif not line.startswith("{"):
-                self._send_to_one(json.dumps({"level": "error", "logger": "server", "msg": line}))
+            elif not _is_record(object_in(line)):
+                self._send_to_one(json.dumps(as_record(line)))
+            elif self._send_to_one(line):
+                continue
             if sys.__stderr__ is not None:
-                print(line, file=sys.__stderr__, flush=True)
+                print(printable(line), file=sys.__stderr__, flush=True)
 
     def _send_to_one(self, line: str) -> bool:
         with self._lock:
@@ -172,16 +202,17 @@ class Workers(threading.Thread):
         return connection
 
     def _read(self, worker: Worker) -> bool:
-        """Reads what a worker has sent. Returns whether it still lives."""
+        """Reads what a worker has sent. Returns False if it has ended, or has sent anything but an introduction."""
         try:
             data = worker.connection.recv(1 << 16)
-            worker.received += data
-            if worker.received.endswith(b"\n"):
-                self._introduce(worker, json.loads(worker.received))
-                worker.received = b""
-        except (OSError, ValueError):
+        except OSError:
             return False
-        return bool(data)
+        *lines, worker.received = (worker.received + data).split(b"\n")
+        for introduction in map(object_in, lines):
+            if not _is_introduction(introduction):
+                return False
+            self._introduce(worker, introduction)
+        return bool(data) and len(worker.received) <= INTRODUCTION_BYTES_MAX
 
     def _introduce(self, worker: Worker, introduction: Mapping[str, Any]) -> None:
         worker.pid, worker.since = introduction["pid"], introduction["since"]
@@ -215,8 +246,8 @@ class Workers(threading.Thread):
 
 def _sources() -> Iterator[tuple[str, tuple[int, ...]]]:
     """Yields the files of all loaded modules, with what changes when they are replaced."""
-    for module in list(sys.modules.values()):
-        file = getattr(module, "__file__", None)
+    modules = list(sys.modules.values())
+    for file in [sys.executable] if is_frozen() else [getattr(each, "__file__", None) for each in modules]:
         if file is not None:
             try:
                 found = os.stat(file)
@@ -244,7 +275,8 @@ def main() -> None:
         _, (lock, listener), _, _ = socket.recv_fds(starter, 1, 2)
         with starter.makefile("rb") as text:
             order = json.load(text)
-    if os.fork():
+    # A frozen application may delete its unpacked files when its first process ends.
+    if not is_frozen() and os.fork():
         os._exit(0)  # so that the server is not a child of a worker, which would have to wait for its end
     # The thread that started this process may have blocked signals.
     signal.pthread_sigmask(signal.SIG_SETMASK, [])

@@ -110,6 +110,8 @@ def _self_signed(config: ServerConfig, name: str, hosts: Iterable[str]) -> tuple
     from paxos_rsm.certificates import make_self_signed  # needs an extra package
 
     directory = config.directory / AUTO_DIRECTORY / name
+    for folder in (config.directory, directory.parent, directory):
+        folder.mkdir(0o700, parents=True, exist_ok=True)
     make_self_signed(directory, sorted(set(hosts)), config.self_signed_cert_validity * DAYS_A_YEAR)
     return str(directory / "cert.pem"), str(directory / "key.pem")
 

@@ -10,6 +10,7 @@ from dataclasses import field
 from functools import partial
 from typing import Any
 
+from paxos_rsm.interpreter import python
 from paxos_rsm.sim.branches import BranchCounter
 from paxos_rsm.sim.coverage import MODULES, unreached
 from paxos_rsm.sim.failure import Failure
@@ -101,6 +102,7 @@ def play_campaign(
     )
     play = partial(play_stretch, counts_branches=counts_branches)
     context = multiprocessing.get_context("spawn")
+    context.set_executable(python())
     with ProcessPoolExecutor(jobs, mp_context=context) as pool:
         running: set[Future[Campaign]] = set()
         while True:

@@ -22,6 +22,7 @@ from hashlib import blake2b
 from typing import IO, Any
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.interpreter import python
 from paxos_rsm.machines.base import Position
 from paxos_rsm.server.machine_loading import as_machine
 from paxos_rsm.testing.another_day import OFFSET_S, another_day
@@ -184,7 +185,7 @@ def _started(process: Process) -> Iterator[tuple[subprocess.Popen[str], IO[str]]
     """Yields a new process and the file with its error messages."""
     with tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as errors:
         started = subprocess.Popen(
-            [sys.executable, "-c", f"from {__name__} import main; main({process.clock_offset_s})"],
+            [python(), "-c", f"from {__name__} import main; main({process.clock_offset_s})"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=errors,

@@ -10,6 +10,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from paxos_rsm.printable import printable
 from paxos_rsm.structs import mutable
 
 SUBJECTS_MAX = 1_024
@@ -51,6 +52,6 @@ class RepeatLog:
         if said.changes > CHANGES_A_MINUTE_MAX:
             return
         said.text, said.at = whole, now
-        self._logger.log(level, "%s", text, extra=fields)
+        self._logger.log(level, "%s", printable(text), extra=fields)
         if said.changes == CHANGES_A_MINUTE_MAX:
             self._logger.warning("this message keeps changing; it is not logged again for a minute")

@@ -12,20 +12,38 @@ from contextlib import contextmanager, suppress
 
 ADDRESS_BYTES_MAX = 100
 """Maximum length of a socket's path. Linux has room for 107 bytes, macOS for 103."""
+TEMPORARY_BYTES_MAX = 50
+"""Maximum length of a folder for temporary files that leaves room for a link and a socket's name."""
+OPEN_FILES = "/proc/self/fd"
 
 
 @contextmanager
 def short_path(path: str) -> Iterator[str]:
-    """Provides the address of a socket. A long path does not fit, but one in /proc does. Raises OSError."""
+    """Provides the address of a socket. A long path does not fit, so a link stands for its folder. Raises OSError."""
     directory, name = os.path.split(path)
-    if len(os.fsencode(path)) <= ADDRESS_BYTES_MAX or not directory or not hasattr(os, "O_PATH"):
+    if len(os.fsencode(path)) <= ADDRESS_BYTES_MAX or not directory:
         yield path
         return
-    folder = os.open(directory, os.O_PATH)
-    try:
-        yield min(path, f"/proc/self/fd/{folder}/{name}", key=len)
-    finally:
-        os.close(folder)
+    with _link_to(directory) as link:
+        yield min(path, f"{link}/{name}", key=lambda each: len(os.fsencode(each)))
+
+
+@contextmanager
+def _link_to(directory: str) -> Iterator[str]:
+    """Provides a short link to a folder. Linux has one for each open file, even if no file system can be written."""
+    if hasattr(os, "O_PATH") and os.path.isdir(OPEN_FILES):
+        folder = os.open(directory, os.O_PATH)
+        try:
+            yield f"{OPEN_FILES}/{folder}"
+        finally:
+            os.close(folder)
+        return
+    import tempfile  # few programs need it
+
+    is_short = len(os.fsencode(tempfile.gettempdir())) <= TEMPORARY_BYTES_MAX
+    with tempfile.TemporaryDirectory(dir=None if is_short else "/tmp") as private:
+        os.symlink(os.path.abspath(directory), f"{private}/d")
+        yield f"{private}/d"
 
 
 class SocketFile(socket.socket):

@@ -54,9 +54,8 @@ NOT_FROM_OUTSIDE = {
     "server.machine_code:MachineCode.check": "reads its own file, which has a checksum",
     "server.machine_code:accept_new_code": "reads the same file",
     "server.reflection:_v1alpha_pool": "reads our own descriptors",
-    "server.shared_process:Workers._read": "reads what a process of the same user wrote",
+    "server.shared_process:object_in": "reads what a process of the same user wrote",
     "server.shared_process:settings_of": "reads what it has just written",
-    "shared_server:_Supervisor._follow": "reads what the server wrote that this application has started",
     "server.slow_requests:SlowRequests.frame": "reads a frame that the session service has checked",
     "storage.restore:restore_directory": "checks the backup that it has just written",
 }

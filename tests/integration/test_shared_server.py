@@ -245,8 +245,11 @@ def test_a_server_process_that_ends_at_once_is_an_error(application, executable,
 
 def test_the_application_logs_what_the_server_says(application):
     worker = application.start()
+    worker.ask("os.umask(0)")
     worker.ask("total()")
     assert "paxos_rsm.server.app: serving member=default" in worker.log()
+    made = [application.data, *application.data.rglob("*")]
+    assert [each for each in made if each.suffix != ".new" and each.stat().st_mode & 0o077] == []
     worker.leave()
     application.wait_for_end()
     assert '"msg": "stopped"' in (application.data / "stderr").read_text()

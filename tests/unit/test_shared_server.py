@@ -1,5 +1,6 @@
 """What a SharedServer says before any process is started. ``integration/test_shared_server.py`` has the rest."""
 
+import json
 import threading
 
 import pytest
@@ -53,8 +54,26 @@ def test_a_blocked_log_of_the_application_does_not_hide_that_the_server_is_ready
     free = threading.Event()
     monkeypatch.setattr("paxos_rsm.shared_server._log", lambda _: free.wait())
     supervisor = _Supervisor(ServerConfig(data_dir=str(tmp_path)), 0, 0)
-    supervisor._take({"level": "info", "logger": "server", "msg": "serving clients"})
-    supervisor._take({"ready": True})
+    supervisor._take(json.dumps({"level": "info", "logger": "server", "msg": "serving clients"}))
+    supervisor._take(json.dumps({"ready": True}))
     assert supervisor.settled.is_set()
     free.set()
     supervisor._spool.close()
+
+
+def test_a_key_stays_in_its_line_of_the_applications_log(caplog):
+    supervisor = _Supervisor(ServerConfig(), 0, 0)
+    record = {
+        "level": "warning",
+        "logger": "server",
+        "msg": "slow\nrequest",
+        "key": "a b\n\x1b[2J",
+        "name": 1,
+    }
+    for line in (json.dumps(record), "[]", "{\x1b"):
+        supervisor._take(line)
+    logged = threading.Event()
+    supervisor._spooled(logged.set)
+    logged.wait()
+    supervisor._spool.close()
+    assert caplog.messages == [r'slow\nrequest key="a b\n\u001b[2J" name=1', "[]", r"{\x1b"]

@@ -108,6 +108,7 @@ class KeepAlives:
             try:
                 caller = identities.caller(each.stream.call)
                 refusal = identities.command_refusal(caller, LeaseKeepAlive(each.lease))
+                refusal = refusal or identities.refusal(caller)
                 if refusal is not None:
                     raise status_of(refusal)
             except Exception as error:

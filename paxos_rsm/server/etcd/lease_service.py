@@ -57,6 +57,7 @@ class LeaseService:
         """Renews a lease by a command in the log."""
         loop = asyncio.get_running_loop()
         came_at = loop.time()
+        self._calls.refuse(self._calls.identities.refusal(await self._calls.caller(call)))
         response = await self._change(kv_pb2.LeaseKeepAliveRequest(ID=lease), call)
         if response.TTL and loop.time() - came_at >= LATE_SHARE * response.TTL:
             await self._calls.read_index(call)

@@ -5,7 +5,7 @@ up with the others once. Only what a server reports about itself (:data:`REPORTS
 
 :func:`check_call` checks this, and USER and ROOT, before a method runs. Methods without a task do so themselves. As in
 etcd, only logging in and asking whether that is necessary need no user. A test compares the table with the descriptors
-of all services.
+of all services, and another one calls every method to make the table in ``docs/SECURITY.md``.
 """
 
 from collections.abc import Callable, Mapping
@@ -44,9 +44,11 @@ def _status(request: bytes) -> Need:
 RIGHTS: Mapping[str, Mapping[str, Need | Callable[[bytes], Need]]] = {
     "KV": dict.fromkeys(("Range", "RangeStream", "Put", "DeleteRange", "Txn", "Compact"), CHECKED),
     "Watch": {"Watch": CHECKED},
-    "Lease": dict.fromkeys(
-        ("LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases"), CHECKED
-    ),
+    "Lease": {
+        # The state machine checks the keys of a lease, but not whether the name in a certificate is a user's.
+        **dict.fromkeys(("LeaseGrant", "LeaseRevoke", "LeaseTimeToLive", "LeaseLeases"), USER),
+        "LeaseKeepAlive": CHECKED,
+    },
     "Lock": dict.fromkeys(("Lock", "Unlock"), CHECKED),
     "Election": dict.fromkeys(("Campaign", "Proclaim", "Leader", "Observe", "Resign"), CHECKED),
     "Cluster": {

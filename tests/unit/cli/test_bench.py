@@ -19,7 +19,7 @@ FAKE_LOAD = (sys.executable, str(Path(__file__).with_name("fake_load.py")))
 @pytest.fixture(autouse=True)
 def loads(monkeypatch):
     """Replaces the load processes by fakes that report fixed numbers."""
-    monkeypatch.setattr(bench, "LOAD_COMMAND", FAKE_LOAD)
+    monkeypatch.setattr(bench, "module_command", lambda _: FAKE_LOAD)
 
 
 def jobs(kind="write"):
@@ -110,7 +110,7 @@ def test_interrupted_it_leaves_no_process_behind(tmp_path, monkeypatch):
     pids, script = tmp_path / "pids", tmp_path / "load.py"
     noted = f"import os\nopen({str(pids)!r}, 'a').write(f'{{os.getpid()}}\\n')\n"
     script.write_text(noted + Path(FAKE_LOAD[1]).read_text())
-    monkeypatch.setattr(bench, "LOAD_COMMAND", (sys.executable, str(script)))
+    monkeypatch.setattr(bench, "module_command", lambda _: (sys.executable, str(script)))
 
     def interrupt():
         eventually(lambda: pids.exists() and len(pids.read_text().splitlines()) == 2, "processes")

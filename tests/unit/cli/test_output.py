@@ -2,6 +2,7 @@ import click
 from click.testing import CliRunner
 from rich.text import Text
 
+from paxos_rsm.cli import output
 from paxos_rsm.cli.output import print_json, print_lines, print_table, text_of
 
 
@@ -30,3 +31,11 @@ def test_a_piped_table_is_wide_and_takes_no_markup():
     output = output_of(print_table, ("key", "n"), rows, right=("n",))
     assert "[bold]k[/]" + "x" * 90 in output
     assert "\x1b" not in output
+
+
+def test_tables_and_json_have_no_terminal_codes(capsys):
+    output.print_table(["name"], [["a\x1b[2Jb"]])
+    output.print_json("a\x9bb")
+    printed = capsys.readouterr().out
+    assert r"a\x1b[2Jb" in printed
+    assert r'"a\u009bb"' in printed

@@ -32,7 +32,7 @@ def test_each_criterion_can_fail():
 def _fake_load(monkeypatch):
     """Replaces the load processes by fakes that report 100 operations a second, which took 1 to 100 ms."""
     fake = ROOT / "tests" / "unit" / "cli" / "fake_load.py"
-    monkeypatch.setattr(bench, "LOAD_COMMAND", (sys.executable, str(fake)))
+    monkeypatch.setattr(bench, "module_command", lambda _: (sys.executable, str(fake)))
 
 
 def test_a_load_that_is_not_borne_exits_1():

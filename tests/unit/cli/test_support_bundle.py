@@ -3,9 +3,12 @@
 import json
 import tarfile
 
+import pytest
+
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli import support_bundle
 from paxos_rsm.cli.support_bundle import of_cluster, of_logs, of_machine, without_secrets, write_bundle
+from paxos_rsm.server.logging import fields_text
 from tests.unit.cli.fake_servers import Member, serving
 
 
@@ -24,8 +27,8 @@ def test_what_is_left_out_of_logs():
 
 def test_of_a_long_log_the_end_is_kept(tmp_path, monkeypatch):
     monkeypatch.setattr(support_bundle, "LOG_BYTES_MAX", 4)
-    (tmp_path / "a.log").write_text("0123456789")
-    assert of_logs([tmp_path / "a.log"] * 2) == {"logs/1-a.log": b"6789", "logs/2-a.log": b"6789"}
+    (tmp_path / "a.log").write_text("0123\nab\n89")
+    assert of_logs([tmp_path / "a.log"] * 2) == {"logs/1-a.log": b"89", "logs/2-a.log": b"89"}
 
 
 def test_problems_and_versions():
@@ -60,3 +63,14 @@ def test_a_bundle_replaces_an_earlier_one(tmp_path):
     assert [each.name for each in tmp_path.iterdir()] == ["case.tar.gz"]
     with tarfile.open(tmp_path / "case.tar.gz") as archive:
         assert archive.extractfile("case/a/b.txt").read() == b"second"
+
+
+@pytest.mark.parametrize(
+    "key", ["Alice Smith", "a,Smith}", 'a"\\" Smith\\', "a\nSmith\x1b", "-----BEGIN PRIVATE KEY----- Smith"]
+)
+def test_no_part_of_a_key_is_left_in_any_form_of_the_log(key):
+    fields = {"key": key, "client": "kept"}
+    for line in (fields_text(fields), json.dumps(fields), json.dumps({"message": fields_text(fields)})):
+        left = without_secrets(line.encode())
+        assert b"Smith" not in left
+        assert b"kept" in left

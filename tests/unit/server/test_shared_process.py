@@ -5,6 +5,7 @@ import json
 import signal
 import socket
 import sys
+from contextlib import suppress
 
 import pytest
 
@@ -105,8 +106,9 @@ def test_its_log_goes_to_one_worker_and_its_failure_to_all(serve, monkeypatch):
     monkeypatch.setattr(sys, "__stderr__", io.StringIO())
     first, second = connect(11, 5.0, CONFIG), connect(12, 5.0, CONFIG)
     assert first.next() == second.next() == {"ready": False}
-    workers.write('{"msg": "hello"}\nError: no space left\n')
-    assert first.next() == {"msg": "hello"}
+    record = {"level": "info", "logger": "server", "msg": "hello"}
+    workers.write(f"{json.dumps(record)}\nError: no space left\n")
+    assert first.next() == record
     assert first.next() == second.next() == {"failure": "no space left"}
     assert sys.__stderr__.getvalue() == "Error: no space left\n"
     first.leave()
@@ -148,3 +150,33 @@ def test_workers_know_whether_somebody_else_has_stopped_the_server(serve, ended)
 def test_settings_survive_the_way_to_the_server():
     config = ServerConfig(name="web1", objects=("a=b:C",), cors=("*",), tuning=Tuning(tick_ms=5))
     assert config_of(settings_of(config)) == config
+
+
+def test_a_bad_line_ends_only_its_connection(serve, ended, tmp_path):
+    _, connect = serve
+    worker = connect(11, 5.0, CONFIG)
+    good = {"pid": 12, "since": 6.0, "config": OTHER, "files": {}}
+    wrong_types = [json.dumps({**good, name: "text"}).encode() for name in good]
+    for line in (b"{}", b"[]", b"null", b"\xff", b"", b"[" * 100_000, *wrong_types, b" " * (2 << 20)):
+        with socket.socket(socket.AF_UNIX) as stranger, suppress(ConnectionError):
+            stranger.connect(str(tmp_path / "workers"))
+            stranger.sendall(line + b"\n")
+            while stranger.recv(1024):
+                pass
+    later = connect(12, 5.0, CONFIG)
+    assert later.next() == {"ready": False}
+    assert ended == []
+    worker.leave()
+    later.leave()
+
+
+def test_what_a_state_machine_prints_is_only_text(serve, monkeypatch):
+    workers, connect = serve
+    monkeypatch.setattr(sys, "__stderr__", io.StringIO())
+    worker = connect(11, 5.0, CONFIG)
+    worker.next()
+    for line in ('{"failure": "forged"}', "{'a': 1}\x1b[2J"):
+        workers.write(f"{line}\n")
+        assert worker.next() == {"level": "error", "logger": "server", "msg": line}
+    assert "\x1b" not in sys.__stderr__.getvalue()
+    worker.leave()

@@ -13,6 +13,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.listening import client_server, require_free
 from paxos_rsm.tls import Tls
+from paxos_rsm.wire import unix_sockets
 from paxos_rsm.wire.bind import bind
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.tls_listener import PortTls
@@ -80,3 +81,15 @@ def test_the_umask_decides_who_may_connect():
             assert stat.S_IMODE(Path("s").stat().st_mode) == 0o770
     finally:
         os.umask(before)
+
+
+def test_a_long_path_works_without_proc(monkeypatch, tmp_path):
+    monkeypatch.setattr(unix_sockets, "OPEN_FILES", str(tmp_path / "missing"))
+    path = tmp_path / ("d" * 120) / "workers"
+    path.parent.mkdir()
+    with unix_sockets.SocketFile(str(path)) as listener, socket.socket(socket.AF_UNIX) as client:
+        listener.listen()
+        with unix_sockets.short_path(str(path)) as address:
+            client.connect(address)
+        assert path.is_socket()
+        assert not os.path.lexists(os.path.dirname(address))
