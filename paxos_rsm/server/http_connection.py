@@ -189,8 +189,9 @@ class HttpConnection(asyncio.Protocol):
 
     def connection_lost(self, _error: Exception | None) -> None:
         self._connections.discard(self)
-        if self.task is not None:
-            self.task.cancel()
+        task, self.task = self.task, None  # its exception refers to the body and to this connection
+        if task is not None:
+            task.cancel()
         for channel in self._channels.values():
             channel.abandon()
 

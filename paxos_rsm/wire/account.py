@@ -42,7 +42,7 @@ class _Place(NamedTuple):
     """The place of a holding in the line for room."""
 
     turn: int
-    """Bytes that each client will have got when this one is served (self-clocked fair queueing)."""
+    """Bytes that each client will have got when this one is served (fair queueing)."""
     number: int
     holding: "Holding"
     size_bytes: int
@@ -133,7 +133,9 @@ class Ledger:
         self.timer: asyncio.TimerHandle | None = None
         self._first_look = 0
         self._turn = 0
+        """Bytes that each waiting client has got on average."""
         self._last_turns: dict[str, int] = {}
+        """The turn of each client's latest item."""
         self._numbers = count()
         self._is_admitting = False
 
@@ -187,9 +189,12 @@ class Ledger:
     # ---- waiting for room ------------------------------------------------------------------------------------
 
     def fits(self, size_bytes: int) -> bool:
-        at_once_bytes, busy = self._at_once_bytes, self.busy
-        if at_once_bytes and busy and sum(each.size_bytes for each in busy) + size_bytes > at_once_bytes:
-            return False
+        if self._at_once_bytes is not None and self.busy:
+            busy_bytes = sum(each.size_bytes for each in self.busy)
+            # Each idle item lets one more begin, so that a row of slow clients is passed in few looks.
+            idle_bytes = self.large_bytes - busy_bytes - HOLDING_BYTES * len(self.busy)
+            if busy_bytes + size_bytes > self._at_once_bytes + idle_bytes:
+                return False
         return self._has_memory_for(size_bytes)
 
     def _has_memory_for(self, size_bytes: int) -> bool:
@@ -225,7 +230,7 @@ class Ledger:
         self._is_admitting = False
         if self.line and self.fits((place := self.line[0]).size_bytes):
             self._leave_line(place)
-            self._turn = max(self._turn, place.turn)
+            self._turn += place.size_bytes // max(1, len(self._last_turns))
             self.enter(place.holding, place.size_bytes, has_room=True)
             self._admit_soon()
             place.go_on()
