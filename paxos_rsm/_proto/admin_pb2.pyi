@@ -793,9 +793,16 @@ class BusyClient(_message.Message):
     WRITES_PER_S_FIELD_NUMBER: _builtins.int
     READS_PER_S_FIELD_NUMBER: _builtins.int
     WATCHES_FIELD_NUMBER: _builtins.int
+    REQUEST_BYTES_FIELD_NUMBER: _builtins.int
+    ANSWER_BYTES_FIELD_NUMBER: _builtins.int
+    EVENT_BYTES_FIELD_NUMBER: _builtins.int
     writes_per_s: _builtins.float
     reads_per_s: _builtins.float
     watches: _builtins.int
+    request_bytes: _builtins.int
+    """memory that the server holds for the client now, if it is one of those with most"""
+    answer_bytes: _builtins.int
+    event_bytes: _builtins.int
     @_builtins.property
     def client(self) -> Global___Client: ...
     def __init__(
@@ -805,10 +812,13 @@ class BusyClient(_message.Message):
         writes_per_s: _builtins.float = ...,
         reads_per_s: _builtins.float = ...,
         watches: _builtins.int = ...,
+        request_bytes: _builtins.int = ...,
+        answer_bytes: _builtins.int = ...,
+        event_bytes: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["client", b"client"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client", b"client", "reads_per_s", b"reads_per_s", "watches", b"watches", "writes_per_s", b"writes_per_s"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answer_bytes", b"answer_bytes", "client", b"client", "event_bytes", b"event_bytes", "reads_per_s", b"reads_per_s", "request_bytes", b"request_bytes", "watches", b"watches", "writes_per_s", b"writes_per_s"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -235,7 +235,12 @@ def _busiest(servers: "Iterable[ServerOverview]") -> list[Text]:
         told = f"{text_of(key.key, 30)}  {_load_told(key)}"
         lines.append(_line(f"{told} by {_client(key.client)}{more}  at {_plain(server)}"))
     watchers = nlargest(WATCHERS_SHOWN, clients, key=lambda each: each[0].watches)
-    for busy, server in dict.fromkeys((*nlargest(BUSY_SHOWN, clients, key=_load), *watchers)):
+    holders = nlargest(
+        BUSY_SHOWN,
+        (each for each in clients if _held(each[0])),
+        key=lambda each: sum(_held(each[0]).values()),
+    )
+    for busy, server in dict.fromkeys((*nlargest(BUSY_SHOWN, clients, key=_load), *watchers, *holders)):
         lines.append(_line(f"{_client(busy.client)}  {_load_told(busy)}  at {_plain(server)}"))
     return lines
 
@@ -244,12 +249,19 @@ def _load(reported: "tuple[BusyKey | BusyClient, str]") -> float:
     return reported[0].writes_per_s + reported[0].reads_per_s
 
 
+def _held(busy: "BusyKey | BusyClient") -> dict[str, int]:
+    return {
+        kind: size for kind in ("request", "answer", "event") if (size := getattr(busy, f"{kind}_bytes", 0))
+    }
+
+
 def _load_told(busy: "BusyKey | BusyClient") -> str:
     watches = getattr(busy, "watches", 0)
     amounts = (
         f"{_rate(busy.writes_per_s)} writes/s" if busy.writes_per_s else "",
         f"{_rate(busy.reads_per_s)} reads/s" if busy.reads_per_s else "",
         f"{watches:,} watch{'es' * (watches > 1)}" if watches else "",
+        *(f"{human_bytes(size)} of {kind}s" for kind, size in _held(busy).items()),
     )
     return ", ".join(filter(None, amounts))
 

@@ -88,12 +88,16 @@ class BusyKey:
 
 @dataclass(frozen=True, slots=True)
 class BusyClient:
-    """A client with many requests or watches. Rates are as for :class:`BusyKey`."""
+    """A client with many requests or watches, or one that takes much memory. Rates are as for :class:`BusyKey`."""
 
     client: ClientName
     writes_per_s: float
     reads_per_s: float
     watches: int = 0
+    request_bytes: int = 0
+    """Memory that the server holds for its requests now. The next two are for what it has not read."""
+    answer_bytes: int = 0
+    event_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -278,7 +278,8 @@ class Server:
         ours = [name for name in etcd.names if name.startswith("paxos_rsm.")]
         described = [session_service.SERVICE, admin_service.SERVICE, health.SERVICE, *ours]
         admin = AdminService(replica, machine, config, identity, etcd.identities)
-        samples = self._samples = Samples(replica, config.directory, etcd.methods)
+        account = client_account(tuning)
+        samples = self._samples = Samples(replica, config.directory, etcd.methods, account)
         overview = Overview(
             admin,
             replica,
@@ -309,7 +310,6 @@ class Server:
         monitoring = Monitoring(etcd.maintenance, make_metrics, over_http(open_channel))
         own_urls = (*config.client_urls, *config.listen_client_urls, *config.listen_http_urls)
         origins = Origins(config.cors, config.host_whitelist, own_urls)
-        account = client_account(tuning)
         self._http = HttpServer(
             monitoring, origins, open_channel, tuning.request_bytes_max, account, config.enable_grpc_gateway
         )

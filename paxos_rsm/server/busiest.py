@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.codec.kv import decode_command
 from paxos_rsm.machines.kv.types import Txn
-from paxos_rsm.server.identity import Client
+from paxos_rsm.server.identity import Client, address_of
 from paxos_rsm.wire.server_call import ServerCall
 
 EVERY = 100
@@ -31,6 +31,8 @@ SAMPLES_MIN = 5
 """Minimum number of samples of a busy key or client. With fewer, the rate would be a guess."""
 KEY_BYTES_MAX = 1_000
 """Maximum bytes of a key to keep."""
+HELD = ("request_bytes", "answer_bytes", "event_bytes")
+"""The fields of BusyClient for the ledgers of the account."""
 
 T = TypeVar("T")
 
@@ -84,16 +86,27 @@ class Busiest:
             )
         return found
 
-    def busy_clients(self, watches: Mapping[Client, int]) -> list[pb.BusyClient]:
-        """Returns the clients with the most requests, then those in ``watches``, which has their numbers of watches."""
+    def busy_clients(
+        self, watches: Mapping[Client, int], held: Mapping[str, Sequence[int]]
+    ) -> list[pb.BusyClient]:
+        """Returns the clients with the most requests, then those in ``watches`` and ``held``.
+
+        ``watches`` has their numbers of watches, ``held`` the bytes of their requests, answers and events, by peer.
+        """
         busy = dict(self._largest(lambda sample: sample.client))
+        known = {client.address: client for client in (*watches, *busy)}
+        sizes = {
+            known.get(address := address_of(peer), Client(address, "")): dict(zip(HELD, each, strict=True))
+            for peer, each in held.items()
+        }
         return [
             pb.BusyClient(
                 client=pb.Client(**client._asdict()),
                 watches=watches.get(client, 0),
                 **self._rates(busy.get(client, ())),
+                **sizes.get(client, {}),
             )
-            for client in dict.fromkeys((*busy, *watches))
+            for client in dict.fromkeys((*busy, *watches, *sizes))
         ]
 
     def _largest(self, group_of: Callable[[_Sample], T]) -> list[tuple[T, list[_Sample]]]:
@@ -108,7 +121,7 @@ class Busiest:
         largest = nlargest(SHOWN, groups.items(), key=lambda each: len(each[1]))
         return [each for each in largest if len(each[1]) >= SAMPLES_MIN]
 
-    def _rates(self, samples: Iterable[_Sample]) -> dict[str, float]:
+    def _rates(self, samples: Iterable[_Sample]) -> dict[str, Any]:
         is_full = len(self._samples) == SAMPLES_MAX
         since = self._samples[0].at if is_full else self._began_at
         seconds = min(max(self._clock() - since, 1), MINUTE_S)

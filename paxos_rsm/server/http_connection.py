@@ -332,7 +332,7 @@ class HttpConnection(asyncio.Protocol):
         """Counts a large response until it was sent. It takes over the room of the call that has produced it."""
         if size_bytes > SMALL_BYTES:
             self._outgoing = self._outgoing or Holding(self._account.answers, self._client, self._evict)
-            self._account.answers.enter(self._outgoing, size_bytes, has_room=True)
+            self._outgoing.take_room(size_bytes)
 
     @property
     def _client(self) -> str:
@@ -446,10 +446,17 @@ class HttpConnection(asyncio.Protocol):
         self.hold_answer(len(data))
         holding = cast(Holding, self._outgoing)
         holding.wait_for_client()
-        for at in range(0, len(data), SMALL_BYTES):
-            self._write(data[at : at + SMALL_BYTES])
-            await (asyncio.sleep(0) if self._is_read else self._until_read())
-            holding.moved(SMALL_BYTES)
+        rest = memoryview(data)
+        try:
+            while rest:
+                self._write(bytes(rest[:SMALL_BYTES]))
+                rest = rest[SMALL_BYTES:]
+                await (asyncio.sleep(0) if self._is_read else self._until_read())
+                holding.moved(SMALL_BYTES)
+        except asyncio.CancelledError:
+            if not self.transport.is_closing():
+                self._write(bytes(rest))  # a websocket's close frame must not begin within another frame
+            raise
         self._release_answer()
 
 

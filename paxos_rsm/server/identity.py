@@ -161,7 +161,7 @@ class Identities:
 
     def client_of(self, call: ServerCall) -> Client:
         """Returns who makes a call, without checking any rights. Does not raise."""
-        address = call.peer().removeprefix("ipv4:").removeprefix("ipv6:")
+        address = address_of(call.peer())
         try:
             token, user = claim_of(call)
         except RpcError:  # invalid metadata
@@ -289,3 +289,8 @@ class Identities:
     def _tell(self) -> None:
         for changed in self._watchers:
             changed()
+
+
+def address_of(peer: str) -> str:
+    """Returns the address of a client, which gRPC writes with the kind of its network."""
+    return peer.removeprefix("ipv4:").removeprefix("ipv6:")

@@ -66,7 +66,7 @@ class Metrics(Collector):
 
     async def text(self) -> bytes:
         """Returns all metrics."""
-        self._on_loop = [*self._gauges(), *self._counters(), *self._calls(), *self._peers()]
+        self._on_loop = [*self._gauges(), *self._counters(), *self._calls(), *self._account(), *self._peers()]
         return await asyncio.to_thread(generate_latest, self._registry)
 
     def collect(self) -> Iterator[Metric]:
@@ -217,6 +217,22 @@ class Metrics(Collector):
             if method.started and not path.endswith(tuple(WAITING)):
                 _add(seconds, values, method.seconds)
         yield from (started, handled, seconds)
+
+    def _account(self) -> Iterator[Metric]:
+        held = GaugeMetricFamily(
+            "paxos_rsm_client_bytes", "Memory that is held for clients.", labels=["kind"]
+        )
+        waiting = GaugeMetricFamily(
+            "paxos_rsm_client_waiting", "Large items that wait for room.", labels=["kind"]
+        )
+        ended = CounterMetricFamily(
+            "paxos_rsm_client_refused", "Calls that were ended to make room.", labels=["kind"]
+        )
+        for kind, ledger in self._clients.calls.account or ():
+            held.add_metric([kind], ledger.size_bytes)
+            waiting.add_metric([kind], len(ledger.line))
+            ended.add_metric([kind], ledger.ended)
+        yield from (held, waiting, ended)
 
     def _peers(self) -> Iterator[Metric]:
         sent = CounterMetricFamily("etcd_network_peer_sent_bytes", "Bytes sent to a member.", labels=["To"])

@@ -41,6 +41,8 @@ PEER_TIMEOUT_S = 0.7
 """Seconds for another member to answer. Clients change to another server after one second of silence."""
 WATCHERS_SHOWN = 5
 """Maximum number of clients that a server reports for their watches."""
+HOLDERS_SHOWN = 5
+"""Maximum number of clients that a server reports for the memory that they take."""
 CAUSES = {
     Reason.ROLLED_BACK: pb.RefusedServer.CAUSE_COPY,
     Reason.UNKNOWN_INCARNATION: pb.RefusedServer.CAUSE_UNKNOWN_DIRECTORY,
@@ -119,7 +121,9 @@ class Overview:
             refused=self._refused(),
             slow_requests=self.slow_requests(),
             busy_keys=etcd.calls.busiest.busy_keys(),
-            busy_clients=etcd.calls.busiest.busy_clients(etcd.most_watches(WATCHERS_SHOWN)),
+            busy_clients=etcd.calls.busiest.busy_clients(
+                etcd.most_watches(WATCHERS_SHOWN), samples.account.largest_clients(HOLDERS_SHOWN)
+            ),
             lease_clients=() if store is None else etcd.lease_clients.find(leases),
         )
 

@@ -16,6 +16,7 @@ from paxos_rsm import system
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.histogram import Histogram
 from paxos_rsm.replica.loop import ReplicaLoop
+from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import Method
 
@@ -23,6 +24,9 @@ EVERY_S = 5.0
 SAMPLES_MAX = 120
 MINUTE_SAMPLES = 12
 """Number of samples in a minute. Problems are judged by the last minute, not by the moment."""
+
+BURST_BYTES = 16 * 1024 * 1024
+"""Bytes that leave the account of clients between two samples during a burst."""
 
 UINT32_MAX = 2**32 - 1
 
@@ -43,7 +47,12 @@ class _Totals(NamedTuple):
 class Samples:
     """Takes samples while :meth:`run` runs."""
 
-    def __init__(self, replica: ReplicaLoop, directory: Path, methods: Mapping[str, Method]) -> None:
+    def __init__(
+        self, replica: ReplicaLoop, directory: Path, methods: Mapping[str, Method], account: Account
+    ) -> None:
+        self.account = account
+        self._released_bytes = self._returned_bytes = 0
+        """What had left the account at the last look, and when memory was last given back."""
         self._replica = replica
         self._ranges = [method for path, method in methods.items() if path.endswith(".KV/Range")]
         self._directory = directory
@@ -84,7 +93,18 @@ class Samples:
         """How often this server has seen a new leader in the last minute."""
         return self._replica.leader_changes - (self._minute[0].leader_changes if self._minute else 0)
 
+    def _return_memory(self) -> None:
+        """Gives memory back once a burst of large items is over. During the burst, the next ones use it."""
+        before, self._released_bytes = (
+            self._released_bytes,
+            sum(each.released_bytes for _, each in self.account),
+        )
+        if self._released_bytes - before < BURST_BYTES <= self._released_bytes - self._returned_bytes:
+            self._returned_bytes = self._released_bytes
+            system.return_free_memory()
+
     def _look(self) -> None:
+        self._return_memory()
         try:
             disk = shutil.disk_usage(self._directory)
             self.disk_free_bytes, self.disk_bytes = disk.free, disk.total

@@ -61,6 +61,8 @@ class _Websocket:
         self._connection = connection
         self._frames = Connection(SERVER)
         self._parts: asyncio.Queue[bytes] = asyncio.Queue(1)
+        self._sending = asyncio.Lock()
+        """A large frame leaves in steps, and a pong must not get between them."""
         self._closing = CloseConnection(CloseReason.NORMAL_CLOSURE)
         """The last frame that the server sends."""
 
@@ -100,4 +102,6 @@ class _Websocket:
                     await self._send(TextMessage(message.decode()))
 
     async def _send(self, event: Event) -> None:
-        await self._connection.send(self._frames.send(event))
+        frame = self._frames.send(event)
+        async with self._sending:
+            await self._connection.send(frame)

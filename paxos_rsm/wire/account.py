@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterator
 from itertools import count
 from typing import NamedTuple
 
-from paxos_rsm.wire.limits import KIB
+from paxos_rsm.wire.limits import KIB, SMALL_BYTES
 
 HOLDING_BYTES = 2 * KIB
 """Counted size of a holding in addition to its data, for the objects of its call."""
@@ -86,6 +86,10 @@ class Holding:
         """Sets the number of bytes, which are in memory already."""
         self.ledger.enter(self, size_bytes, has_room=self.has_room)
 
+    def take_room(self, size_bytes: int) -> None:
+        """Like :meth:`count`, for bytes that were produced in the room of another holding."""
+        self.ledger.enter(self, size_bytes, has_room=True)
+
     def wait_for_client(self) -> None:
         """From now on, it depends on the client how long the bytes stay."""
         if self.idle_since is None:
@@ -127,6 +131,8 @@ class Ledger:
         self.line_bytes = 0
         self.ended = 0
         """Number of holdings that were refused or ended."""
+        self.released_bytes = 0
+        """Bytes of all holdings that have left."""
         self.looks = 0
         self.moved: list[Counter[str]] = []
         """Bytes that each client has moved, in the two latest halves of ``SLOW_LOOKS``."""
@@ -173,6 +179,7 @@ class Ledger:
         elif holding in self.holdings:
             del self.holdings[holding]
             self.busy.discard(holding)
+            self.released_bytes += holding.size_bytes
             self._add(holding, -holding.size_bytes - HOLDING_BYTES)
         holding.size_bytes, holding.has_room, holding.idle_since = 0, False, None
         if self.line:
@@ -294,3 +301,9 @@ class Account:
     def __iter__(self) -> Iterator[tuple[str, Ledger]]:
         """Yields the ledgers with their names."""
         yield from (("requests", self.requests), ("answers", self.answers), ("events", self.events))
+
+    def largest_clients(self, most: int) -> dict[str, list[int]]:
+        """Returns the bytes in each ledger of the clients that hold most, if that is more than a small item."""
+        sizes = [ledger.by_client() for _, ledger in self]
+        largest = sum(sizes, Counter[str]()).most_common(most)
+        return {client: [each[client] for each in sizes] for client, total in largest if total > SMALL_BYTES}

@@ -141,7 +141,10 @@ def test_the_busiest_keys_and_clients_are_named(stage: Stage) -> None:
     stage.open()
     ann, bob = {"address": "a.example:5", "user": "ann"}, {"address": "b.example:6"}
     hot = {"key": "YS8x", "client": ann, "writes_per_s": 1003.2, "more_clients": 2}
-    clients = [{"client": ann, "writes_per_s": 1003.2}, {"client": bob, "watches": "8000"}]
+    clients = [
+        {"client": ann, "writes_per_s": 1003.2},
+        {"client": bob, "watches": "8000", "event_bytes": "2097152"},
+    ]
     server = {"status": {"name": "n1", "leader": "n1"}, "busy_keys": [hot], "busy_clients": clients}
     show = "const { showOverview } = await import('/ui/overview.js'); showOverview($0);"
     read = "return document.getElementById('busiest').innerText.split(/\\s*\\n\\s*/)"
@@ -150,7 +153,7 @@ def test_the_busiest_keys_and_clients_are_named(stage: Stage) -> None:
         "Busiest in the last minute",
         *("a/1", "1,003 writes/s by a.example:5 (ann) and 2 others", "at n1"),
         *("a.example:5 (ann)", "1,003 writes/s", "at n1"),
-        *("b.example:6", "8,000 watches", "at n1"),
+        *("b.example:6", "8,000 watches, 2 MiB of events", "at n1"),
     ]
 
 

@@ -40,15 +40,13 @@ from paxos_rsm.server.http_responses import (
 from paxos_rsm.server.rpc import StatusError, status_of_error
 from paxos_rsm.wire.channel import Call, Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.inner_channel import ANSWER_COPIES
 from paxos_rsm.wire.metadata import decode_metadata, decode_timeout, encode_metadata
 
 PREFIXES = ("/v3", "/v3beta")
 
 STREAM_OBJECT_BYTES_MAX = 256 * 1024
 """Maximum size of one JSON request on a stream or a websocket."""
-
-JSON_FACTOR = 4
-"""Memory for a response while it is converted to JSON, as a multiple of its message."""
 
 BEARER = "Bearer"
 """The subprotocol of a websocket that has the token as its second one. Browsers cannot set other headers."""
@@ -92,7 +90,7 @@ class JsonApi:
         text = await request.body(self._body_bytes_max)
         data = await channel.unary(route.path, await from_json(route.request_type, text), **about)
         del text
-        request.connection.hold_answer(JSON_FACTOR * len(data))
+        request.connection.hold_answer(ANSWER_COPIES * len(data))
         return json_response(await to_json(route.response_type, data))
 
     async def _requests(self, route: Route, request: Request) -> AsyncIterator[bytes]:

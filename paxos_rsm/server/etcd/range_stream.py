@@ -22,6 +22,7 @@ from paxos_rsm.server.etcd.kv_hash import revision_error
 from paxos_rsm.server.etcd.service_calls import EtcdCalls, Streamed
 from paxos_rsm.server.identity import Login
 from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.server_call import ServerCall
 
 NOT_SORTED = KvError(StatusCode.UNIMPLEMENTED, "RangeStream does not support custom sort orders")
@@ -76,7 +77,7 @@ class _RangeStream:
         """Sends all chunks and ends the call. Raises StatusError."""
         login, keys_max = self._calls.identities.login(call), FIRST_CHUNK_KEYS
         while True:
-            chunk = await self._next_chunk(keys_max, login)
+            chunk = await self._next_chunk(keys_max, login, call)
             await call.write(chunk)
             if not self._keys_left:
                 call.finish()
@@ -85,18 +86,22 @@ class _RangeStream:
                 keys_max *= 2
             await self._pause(login)
 
-    async def _next_chunk(self, keys_max: int, login: Login) -> bytes:
+    async def _next_chunk(self, keys_max: int, login: Login, call: ServerCall) -> bytes:
         """Encodes the next keys. Large values end a chunk early, at twice the size of a request."""
         chunk = pb.RangeStreamResponse(range_response=pb.RangeResponse())
         response, pending = chunk.range_response, self._pending
-        room_bytes = 2 * self._calls.request_bytes_max
+        size_bytes, bytes_max, has_room = 0, 2 * self._calls.request_bytes_max, False
         for _ in range(min(keys_max, self._keys_left)):
             while not pending:
                 await self._pause(login)
                 self._read_batch()
-            room_bytes -= len(pending[0][KEY]) + len(pending[0][VALUE])
-            if room_bytes < 0 and response.kvs:
+            size_bytes += len(pending[0][KEY]) + len(pending[0][VALUE])
+            if size_bytes > bytes_max and response.kvs:
                 break
+            if size_bytes > SMALL_BYTES and not has_room:
+                await call.room_for(max(size_bytes, bytes_max))
+                await self._pause(login)
+                has_room = True
             fill_kv(response.kvs.add(), pending.popleft())
         self._keys_left -= len(response.kvs)
         if not self._keys_left:

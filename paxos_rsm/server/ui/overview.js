@@ -8,6 +8,7 @@ import { verdict } from "./verdict.js";
 import { count, microseconds, number, period, plural, sentence, shortened, size } from "./words.js";
 
 const SLOW_SHOWN = 10, BUSY_SHOWN = 5, WATCHERS_SHOWN = 2, LOCK_CHARS = 60;
+const HELD = ["request", "answer", "event"];
 
 const section = (id) => document.getElementById(id);
 
@@ -113,7 +114,9 @@ function busiest(servers) {
   const keys = most(reported(servers, "busy_keys"), load, BUSY_SHOWN);
   const clients = reported(servers, "busy_clients");
   const watchers = most(clients, ({ watches }) => number(watches), WATCHERS_SHOWN);
-  const shownClients = [...new Set([...most(clients, load, BUSY_SHOWN), ...watchers])];
+  const held = (client) => HELD.reduce((sum, kind) => sum + number(client[`${kind}_bytes`]), 0);
+  const holders = most(clients.filter(held), held, BUSY_SHOWN);
+  const shownClients = [...new Set([...most(clients, load, BUSY_SHOWN), ...watchers, ...holders])];
   const items = [...keys.map(busyKey), ...shownClients.map(busyClient)];
   return [
     make("h2", { id: "busiest-title" }, "Busiest in the last minute"),
@@ -134,10 +137,11 @@ const busyClient = ({ client, server, ...rates }) => make("li", {},
   make("span", {}, amounts(rates)),
   make("span", { class: "note" }, `at ${server.status.name}`));
 
-const amounts = ({ writes_per_s, reads_per_s, watches }) => [
+const amounts = ({ writes_per_s, reads_per_s, watches, ...sizes }) => [
   writes_per_s ? `${count(writes_per_s)} writes/s` : "",
   reads_per_s ? `${count(reads_per_s)} reads/s` : "",
   watches ? `${count(watches)} ${number(watches) === 1 ? "watch" : "watches"}` : "",
+  ...HELD.map((kind) => sizes[`${kind}_bytes`] && `${size(sizes[`${kind}_bytes`])} of ${kind}s`),
 ].filter(Boolean).join(", ");
 
 const clientName = ({ address = "unknown", user } = {}) => (user ? `${address} (${user})` : address);

@@ -43,7 +43,7 @@ def test_a_busy_key_names_the_client_that_uses_it_most(stage):
     assert (key.client.address, key.client.user) == ANN
     told = [
         (each.client.address, each.writes_per_s, each.watches)
-        for each in stage.busiest.busy_clients({BOB: 8_000})
+        for each in stage.busiest.busy_clients({BOB: 8_000}, {})
     ]
     assert told == [(ANN.address, 9, 0), (BOB.address, pytest.approx(4 / 60), 8_000)]
 
@@ -52,7 +52,7 @@ def test_after_a_minute_nobody_is_busy(stage):
     stage.send(ANN, *[Put(b"hot")] * 10)
     stage.now += 61
     assert not stage.busiest.busy_keys()
-    assert [each.client.user for each in stage.busiest.busy_clients({ANN: 1})] == ["ann"]
+    assert [each.client.user for each in stage.busiest.busy_clients({ANN: 1}, {})] == ["ann"]
 
 
 def test_a_transaction_counts_for_the_first_key_that_it_may_change(stage):
@@ -68,7 +68,7 @@ def test_commands_of_another_machine_have_no_keys(monkeypatch):
     stage = Stage(has_store=False)
     stage.send(ANN, *[Put(b"hot")] * 5)
     assert not stage.busiest.busy_keys()
-    assert len(stage.busiest.busy_clients({})) == 1
+    assert len(stage.busiest.busy_clients({}, {})) == 1
 
 
 def test_the_rate_is_right_when_only_some_requests_are_sampled():
@@ -82,3 +82,10 @@ def test_the_rate_is_right_when_only_some_requests_are_sampled():
             busiest_.take(frame, None, is_write=True)
     assert len(calls) < 60_000 / 7
     assert busiest_.busy_keys()[0].writes_per_s == pytest.approx(7_000, rel=0.2)
+
+
+def test_clients_that_hold_memory_are_named_with_their_user_if_it_is_known():
+    held = {f"ipv4:{ANN.address}": [1, 2, 3], "ipv4:c.example:7": [0, 9, 0]}
+    ann, other = Stage().busiest.busy_clients({ANN: 1}, held)
+    assert (ann.client.user, ann.request_bytes, ann.answer_bytes, ann.event_bytes) == ("ann", 1, 2, 3)
+    assert (other.client.address, other.answer_bytes) == ("c.example:7", 9)

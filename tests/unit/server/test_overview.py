@@ -20,6 +20,7 @@ from paxos_rsm.server.overview import Overview, over_http
 from paxos_rsm.server.rpc import methods_of
 from paxos_rsm.server.samples import Samples
 from paxos_rsm.storage.identity import Identity
+from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel
 from tests.integration.raw import request_of
@@ -42,7 +43,7 @@ class Stage:
         self.replica.configuration = CONFIGURATION
         self.etcd = EtcdServices(self.replica, self.replica.kv, settings)
         admin = AdminService(self.replica, self.replica.kv, settings, ME, self.etcd.identities)
-        samples = Samples(self.replica, directory, self.etcd.methods)
+        samples = Samples(self.replica, directory, self.etcd.methods, Account(1, 1, 1, 1))
         self.overview = Overview(admin, self.replica, self.etcd, samples, {"a": 9e9}, tuple)
         overview = methods_of([SERVICE], self.overview, partial(check_call, self.etcd.calls))
         self.methods = {**self.etcd.methods, **overview}

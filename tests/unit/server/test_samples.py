@@ -2,15 +2,17 @@
 
 import asyncio
 
+from paxos_rsm import system
 from paxos_rsm.server import samples
 from paxos_rsm.server.samples import Samples
+from paxos_rsm.wire.account import Account, Holding
 from tests.unit.server.fakes import FakeReplica, until
 
 
 async def test_each_sample_tells_what_has_changed_since_the_last(tmp_path, monkeypatch):
     monkeypatch.setattr(samples, "EVERY_S", 0.01)
     replica = FakeReplica()
-    taken = Samples(replica, tmp_path, {})
+    taken = Samples(replica, tmp_path, {}, Account(1, 1, 1, 1))
     running = asyncio.create_task(taken.run())
     await until(lambda: taken.columns().at_ms)
     replica.local.executed += 7
@@ -33,6 +35,17 @@ async def test_each_sample_tells_what_has_changed_since_the_last(tmp_path, monke
 
 
 async def test_without_samples_there_are_empty_columns(tmp_path):
-    taken = Samples(FakeReplica(), tmp_path / "missing", {})
+    taken = Samples(FakeReplica(), tmp_path / "missing", {}, Account(1, 1, 1, 1))
     assert not taken.columns().at_ms
     assert taken.sync_p99_us == 0
+
+
+async def test_memory_returns_to_the_system_once_after_a_burst(tmp_path, monkeypatch):
+    account, returned = Account(1, 1, 1, 1), []
+    taken, holding = Samples(FakeReplica(), tmp_path, {}, account), Holding(account.requests, "a", print)
+    for second, mb in enumerate((0, 100, 100, 1, 0, 0)):
+        monkeypatch.setattr(system, "return_free_memory", lambda second=second: returned.append(second))
+        holding.count(mb << 20)
+        holding.release()
+        taken._return_memory()
+    assert returned == [3]
