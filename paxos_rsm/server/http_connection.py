@@ -34,6 +34,8 @@ CHUNKS_AT_ONCE = 256
 """Maximum number of chunks of a body that are read before other work gets its turn."""
 REQUEST_S = 75.0
 """Seconds that a connection may wait for its next request, for the body of a request, or for its client to read."""
+LASTING_S = 3.0
+"""Seconds after which a large request, such as one that waits for a lock, lets others have its room."""
 LINGER_S = 2.0
 """Seconds from the last response to the reset of the connection, if the client is still sending."""
 
@@ -98,6 +100,7 @@ class Request:
         if connection.incoming is not None:
             connection.incoming.count(len(body))
             connection.incoming.arrived()
+            asyncio.get_running_loop().call_later(LASTING_S, connection.incoming.wait_for_client)
         return bytes(body)
 
 

@@ -145,3 +145,17 @@ async def test_a_client_that_stops_reading_loses_its_websocket(http, monkeypatch
         monkeypatch.setattr(http_connection, "REQUEST_S", 0.05)
         connection.data_received(frame(PING))
         await until(lambda: not http.stage.etcd.watch_count)
+
+
+async def test_a_pong_does_not_get_into_a_large_message(http, monkeypatch):
+    monkeypatch.setattr(http_connection, "SMALL_BYTES", 500)
+    async with watching(http) as (connection, reader):
+        connection.pause_writing()
+        await http.put(b"a", bytes(1_000))
+        head = await reader.readexactly(4)
+        connection.data_received(frame(PING, b"hi"))
+        await http.put(b"b", b"")
+        assert http.stage.server.calls.account.answers.size_bytes > 1_000
+        connection.resume_writing()
+        assert json.loads(await reader.readexactly(int.from_bytes(head[2:], "big")))["result"]["events"]
+        assert await reader.readexactly(4) == b"\x8a\x02hi"

@@ -1,0 +1,41 @@
+"""Bodies of HTTP count in the server's account."""
+
+import asyncio
+
+import pytest
+
+from paxos_rsm.wire import account as module
+from paxos_rsm.wire.account import Holding
+from tests.unit.server.fakes import until
+from tests.unit.server.http_stage import http_stage
+
+HEAD = b"POST /v3/kv/range HTTP/1.1\r\nHost: h\r\nConnection: close\r\n"
+BODY = b'{"key": "YQ=="}'.ljust(70_000)
+WITH_LENGTH = HEAD + b"Content-Length: %d\r\n\r\n%b" % (len(BODY), BODY)
+IN_CHUNKS = HEAD + b"Transfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n0\r\n\r\n" % (len(BODY), BODY)
+
+
+@pytest.mark.parametrize("request_text", [WITH_LENGTH, IN_CHUNKS], ids=["with length", "in chunks"])
+async def test_a_large_body_waits_for_room_and_a_small_one_does_not(request_text):
+    async with http_stage() as http:
+        requests = http.stage.server.calls.account.requests
+        other = Holding(requests, "other", print)
+        other.take_room(1 << 30)
+        large = asyncio.create_task(http.said(request_text))
+        await until(lambda: requests.line)
+        assert b" 200 OK" in await http.said(HEAD + b"Content-Length: 15\r\n\r\n" + BODY[:15])
+        other.release()
+        assert b" 200 OK" in await large
+        assert requests.size_bytes == 0
+
+
+async def test_a_body_that_does_not_come_loses_its_room_to_one_that_waits(monkeypatch):
+    monkeypatch.setattr(module, "LOOK_S", 0.001)
+    async with http_stage() as http:
+        requests = http.stage.server.calls.account.requests
+        slow = asyncio.create_task(http.said(WITH_LENGTH[:1_000]))
+        await until(lambda: requests.large_bytes)
+        has_room = asyncio.Event()
+        assert not Holding(requests, "other", print).ask(1 << 30, has_room.set)
+        await has_room.wait()
+        assert await slow == b""
