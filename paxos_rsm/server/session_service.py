@@ -346,6 +346,7 @@ class _Stream:
             self._call.finish()
         else:
             self._call.fail(*status_of_error(self._error))
+            self._error = None  # its traceback would keep the request until the garbage collector runs
 
     def _set_timer(self, seconds: float, callback: Callable[[], None]) -> None:
         self._cancel_timer()

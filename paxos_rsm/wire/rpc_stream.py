@@ -96,6 +96,7 @@ class RpcStream(Stream):
         self.is_held = False
         if self.error is None and self._partial is not None and self._cut(self._partial):
             self.data_received(b"", self.peer_ended)
+            self.count_unread()
 
     def _cut(self, partial: bytearray) -> bool:
         """Removes the complete messages from ``partial``. Returns False if the stream has ended meanwhile."""

@@ -32,7 +32,7 @@ from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_streams import StreamGone
 from paxos_rsm.wire.limits import KIB, MIB, SMALL_BYTES
 from paxos_rsm.wire.metadata import Metadata, decode_metadata, decode_timeout, encode_message
-from paxos_rsm.wire.rpc_stream import PREFIX_BYTES, RpcStream, prefixed
+from paxos_rsm.wire.rpc_stream import BOMB_BYTES_PER_STRIKE, BOMB_RATIO, PREFIX_BYTES, RpcStream, prefixed
 
 log = logging.getLogger(__name__)
 
@@ -40,6 +40,8 @@ STREAM_WINDOW_BYTES = 256 * KIB
 """Bytes that a client may send on a stream before its large messages wait for room."""
 UNPACK_BYTES = 128 * KIB
 """Bytes of small messages that are unpacked for one connection in one turn of the event loop."""
+BOMB_SHARE = 4
+"""Services refuse requests above this fraction of ``message_bytes_max``. Only those count as bombs."""
 PACKED_GUESS_BYTES = MIB
 """Room that a large compressed message asks for. Its size is only known when it is unpacked."""
 
@@ -138,6 +140,7 @@ class ServerCall(RpcStream):
         "_has_request",
         "_room",
         "_unpacking",
+        "_unread_room",
         "backlog",
         "began_at",
         "calls",
@@ -166,7 +169,10 @@ class ServerCall(RpcStream):
         self._unpacking: _Unpacking | None = None
         self.task: asyncio.Task[None] | None = None
         self.timer: asyncio.TimerHandle | None = None
+        self._unread_room: Holding | None = None
+        """The room of a large message that waits for the method to read it."""
         self._room: Holding | None = None
+        """The room for the next answer."""
         self.backlog: Holding | None = None
         """Counts the queue that the method has for the client; see :meth:`count_backlog`."""
         self.began_at = 0.0
@@ -231,7 +237,13 @@ class ServerCall(RpcStream):
             if not self.is_over:
                 super().message_received(message)
             if self.incoming is not None and (large := self.take_large()) is not None:
-                large.release()
+                if self._messages:
+                    self._unread_room = large
+                    large.wait_for_client()
+                    self.unread -= len(message)  # the room counts it
+                    self.connection.unread_bytes -= len(message)
+                else:
+                    large.release()
         elif not self._has_request:
             self._has_request, self.request = True, message
             if not self.peer_ended:
@@ -305,6 +317,8 @@ class ServerCall(RpcStream):
             self._unpacking = None
             unpacked = self.decompress(message, bytes_max)
             if unpacked is not None:
+                if len(unpacked) > max(bytes_max // BOMB_SHARE, BOMB_RATIO * len(message)):
+                    connection.strikes += len(unpacked) // BOMB_BYTES_PER_STRIKE
                 holding.count(len(unpacked))
                 holding.wait_for_client()  # which may not have ended the request yet
             return unpacked
@@ -325,10 +339,15 @@ class ServerCall(RpcStream):
         return None
 
     def _unpack_large(self) -> None:
-        self._unpacking = _Unpacking.WITH_ROOM
+        self._unpacking, connection = _Unpacking.WITH_ROOM, self.connection
         self.cut_on()
+        if connection.strikes > connection.limits.strikes_max and connection.on_strikes is not None:
+            connection.on_strikes()
 
     def all_taken(self) -> None:
+        if self._unread_room is not None:
+            self._unread_room.release()
+            self._unread_room = None
         if self._unpacking is _Unpacking.AFTER_READER:
             self._unpacking = None
             self.calls.loop.call_soon(self.cut_on)
@@ -405,10 +424,10 @@ class ServerCall(RpcStream):
             if code:
                 method.failed[code] += 1
         self.calls.count -= 1
-        for holding in (self.incoming, self._room, self.backlog):
+        for holding in (self.incoming, self._unread_room, self._room, self.backlog):
             if holding is not None:
                 holding.release()
-        self.incoming = self._room = self.backlog = None
+        self.incoming = self._unread_room = self._room = self.backlog = None
         if self.timer is not None:
             self.timer.cancel()
             self.timer = None

@@ -252,6 +252,8 @@ class SocketEnd(asyncio.BufferedProtocol):
         if now - self._strikes_since < limits.strikes_s:
             self.core.go_away(ErrorCode.ENHANCE_YOUR_CALM, "too many pings, resets or empty frames")
             self.core.lost("the peer sent too many pings, resets or empty frames")
+            if not self._is_receiving:
+                self.close()
         self.core.strikes, self._strikes_since = 0, now
 
     def _look_after(self, seconds: float) -> None:

@@ -51,7 +51,7 @@ from paxos_rsm.server.etcd.watch_hub import Events, Gate, HubWatch, WatchHub
 from paxos_rsm.server.etcd.watch_responses import WatchResponses, encoded
 from paxos_rsm.server.identity import LOG_IN, Client, Identities, Login, claim_of, status_of
 from paxos_rsm.server.leadership import Leadership, requires_leader
-from paxos_rsm.server.rpc import StatusError, parse
+from paxos_rsm.server.rpc import StatusError, parse, status_of_error
 from paxos_rsm.structs import mutable
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES
 from paxos_rsm.wire.codes import StatusCode
@@ -118,13 +118,13 @@ class WatchService:
         stream = _Stream(self, call, needs_leader)
         self.streams.add(stream)
         try:
-            error = await stream.ended
+            status = await stream.ended
         finally:
             # Also if the client has left, since this coroutine is cancelled then.
             self.streams.discard(stream)
             stream.release()
-        if error is not None:
-            raise error
+        if status is not None:
+            raise StatusError(*status)
 
     def most_watches(self, count: int) -> dict[Client, int]:
         """Returns the numbers of watches of the ``count`` clients with most of them."""
@@ -236,7 +236,7 @@ class _Stream:
         self._progress_timer: asyncio.TimerHandle | None = None
         self._taken_at = 0.0  # time when the client last read something, or when the stream became full
         self._stall_timer: asyncio.TimerHandle | None = None
-        self.ended: asyncio.Future[Exception | None] = self._loop.create_future()
+        self.ended: asyncio.Future[tuple[StatusCode, str] | None] = self._loop.create_future()
         """Gets the reason for the end; None for an orderly end."""
         call.on_drained, call.on_end = self._drained, self.wake
         call.resume(self.received)
@@ -259,7 +259,8 @@ class _Stream:
 
     def release(self) -> None:
         """Forgets the watches and all data after the end."""
-        self._call.on_drained = None
+        self._call.on_drained = self._call.on_message = None
+        self._waiting.clear()
         for timer in (self._progress_timer, self._stall_timer):
             if timer is not None:
                 timer.cancel()
@@ -270,7 +271,8 @@ class _Stream:
 
     def end(self, error: Exception | None) -> None:
         if not self.ended.done():
-            self.ended.set_result(error)
+            # Not the error itself: its traceback would keep the request until the garbage collector runs.
+            self.ended.set_result(None if error is None else status_of_error(error))
 
     # ---- from the client ---------------------------------------------------------------------------------
 

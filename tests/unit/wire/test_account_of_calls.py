@@ -129,3 +129,11 @@ async def test_small_answers_that_crowd_the_account_wait_until_their_client_read
         core.pump()
         await turns(1)
     assert stage.answered.count("a") == 60
+
+
+async def test_large_messages_keep_their_room_until_their_streams_are_read(stage):
+    stage.client("a", "/Stream", [packed(1_400_000)] * 10, ends=False)
+    await turns()
+    assert len(stage.account.requests.line) == 7
+    for call in stage.begun:
+        assert len(await call.read()) == 1_400_000
