@@ -50,7 +50,14 @@ def fields(message: bytes) -> "Iterator[tuple[int, bytes]]":
             raise ValueError(f"a field of the wire type {tag & 7}")
 
 
-def _read(data: bytes, at: int) -> tuple[int, int]:
+def field_at(message: bytes | bytearray, at: int) -> tuple[int, int, int]:
+    """Returns the number of the field at a position, and start and end of its content, which may be missing."""
+    tag, start = _read(message, at)
+    size, end = _read(message, start)
+    return (tag >> 3, end, end + size) if tag & 7 == 2 else (tag >> 3, start, end)
+
+
+def _read(data: bytes | bytearray, at: int) -> tuple[int, int]:
     """Returns the number at this position, and the position after it."""
     number = shift = 0
     while data[at] > 0x7F:

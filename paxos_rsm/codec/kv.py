@@ -4,7 +4,7 @@ A plain put and a plain get of one key are decoded by hand, and all other comman
 result, which a test compares for arbitrary bytes.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from operator import attrgetter
 from typing import Any, TypeAlias
 
@@ -14,7 +14,7 @@ from paxos_rsm._proto import access_pb2 as access_pb
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.machines.kv import access_commands as access
 from paxos_rsm.machines.kv import types as t
-from paxos_rsm.machines.kv.large_range import LargeRange, LargeTxn
+from paxos_rsm.machines.kv.large_range import KEY_BYTES, LARGE_BYTES, Large, LargeRange, LargeTxn, is_large
 from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.types import (
     Command,
@@ -51,6 +51,9 @@ Response: TypeAlias = (
 # RangeRequest and PutRequest: key = 1; in PutRequest: value = 2.
 RANGE_TAG = KEY_TAG = 0x0A
 PUT_TAG = VALUE_TAG = 0x12
+
+SHARED_VALUE_BYTES = 16 * 1024
+"""A larger value is not copied into a large response. The store's own bytes are one of its parts."""
 
 _new: Callable[..., Any] = tuple.__new__
 
@@ -139,16 +142,31 @@ def _flat_decoder(command: type[Any], names: list[str]) -> Callable[[Any], Comma
 def _txn(m: pb.TxnRequest, ops_max: int) -> Txn:
     # One more than `check` allows, which is enough for it to refuse the command.
     most = ops_max + 1
+    compare, success, failure = m.compare[:most], m.success[:most], m.failure[:most]
     return Txn(
-        tuple([_compare(each) for each in m.compare[:most]]),
-        tuple([_operation(each, ops_max) for each in m.success[:most]]),
-        tuple([_operation(each, ops_max) for each in m.failure[:most]]),
+        tuple(map(_compare, compare)),
+        tuple([_operation(each, ops_max, m) for each in success]),
+        tuple([_operation(each, ops_max, m) for each in failure]),
     )
 
 
-def _operation(m: pb.RequestOp, ops_max: int) -> t.Operation:
+def ops_left(txn: pb.TxnRequest, ops_max: int) -> int:
+    """Returns the limit of operations for the transactions in this one. Negative if it has too many itself."""
+    return ops_max - max(len(txn.compare), len(txn.success), len(txn.failure))
+
+
+def part_from_pb(part: pb.Compare | pb.RequestOp) -> Txn:
+    """Returns a transaction that has only this condition or operation."""
+    if isinstance(part, pb.Compare):
+        return Txn((_compare(part),))
+    return Txn((), (_operation(part, 0, pb.TxnRequest()),))
+
+
+def _operation(m: pb.RequestOp, ops_max: int, parent: pb.TxnRequest) -> t.Operation:
     kind = m.WhichOneof("request")
-    operation: Any = None if kind is None else request_from_pb(getattr(m, kind), ops_max)
+    if kind == "request_txn":
+        return _txn(m.request_txn, max(0, ops_left(parent, ops_max)))
+    operation: Any = None if kind is None else request_from_pb(getattr(m, kind))
     return operation  # type: ignore[no-any-return]
 
 
@@ -318,48 +336,109 @@ def encode_response(result: PutResult | RangeResult, header: bytes) -> bytes:
     return header + response.SerializeToString()
 
 
-def encode_large(large: LargeRange | LargeTxn) -> Iterator[bytes]:
-    """Encodes etcd's response without its header, in parts, some of them empty. Joined they are one message."""
-    if isinstance(large, LargeTxn):
-        yield pb.TxnResponse(succeeded=large.succeeded).SerializeToString()
+def encode_large(large: Large) -> Iterator[bytes]:
+    """Encodes etcd's response without its header, in parts. Joined they are one message. An empty part ends a step."""
+    if isinstance(large, LargeTxn | TxnResult):
+        yield from _filled(pb.TxnResponse(succeeded=large.succeeded))
         for response in large.responses:
             yield from _encode_operation(response)
-        return
-    for kvs in large:
-        yield _fill_kvs(pb.RangeResponse(), RangeResult(0, tuple(kvs), False, 0)).SerializeToString()
-    yield _fill_kvs(pb.RangeResponse(), RangeResult(0, (), large.more, large.count)).SerializeToString()
-
-
-def _encode_operation(result: t.OperationResult | LargeRange | LargeTxn) -> Iterator[bytes]:
-    if isinstance(result, LargeRange):
-        response = _as_field(1, _header(result.revision), encode_large(result))
-    elif isinstance(result, LargeTxn):
-        response = _as_field(4, _EMPTY_HEADER, encode_large(result))
+            yield b""
+    elif isinstance(large, PutResult):
+        yield from _encode_kvs(_PREV_KV, [large.prev_kv] if large.prev_kv is not None else [])
+    elif isinstance(large, DeleteRangeResult):
+        yield from _filled(pb.DeleteRangeResponse(deleted=large.deleted))
+        yield from _encode_kvs(_PREV_KVS, large.prev_kvs)
     else:
-        operation = pb.ResponseOp()
-        _fill_operation(operation, result)
-        yield length_delimited(_RESPONSES, operation.SerializeToString())
-        return
-    yield from _as_field(_RESPONSES, b"", response)
+        if isinstance(large, RangeResult):
+            yield from _encode_kvs(_KVS, large.kvs)
+        else:
+            for kvs in large:
+                yield from _encode_kvs(_KVS, kvs)
+                yield b""
+        yield from _filled(pb.RangeResponse(more=large.more, count=large.count))
+
+
+def _filled(message: Message) -> Iterable[bytes]:
+    """Encodes a message as one part, or as none if it is empty."""
+    return filter(None, [message.SerializeToString()])
+
+
+def _encode_kvs(field: int, kvs: Iterable[KeyValue]) -> Iterator[bytes]:
+    """Encodes key-values as a field. Ends a step whenever it has copied LARGE_BYTES."""
+    holder, name = _HOLDERS[field]
+    copied, room_bytes = holder(), LARGE_BYTES
+    add = getattr(copied, name).add
+    for kv in kvs:
+        room_bytes -= len(kv.key) + KEY_BYTES
+        is_shared = len(kv.value) > SHARED_VALUE_BYTES
+        if not is_shared:
+            fill_kv(add(), kv)
+            room_bytes -= len(kv.value)
+        if is_shared or room_bytes < 0:
+            yield from _filled(copied)
+            copied = holder()
+            add = getattr(copied, name).add
+        if is_shared:
+            yield from kv_parts(field, kv)
+        if room_bytes < 0:
+            room_bytes = LARGE_BYTES
+            yield b""
+    yield from _filled(copied)
+
+
+def kv_parts(field: int, kv: KeyValue | Record) -> list[bytes]:
+    """Encodes a key-value as a field, without copying its value."""
+    key, create, mod, version, value, lease = kv
+    before = pb.KeyValue(
+        key=key, create_revision=create, mod_revision=mod, version=version
+    ).SerializeToString()
+    rest = [length_prefix(_VALUE, len(value)), value] if value else [b""]
+    rest += _filled(pb.KeyValue(lease=lease))
+    return [length_prefix(field, len(before) + sum(map(len, rest))) + before + rest[0], *rest[1:]]
+
+
+def _encode_operation(result: Large) -> Iterator[bytes]:
+    if is_large(result):
+        is_txn = isinstance(result, LargeTxn | TxnResult)
+        header = _EMPTY_HEADER if is_txn else _header(result.revision)
+        return _as_field(_RESPONSES, b"", _as_field(_field_of(result), header, encode_large(result)))
+    operation = pb.ResponseOp()
+    _fill_operation(operation, result)  # type: ignore[arg-type]
+    return iter([length_delimited(_RESPONSES, operation.SerializeToString())])
 
 
 def _as_field(field: int, first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
-    """Encodes parts as one field. The first results are empty, because the field starts with its length."""
-    parts = [first]
+    """Encodes parts as one field. All steps come first, because the field starts with its length."""
+    parts = []
     for part in rest:
-        parts.append(part)
-        yield b""
-    yield length_prefix(field, sum(map(len, parts)))
+        if part:
+            parts.append(part)
+        else:
+            yield part
+    yield length_prefix(field, len(first) + sum(map(len, parts))) + first
     yield from parts
 
 
-def encode_large_result(large: LargeRange | LargeTxn) -> Iterator[bytes]:
-    """Encodes a large result as a KvResult, in parts, some of them empty."""
-    return _as_field(1 if isinstance(large, LargeRange) else 4, _header(large.revision), encode_large(large))
+def encode_large_result(large: Large) -> Iterator[bytes]:
+    """Encodes a large result as a KvResult, like :func:`encode_large`."""
+    return _as_field(_field_of(large), _header(large.revision), encode_large(large))
 
 
-_RESPONSES = 3
-"""Field number in TxnResponse."""
+def _field_of(large: Large) -> int:
+    """Returns the field of a result, which is the same in KvResult and in ResponseOp."""
+    kind: type = type(large)
+    return _RESPONSE_OF[_READ_AS.get(kind, kind)][0]
+
+
+_READ_AS: dict[type, type] = {LargeRange: RangeResult, LargeTxn: TxnResult}
+
+# Field numbers: in RangeResponse, PutResponse, DeleteRangeResponse, TxnResponse and KeyValue.
+_KVS, _PREV_KV, _PREV_KVS, _RESPONSES, _VALUE = 2, 2, 3, 3, 5
+_HOLDERS: dict[int, tuple[type[Any], str]] = {
+    _KVS: (pb.RangeResponse, "kvs"),
+    _PREV_KVS: (pb.DeleteRangeResponse, "prev_kvs"),
+}
+"""A message that has key-values in the field with this number, and the name of the field."""
 _EMPTY_HEADER = length_delimited(1, b"")
 """Header of a nested transaction's response."""
 
@@ -430,7 +509,7 @@ def response_from_bytes(data: bytes) -> Response | KvError:
 
 def fill_kv(message: pb.KeyValue, kv: KeyValue | Record) -> None:
     """Sets the fields of an empty message."""
-    # The inner loop of a range. Setting the lease only if there is one saves time.
+    # Setting the lease only if there is one saves time.
     message.key, message.create_revision, message.mod_revision, message.version, message.value, lease = kv
     if lease:
         message.lease = lease
@@ -438,8 +517,11 @@ def fill_kv(message: pb.KeyValue, kv: KeyValue | Record) -> None:
 
 def _fill_kvs(message: pb.RangeResponse, result: RangeResult) -> pb.RangeResponse:
     add = message.kvs.add
-    for kv in result.kvs:
-        fill_kv(add(), kv)
+    for kv in result.kvs:  # fill_kv, inlined
+        each = add()
+        each.key, each.create_revision, each.mod_revision, each.version, each.value, lease = kv
+        if lease:
+            each.lease = lease
     message.count = result.count
     if result.more:
         message.more = True

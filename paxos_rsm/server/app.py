@@ -269,7 +269,14 @@ class Server:
         )
         self._waiting = WaitingQueries(replica, machine)
         self._sessions = SessionService(
-            replica, config, identity.incarnation, etcd.identities, slow, self._waiting, etcd.calls.busiest
+            replica,
+            config,
+            identity.incarnation,
+            etcd.identities,
+            slow,
+            self._waiting,
+            etcd.calls.busiest,
+            etcd.calls.large,
         )
         self._health = HealthService([session_service.SERVICE, admin_service.SERVICE, *etcd.names])
         replica.watch_leader(self._health.set_serving)
@@ -310,9 +317,7 @@ class Server:
         monitoring = Monitoring(etcd.maintenance, make_metrics, over_http(open_channel))
         own_urls = (*config.client_urls, *config.listen_client_urls, *config.listen_http_urls)
         origins = Origins(config.cors, config.host_whitelist, own_urls)
-        self._http = HttpServer(
-            monitoring, origins, open_channel, tuning.request_bytes_max, account, config.enable_grpc_gateway
-        )
+        self._http = HttpServer(monitoring, origins, open_channel, etcd, account, config.enable_grpc_gateway)
         server = client_server(config, methods, self._http.connect, self._tls, account)
         slow.watch(server.calls)
         return server

@@ -278,6 +278,9 @@ class HttpConnection(asyncio.Protocol):
         except h11.RemoteProtocolError:
             words = "the body of the request is not what its headers say that it is"
             raise StatusError(StatusCode.INVALID_ARGUMENT, words) from None
+        if not part and self._ahead_bytes > AHEAD_BYTES_MAX >= len(self._http.trailing_data[0]):
+            self._ahead_bytes = 0
+            self.transport.resume_reading()  # otherwise the server would not notice that the client leaves
         return bytes(part)
 
     async def _until_more(self) -> None:
@@ -330,12 +333,6 @@ class HttpConnection(asyncio.Protocol):
         self.incoming.wait_for_client()
         if self._account.requests.is_overdrawn:
             self._evict(TOO_SLOW)
-
-    def hold_answer(self, size_bytes: int) -> None:
-        """Counts a large response until it was sent. It takes over the room of the call that has produced it."""
-        if size_bytes > SMALL_BYTES:
-            self._outgoing = self._outgoing or Holding(self._account.answers, self._client, self._evict)
-            self._outgoing.take_room(size_bytes)
 
     @property
     def _client(self) -> str:
@@ -446,8 +443,8 @@ class HttpConnection(asyncio.Protocol):
             self._write(data)
             await self._until_read()
             return
-        self.hold_answer(len(data))
-        holding = cast(Holding, self._outgoing)
+        holding = self._outgoing = Holding(self._account.answers, self._client, self._evict)
+        holding.take_room(len(data))
         holding.wait_for_client()
         rest = memoryview(data)
         try:

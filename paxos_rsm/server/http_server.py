@@ -21,6 +21,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from paxos_rsm.config import ports_of
+from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.http_responses import Response, error_response
 from paxos_rsm.server.listening import cannot_listen, highest_for_clients
 from paxos_rsm.server.monitoring import Monitoring
@@ -54,7 +55,7 @@ class HttpServer:
     _origins: Origins
     _open_channel: OpenChannel
     """Opens the channels by which the JSON API calls the services."""
-    _request_bytes_max: int
+    _etcd: EtcdServices
     _account: Account
     _has_gateway: bool = True
     """Whether any port serves the JSON API."""
@@ -100,7 +101,7 @@ class HttpServer:
         if self._api is None:
             # In a thread, because the import takes long, and the server has to answer its peers.
             module = await asyncio.to_thread(import_module, API_MODULE)
-            self._api = module.JsonApi(self._request_bytes_max)
+            self._api = module.JsonApi(self._etcd)
         if "cookie" in request.headers:
             headers = self._origins.without_foreign_cookies(request.headers, is_secure=request.is_secure)
             request = replace(request, headers=headers)

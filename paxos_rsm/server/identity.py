@@ -18,8 +18,8 @@ etcd, administrators can use an older one for everything except keys.
 """
 
 import time
-from collections.abc import Callable
-from typing import NamedTuple
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple, Protocol
 
 from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.machines.base import Caller, StateMachine
@@ -44,6 +44,7 @@ from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.server.signed_tokens import SignedTokens, SignedUser
 from paxos_rsm.tls import common_name
 from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.metadata import Metadata
 from paxos_rsm.wire.server_call import ServerCall
 
 LOG_IN = KvError(StatusCode.UNAVAILABLE, "paxos_rsm: access control was enabled; log in and try again")
@@ -66,7 +67,15 @@ class Claim(NamedTuple):
         return "Claim(...)"
 
 
-def claim_of(call: ServerCall) -> Claim:
+class Claimant(Protocol):
+    """A call, or a request of the JSON API that will become one."""
+
+    def invocation_metadata(self) -> Metadata: ...
+
+    def certificate(self) -> Mapping[str, Any] | None: ...
+
+
+def claim_of(call: Claimant) -> Claim:
     metadata = dict(reversed(call.invocation_metadata()))
     for name in TOKEN_FIELDS:
         value = metadata.get(name)

@@ -230,6 +230,6 @@ def over_http(open_channel: OpenChannel) -> Callable[..., Any]:
         metadata = (("authorization", authorization),) if authorization else ()
         with open_channel(None, certificate) as channel:
             data = await channel.unary(f"/{SERVICE}/Overview", b"", metadata=metadata)
-        return json_response(await gateway.to_json(pb.OverviewResponse, data))
+        return json_response(gateway.to_json(pb.OverviewResponse, data))
 
     return answer

@@ -36,7 +36,8 @@ something with UNAVAILABLE. Their sessions continue at another server.
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from enum import Enum, auto
 from functools import partial
 from typing import Any, TypeAlias, cast
 
@@ -52,10 +53,12 @@ from paxos_rsm.errors import (
     Unavailable,
 )
 from paxos_rsm.machines.kv.access import OLD_REVISION
+from paxos_rsm.machines.kv.large_range import LARGE_BYTES
 from paxos_rsm.replica.local_sessions import LocalSession, Pending
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.identity import Claim, Identities, Login, claim_of, status_of
+from paxos_rsm.server.large_answers import LargeAnswers, Reading, Recipient
 from paxos_rsm.server.leadership import Leadership
 from paxos_rsm.server.rpc import Methods, StatusError, by_path, failure_of, parse, status_of_error
 from paxos_rsm.server.slow_requests import SlowRequests
@@ -108,6 +111,15 @@ Encoded: TypeAlias = bytes | list[bytes]
 """An encoded message; a large one in parts."""
 
 
+class _Pause(Enum):
+    """Why a Read has no answer yet."""
+
+    NEXT_TURN = auto()
+    """Other callbacks run first."""
+    UNTIL_READY = auto()
+    """A large result is being encoded, or waits for room."""
+
+
 @mutable
 class _Message:
     encoded: bytes
@@ -119,8 +131,8 @@ class _Read:
     """A Read that is executed when the client has taken everything before it."""
 
     message: pb.Read
-    steps: Iterator[Encoded | None]
-    """Yields the encoded answer. None and empty bytes may come first: see :meth:`_Stream._answer`."""
+    steps: Iterator[Encoded | _Pause]
+    """Yields the encoded answer. Pauses and empty bytes may come first: see :meth:`_Stream._answer`."""
     size_bytes: int
     came_at: float
     ready_at: float = 0.0
@@ -141,7 +153,11 @@ class SessionService:
         slow: SlowRequests,
         waiting: WaitingQueries,
         busiest: Busiest,
+        large: LargeAnswers,
     ) -> None:
+        self.large = large
+        self.recent: dict[bytes, tuple[int, bytes, bool]] = {}
+        """Large results of this turn of the event loop, by query: slot, the result, and whether its time was old."""
         self.waiting = waiting
         self.busiest = busiest
         self.replica = replica
@@ -194,6 +210,12 @@ class SessionService:
         self.streams.add(stream)
         call.on_message, call.on_end, call.on_drained = stream.received, stream.all_received, stream.write
         call.on_waiting = self.remind
+
+    def keep(self, request: bytes, result: bytes, was_old: bool) -> None:
+        """Keeps a large result that a state machine has made in one piece, for equal queries that are due now."""
+        if not self.recent:
+            asyncio.get_running_loop().call_soon(self.recent.clear)
+        self.recent[request] = self.replica.status().applied_slot, result, was_old
 
     def remind(self) -> None:
         """Tells clients regularly that their frames wait, as long as some do and others are executed."""
@@ -307,6 +329,8 @@ class _Stream:
         self._queue: deque[_Results | _Message | _Read] = deque()
         self._is_writing = False
         self._write_is_due = False
+        self._has_room = False
+        """Whether the Read in progress may have room in the server's account."""
         self._leaving_bytes = 0  # size of the last sent item
         self.queued_bytes = 0
 
@@ -659,42 +683,57 @@ class _Stream:
 
     def _answer(
         self, message: pb.Read, may_wait: bool = True, *, has_time: bool = False
-    ) -> Iterator[Encoded | None]:
-        """Executes a Read and yields its ServerMessage. Yields None before that to let other callbacks run.
+    ) -> Iterator[Encoded | _Pause]:
+        """Executes a Read and yields its ServerMessage. Pauses may come before that.
 
         Yields empty bytes if a query has read an old time, unless ``has_time``. With ``may_wait``, does so also if the
         only query of a Read that waits has an empty result.
         """
         status, begin_query = self._replica.status(), self._replica.begin_query
         identities, was_old = self._service.identities, self._service.waiting.time.was_old
-        results: list[Encoded] = []
+        recent = self._service.recent
+        results: list[Any] = []
         is_large = needs_time = False
+        size_bytes = paused_at_bytes = 0
         try:
             for number, request in enumerate(message.requests):
-                if number and not number % QUERIES_PER_SLICE:
-                    yield None
-                refusal = None
-                if identities.is_on:
-                    if identities.has_ended(self._login):
-                        # The client repeats the query on a new stream, for which it has to log in again.
-                        raise Unavailable("the user of this stream has got another password or was deleted")
-                    refusal = identities.query_refusal(self._login.caller, request)
-                result = refusal or begin_query(request)
-                needs_time |= was_old()
-                if type(result) is bytes or not isinstance(result, Iterator):
-                    results.append(result)
-                    continue
-                is_large, parts = True, []
-                for part in result:
-                    yield None
-                    if part:
-                        parts.append(part)
-                results.append(parts)
+                is_dear = size_bytes - paused_at_bytes > LARGE_BYTES and request not in recent
+                if is_dear or (number and not number % QUERIES_PER_SLICE):
+                    paused_at_bytes = size_bytes
+                    yield _Pause.NEXT_TURN
+                result: Any = None
+                while result is None:
+                    if identities.is_on:
+                        if identities.has_ended(self._login):
+                            # The client repeats the query on a new stream, for which it has to log in again.
+                            raise Unavailable(
+                                "the user of this stream has got another password or was deleted"
+                            )
+                        if result := identities.query_refusal(self._login.caller, request):
+                            break
+                    if request in recent and recent[request][0] == self._replica.status().applied_slot:
+                        _, result, is_old = recent[request]
+                    else:
+                        result, is_old = begin_query(request), was_old()
+                    needs_time |= is_old
+                    if type(result) is not bytes and isinstance(result, Iterator):
+                        is_large, result = True, self._collected(request, result)
+                        result = yield from result
+                        continue
+                    result_bytes = len(result) if type(result) is bytes else 0
+                    size_bytes += result_bytes
+                    if result_bytes > LARGE_BYTES:
+                        self._service.keep(request, result, is_old)
+                    break
+                results.append(result)
             self._needs_time = needs_time and not (has_time or message.serializable)
             waits = may_wait and message.wait_ms > 0 and len(results) == 1
             if self._needs_time or (waits and not results[0]):
                 yield b""
                 return
+            if size_bytes > LARGE_BYTES:
+                is_large = True
+                yield from self._room_for(size_bytes)
             answer = pb.ReadResults(
                 id=message.id,
                 applied_slot=status.applied_slot,
@@ -702,7 +741,7 @@ class _Stream:
                 cluster_id=self._service.cluster_id,
             )
             if not is_large:
-                answer.results.extend(cast(list[bytes], results))
+                answer.results.extend(results)
             encoded = answer.SerializeToString()
         except PaxosRsmError as error:
             yield self._failed_read(message.id, error)
@@ -715,6 +754,31 @@ class _Stream:
             yield self._failed_read(message.id, told)
         else:
             yield _in_parts(encoded, results) if is_large else length_delimited(READ_RESULTS_FIELD, encoded)
+
+    def _room_for(self, size_bytes: int) -> Iterator[_Pause]:
+        self._has_room = True
+        while not self._call.has_room(size_bytes, self.write):
+            yield _Pause.UNTIL_READY
+
+    def _collected(
+        self, request: bytes, parts: Iterator[bytes]
+    ) -> Generator[_Pause, None, list[bytes] | None]:
+        """Returns the encoded parts of a large result. None: the query must be repeated (``large_answers.py``)."""
+        outcomes: list[list[bytes] | Exception | None] = []
+
+        def resume(outcome: list[bytes] | Exception | None = None) -> None:
+            outcomes.append(outcome)
+            self.write()
+
+        self._has_room = True
+        reading = Reading(request, self._replica.status().applied_slot, resume)
+        self._service.large.encode(parts, Recipient(self._call, resume, resume), reading)
+        del parts  # if another reader's parts are used, these must not keep a view of the store
+        while not outcomes:
+            yield _Pause.UNTIL_READY
+        if isinstance(outcomes[0], Exception):
+            raise outcomes[0]
+        return outcomes[0]
 
     def _failed_read(self, read_id: int, error: PaxosRsmError) -> bytes:
         cluster_id = self._service.cluster_id
@@ -832,8 +896,9 @@ class _Stream:
             if isinstance(item, _Read):
                 item.begun_at = item.begun_at or self._loop.time()
                 data = next(item.steps)
-                if data is None:
-                    self._write_soon()
+                if type(data) is _Pause:
+                    if data is _Pause.NEXT_TURN:
+                        self._write_soon()
                     break
                 if not data:
                     queue.popleft()
@@ -849,6 +914,9 @@ class _Stream:
                 call.send_in_parts(data)
             else:
                 call.send(data)
+            if self._has_room and type(item) is _Read:
+                self._has_room = False
+                call.use_room()
         self._is_writing = False
 
     def _all_written(self) -> None:

@@ -31,7 +31,7 @@ KEY = re.compile(r"[A-Za-z0-9+/]{22}==")
 """16 bytes in base64."""
 
 Conversation: TypeAlias = Callable[[AsyncIterator[bytes]], AsyncGenerator[bytes, None]]
-"""Reads what the client sends, and yields the messages for it, in UTF-8."""
+"""Reads what the client sends, and yields the messages for it, in parts of ASCII. A line feed ends a message."""
 
 
 def accept(request: Request, answer: Conversation, subprotocol: str = "") -> Response:
@@ -97,9 +97,10 @@ class _Websocket:
 
     async def _write(self, messages: AsyncGenerator[bytes, None]) -> None:
         async with aclosing(messages):
-            async for message in messages:
+            async for part in messages:
                 if self._frames.state is ConnectionState.OPEN:
-                    await self._send(TextMessage(message.decode()))
+                    text = part.removesuffix(b"\n").decode()
+                    await self._send(TextMessage(text, message_finished=part.endswith(b"\n")))
 
     async def _send(self, event: Event) -> None:
         frame = self._frames.send(event)

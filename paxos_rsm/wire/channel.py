@@ -291,13 +291,13 @@ class Channel:
     async def connect(self) -> None:
         await self._connection()
 
-    async def _open(self) -> Call:
+    async def _open(self, kind: type[Call] = Call) -> Call:
         while True:
             end = await self._connection()
             core = end.core
             if len(core.streams) < core.peer_streams_max:
                 try:
-                    return core.open(Call)
+                    return core.open(kind)
                 except StreamGone:
                     continue
             # The server accepts no more calls at once. Waits until one ends.

@@ -14,7 +14,7 @@ from paxos_rsm.client.members import list_members
 from paxos_rsm.client.stream import LostError
 from paxos_rsm.client.subscription import Subscription
 from paxos_rsm.client.watch_stream import WatchStream
-from paxos_rsm.server.etcd.gateway_calls import _from_json, _to_json
+from paxos_rsm.server.etcd.gateway_calls import _from_json, to_json
 from paxos_rsm.server.http_connection import BodyTooLarge, HttpConnection
 from paxos_rsm.server.http_responses import Response
 from paxos_rsm.server.rpc import StatusError
@@ -196,7 +196,7 @@ def _take_json(data):
         except StatusError:
             continue
         taken += 1
-        again = _from_json(kind, json.dumps(_to_json(kind, message)).encode())
+        again = _from_json(kind, json.dumps(to_json(kind, message)).encode())
         require(kind.FromString(again) == kind.FromString(message), "it changes when it is encoded again")
     if not taken:
         raise Answered("INVALID_ARGUMENT")
@@ -233,7 +233,11 @@ TARGETS = (
     ),
     Target(
         "gateway-json",
-        ("server.etcd.gateway_calls:_from_json", "server.etcd.gateway_calls:_to_json"),
+        (
+            "server.etcd.gateway_calls:_parsed",
+            "server.etcd.gateway_calls:_merge",
+            "server.etcd.gateway_calls:to_json",
+        ),
         _make_json,
         _take_json,
         is_proto=False,

@@ -28,7 +28,7 @@ from paxos_rsm.wire.rpc_server import Server
 from paxos_rsm.wire.server_call import ServerCalls
 from tests.fuzz import values
 from tests.fuzz.target import Broken, Target, require, run
-from tests.unit.server.fakes import FakeReplica, config
+from tests.unit.server.fakes import FakeReplica, config, screen
 
 TURNS_MAX = 60
 """Iterations of the event loop after the last message of the client. The replica needs one for a decision."""
@@ -236,7 +236,7 @@ async def _objects(data, size):
 
     found = []
     try:
-        async for each in json_objects(watch_pb2.WatchRequest, chunks(), 1 << 20):
+        async for each in json_objects(watch_pb2.WatchRequest, chunks(), 1 << 20, screen()):
             found.append(each)  # noqa: PERF401 (keeps what comes before an error)
     except StatusError as error:
         return found, error
@@ -292,7 +292,6 @@ TARGETS = (
             "server.etcd.gateway_calls:json_objects",
             "server.etcd.gateway_calls:_require_completable",
             "server.etcd.gateway_calls:_whole_values",
-            "server.etcd.gateway_calls:message_of",
         ),
         _make_objects,
         _take_objects,

@@ -51,6 +51,7 @@ NOT_FROM_OUTSIDE = {
     "machines.sessions:SessionMachine._restore_machine": "fed by restore",
     "objects.packing:Packing.pack": "unpacks what it has just packed",
     "replica.founding:restore_initial": "passes on the result of read_slices",
+    "server.etcd.gateway_lines:JsonLines.parts": "reads the responses of the same server",
     "server.machine_code:MachineCode.check": "reads its own file, which has a checksum",
     "server.machine_code:accept_new_code": "reads the same file",
     "server.reflection:_v1alpha_pool": "reads our own descriptors",

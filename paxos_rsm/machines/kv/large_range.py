@@ -1,19 +1,36 @@
-"""Reads ranges with many keys in batches. A million at once would block the server and cost it the leadership."""
+"""Reads ranges with many keys in batches, and says which results are too large to be encoded at once.
+
+A million keys at once would block the server and cost it the leadership.
+"""
 
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from heapq import merge
 from itertools import islice
-from typing import NamedTuple, Union
+from typing import Any, NamedTuple, TypeAlias, TypeGuard, Union
 
 from paxos_rsm.machines.kv.selection import filtered, first_keys, is_in_order, sort_key_of
-from paxos_rsm.machines.kv.types import KeyValue, OperationResult, Range, SortOrder
+from paxos_rsm.machines.kv.types import (
+    DeleteRangeResult,
+    KeyValue,
+    OperationResult,
+    PutResult,
+    Range,
+    RangeResult,
+    SortOrder,
+    TxnResult,
+)
 from paxos_rsm.structs import mutable
 
 LARGE_KEYS = 2_000
 """A range with more keys is read in batches. Fewer keys take only some milliseconds."""
 
 BATCH_KEYS = 500
+
+LARGE_BYTES = 256 * 1024
+"""A larger result is encoded in steps of about this size."""
+KEY_BYTES = LARGE_BYTES // LARGE_KEYS
+"""Counted size of a key-value in addition to its key and value, so that many small ones are large, too."""
 
 
 @mutable
@@ -74,3 +91,37 @@ class LargeTxn(NamedTuple):
     revision: int
     succeeded: bool
     responses: tuple[Union[OperationResult, LargeRange, "LargeTxn"], ...]
+
+
+Large: TypeAlias = OperationResult | LargeRange | LargeTxn
+"""The results that can be large."""
+
+
+def is_large(result: Any) -> TypeGuard[Large]:
+    """Whether a result has so many keys or bytes that it must be encoded in steps."""
+    if type(result) is RangeResult and result.count == 1 and result.kvs:  # nearly all reads
+        return len(result.kvs[0].value) > LARGE_BYTES
+    return _room_after(result, LARGE_BYTES) < 0
+
+
+def _room_after(result: Any, room_bytes: int) -> int:
+    """Subtracts the counted size of a result. Stops early below 0."""
+    kind = type(result)
+    kvs: tuple[KeyValue, ...] = ()
+    if kind is RangeResult:
+        kvs = result.kvs
+    elif kind is DeleteRangeResult:
+        kvs = result.prev_kvs
+    elif kind is PutResult and result.prev_kv is not None:
+        kvs = (result.prev_kv,)
+    elif kind is TxnResult:
+        for response in result.responses:
+            if room_bytes >= 0:
+                room_bytes = _room_after(response, room_bytes - KEY_BYTES)
+    elif kind is LargeRange or kind is LargeTxn:
+        return -1
+    for kv in kvs:
+        room_bytes -= len(kv.key) + len(kv.value) + KEY_BYTES
+        if room_bytes < 0:
+            break
+    return room_bytes

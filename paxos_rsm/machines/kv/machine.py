@@ -15,7 +15,7 @@ from paxos_rsm.machines.kv import types as t
 from paxos_rsm.machines.kv.access import AccessControl
 from paxos_rsm.machines.kv.access_commands import AccessCommand
 from paxos_rsm.machines.kv.access_snapshot import packed_access
-from paxos_rsm.machines.kv.large_range import LargeRange, LargeTxn
+from paxos_rsm.machines.kv.large_range import Large, LargeRange, LargeTxn, is_large
 from paxos_rsm.machines.kv.leases import Lease
 from paxos_rsm.machines.kv.permission_checks import lease_refusal, refusal
 from paxos_rsm.machines.kv.records import Record
@@ -63,8 +63,8 @@ class CommandCodec(Protocol):
     def encode_result(self, result: Result) -> bytes:
         """Returns the bytes of a result."""
 
-    def encode_large_result(self, large: LargeRange | LargeTxn) -> Iterator[bytes]:
-        """Yields the bytes of a large result in parts. Some of them are empty."""
+    def encode_large_result(self, large: Large) -> Iterator[bytes]:
+        """Yields the bytes of a large result in parts. An empty part ends a step."""
 
 
 class KeyValueMachine:
@@ -390,8 +390,8 @@ class KeyValueMachine:
             or not is_read_only(command)
         ):
             return self.query(request)
-        result = self.begin_read(command)
-        if isinstance(result, LargeRange | LargeTxn):
+        result: Any = self.begin_read(command)
+        if is_large(result):
             return self._codec.encode_large_result(result)
         return self._codec.encode_result(result)
 

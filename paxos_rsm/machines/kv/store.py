@@ -417,12 +417,12 @@ class MultiVersionStore:
             return self._first(command, sorted_range)
         return selected(command, self.revision, list(self.scan(command.key, command.range_end)))
 
-    def large_range(self, command: Range) -> LargeRange | None:
-        """Returns a range with many keys, to be read in batches. None if it is small or has an error."""
+    def large_range(self, command: Range, keys_max: int = LARGE_KEYS) -> LargeRange | None:
+        """Returns a range with more keys, to be read in batches. None if it is small or has an error."""
         key, range_end, limit, at = command[:4]
-        if not range_end or command.count_only or (0 < limit <= LARGE_KEYS and is_in_order(command)):
+        if not range_end or command.count_only or (0 < limit <= keys_max and is_in_order(command)):
             return None
-        if self.revision_error(at) is not None or self._count(key, range_end) <= LARGE_KEYS:
+        if self.revision_error(at) is not None or self._count(key, range_end) <= keys_max:
             return None
         if not 0 < at < self.revision and (
             (0 < limit <= LARGE_KEYS and is_reversed(command)) or self._sorted_range(command) is not None

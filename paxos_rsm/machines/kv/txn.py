@@ -10,7 +10,7 @@ from typing import Any, NamedTuple, TypeAlias, Union
 
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.key_ranges import ALL_FROM
-from paxos_rsm.machines.kv.large_range import LargeRange, LargeTxn
+from paxos_rsm.machines.kv.large_range import LARGE_KEYS, LargeRange, LargeTxn
 from paxos_rsm.machines.kv.records import CREATE, LEASE, MOD, VALUE, VERSION, Record
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import (
@@ -24,6 +24,7 @@ from paxos_rsm.machines.kv.types import (
     OperationResult,
     Put,
     Range,
+    RangeResult,
     Txn,
     TxnResult,
 )
@@ -67,10 +68,10 @@ def execute_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | KvError:
 
 
 def begin_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | LargeTxn | KvError:
-    """Like :func:`execute_txn` for a read-only transaction, but returns ranges with many keys unread."""
+    """Like :func:`execute_txn` for a read-only transaction, but leaves ranges unread once it has many keys."""
     store.counts.txns += 1
     plan = _plan(store, txn)
-    return _error(store, plan) or _begin(store, plan)
+    return _error(store, plan) or _begin(store, plan, LARGE_KEYS)[0]
 
 
 def planned_puts(store: MultiVersionStore, txn: Txn) -> list[Put]:
@@ -78,17 +79,22 @@ def planned_puts(store: MultiVersionStore, txn: Txn) -> list[Put]:
     return [step for step in _leaves(_plan(store, txn)) if isinstance(step, Put)]
 
 
-def _begin(store: MultiVersionStore, plan: _Plan) -> TxnResult | LargeTxn:
+def _begin(store: MultiVersionStore, plan: _Plan, keys_left: int) -> tuple[TxnResult | LargeTxn, int]:
+    """Reads about ``keys_left`` keys at once. Also returns how many of them are left."""
     responses: list[Any] = []
     for step in plan.steps:
+        response: object
         if isinstance(step, _Plan):
-            responses.append(_begin(store, step))
+            response, keys_left = _begin(store, step, keys_left)
         elif isinstance(step, Range):
-            responses.append(store.large_range(step) or store.range(step))
+            response = store.large_range(step, keys_left) or store.range(step)
+            if step.range_end and type(response) is RangeResult:
+                keys_left = max(0, keys_left - len(response.kvs))
         else:
             raise InvariantViolation("a transaction that writes was executed as a query: a bug in paxos_rsm")
+        responses.append(response)
     is_large = any(isinstance(each, LargeRange | LargeTxn) for each in responses)
-    return (LargeTxn if is_large else TxnResult)(store.revision, plan.succeeded, tuple(responses))
+    return (LargeTxn if is_large else TxnResult)(store.revision, plan.succeeded, tuple(responses)), keys_left
 
 
 def _plan(store: MultiVersionStore, txn: Txn) -> _Plan:

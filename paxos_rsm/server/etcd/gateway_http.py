@@ -5,7 +5,7 @@
     POST /v3/kv/range {"key": "Zm9v"}            bytes in base64, 64-bit numbers as strings, defaults left out
           |  http_server.py: the client port, beside gRPC, and --listen-http-urls
           v
-    gateway_calls.py: JSON -> message -> a gRPC call in this process -> message -> JSON
+    gateway_calls.py: JSON -> message -> a gRPC call in this process -> gateway_lines.py: message -> JSON
           |
           v
     {"header": {...}, "kvs": [{"key": "Zm9v", ...}], "count": "1"}
@@ -19,7 +19,7 @@ Each path also opens a websocket. The client's messages are the body, and each l
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
 from contextlib import aclosing, suppress
 from functools import partial
 from http import HTTPStatus
@@ -27,7 +27,10 @@ from typing import Any
 
 from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE
 from paxos_rsm.missing_packages import explained
-from paxos_rsm.server.etcd.gateway_calls import Route, from_json, json_objects, routes, to_json
+from paxos_rsm.server.etcd.gateway_calls import Route, from_json, json_objects, routes
+from paxos_rsm.server.etcd.gateway_lines import JsonLines
+from paxos_rsm.server.etcd.screening import Screen
+from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.http_connection import BodyTooLarge, Request
 from paxos_rsm.server.http_responses import (
     HTTP_STATUS,
@@ -35,15 +38,16 @@ from paxos_rsm.server.http_responses import (
     error_json,
     error_response,
     json_line,
-    json_response,
 )
 from paxos_rsm.server.rpc import StatusError, status_of_error
-from paxos_rsm.wire.channel import Call, Channel
+from paxos_rsm.structs import frozen
+from paxos_rsm.wire.channel import Call
 from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.inner_channel import ANSWER_COPIES
-from paxos_rsm.wire.metadata import decode_metadata, decode_timeout, encode_metadata
+from paxos_rsm.wire.inner_channel import InnerChannel
+from paxos_rsm.wire.metadata import Metadata, decode_metadata, decode_timeout, encode_metadata
 
 PREFIXES = ("/v3", "/v3beta")
+JSON = "application/json"
 
 STREAM_OBJECT_BYTES_MAX = 256 * 1024
 """Maximum size of one JSON request on a stream or a websocket."""
@@ -53,13 +57,59 @@ BEARER = "Bearer"
 TOKEN_COOKIE = re.compile(r'(?:^|[;,]) *token="?([^;," ]+)')
 
 
+@frozen
+class _JsonCall:
+    """The gRPC call for one request. Implements Claimant."""
+
+    etcd: EtcdServices
+    route: Route
+    channel: InnerChannel
+    timeout_s: float | None
+    metadata: Metadata
+
+    def invocation_metadata(self) -> Metadata:
+        return self.metadata
+
+    def certificate(self) -> Mapping[str, Any] | None:
+        return self.channel.certificate
+
+    async def message(self, text: bytes) -> bytes:
+        """Converts the only request. Raises StatusError."""
+        return await from_json(self.route.request_type, text, self._screen())
+
+    def messages(self, chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        """Yields the requests of a stream as they arrive. Raises StatusError."""
+        return json_objects(self.route.request_type, chunks, STREAM_OBJECT_BYTES_MAX, self._screen())
+
+    def _screen(self) -> Screen:
+        return Screen(self.etcd.calls, self.etcd.store, self.route.path, self)
+
+    async def lines(
+        self, only: bytes | None, requests: AsyncIterator[bytes] | None = None
+    ) -> AsyncGenerator[bytes, None]:
+        """Calls with the ``only`` request, or else with ``requests``. Yields parts of lines. Raises RpcError."""
+        route, sending = self.route, None
+        call = await self.channel.unframed(route.path, only, timeout_s=self.timeout_s, metadata=self.metadata)
+        if requests is not None:
+            sending = asyncio.create_task(_send(call, requests) if only is None else _discard(requests))
+        try:
+            lines = JsonLines(call, self.etcd.calls.large.pace)
+            async for part in lines.parts(route.response_type, is_stream=route.gives_stream):
+                yield part
+        finally:
+            call.cancel()
+            if sending is not None:
+                sending.cancel()
+
+
 class JsonApi:
-    def __init__(self, request_bytes_max: int) -> None:
+    def __init__(self, etcd: EtcdServices) -> None:
+        self._etcd = etcd
         # Base64 needs four characters for three bytes. The rest is for field names.
-        self._body_bytes_max = 2 * request_bytes_max + 64 * 1024
+        self._body_bytes_max = 2 * etcd.calls.request_bytes_max + 64 * 1024
         self._routes = {f"{prefix}/{path}": route for path, route in routes().items() for prefix in PREFIXES}
 
-    async def answer(self, request: Request, channel: Channel) -> Response:
+    async def answer(self, request: Request, channel: InnerChannel) -> Response:
         """Answers a request by a gRPC call on ``channel``. Raises StatusError."""
         if request.method == "OPTIONS" and "origin" in request.headers:
             return Response(HTTPStatus.OK)
@@ -67,42 +117,33 @@ class JsonApi:
         if route is None:
             return error_response(StatusCode.NOT_FOUND, f"Not Found: {words}")
         if request.asks_for_websocket:
-            return _open_websocket(route, request, channel)
+            return _open_websocket(request, partial(_JsonCall, self._etcd, route, channel))
         if request.method != "POST":
             words, status = f"Method Not Allowed: {words}", HTTPStatus.METHOD_NOT_ALLOWED
             return error_response(StatusCode.UNIMPLEMENTED, words, status, {"Allow": "POST"})
-        about = _about(request.headers)
+        call = _JsonCall(self._etcd, route, channel, *_about(request.headers))
         try:
-            if route.gives_stream:
-                return await _in_lines(
-                    route, _responses(route, self._requests(route, request), channel, about)
-                )
-            return await self._answer_one(route, request, channel, about)
+            return await self._answer_post(request, call)
         except RpcError as error:
             raise _as_etcd(error) from None
         except BodyTooLarge:
             code, words = StatusCode(REQUEST_TOO_LARGE.code), REQUEST_TOO_LARGE.message
             return error_response(code, words, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
 
-    async def _answer_one(
-        self, route: Route, request: Request, channel: Channel, about: Mapping[str, Any]
-    ) -> Response:
-        text = await request.body(self._body_bytes_max)
-        data = await channel.unary(route.path, await from_json(route.request_type, text), **about)
-        del text
-        request.connection.hold_answer(ANSWER_COPIES * len(data))
-        return json_response(await to_json(route.response_type, data))
-
-    async def _requests(self, route: Route, request: Request) -> AsyncIterator[bytes]:
-        """Yields the messages in the body as they arrive."""
-        if route.takes_stream:
-            async for message in json_objects(route.request_type, request.chunks(), STREAM_OBJECT_BYTES_MAX):
-                yield message
+    async def _answer_post(self, request: Request, call: _JsonCall) -> Response:
+        """Raises the error of a call that fails before its first response."""
+        if call.route.takes_stream:
+            lines = call.lines(None, call.messages(request.chunks()))
         else:
-            yield await from_json(route.request_type, await request.body(self._body_bytes_max))
+            lines = call.lines(await call.message(await request.body(self._body_bytes_max)))
+        first = await anext(lines, b"")
+        if call.route.gives_stream or not first.endswith(b"\n"):
+            return Response(HTTPStatus.OK, _ended_by_error(call.route, first, lines), JSON)
+        await anext(lines, None)  # the end of the call
+        return Response(HTTPStatus.OK, first[:-1], JSON)
 
 
-def _open_websocket(route: Route, request: Request, channel: Channel) -> Response:
+def _open_websocket(request: Request, call_with: Callable[[float | None, Metadata], _JsonCall]) -> Response:
     """Takes the token from the header Authorization, or else as etcd does: from a cookie, or from the subprotocols."""
     try:
         from paxos_rsm.server import websocket  # few servers need it
@@ -115,38 +156,20 @@ def _open_websocket(route: Route, request: Request, channel: Channel) -> Respons
         headers = {"authorization": cookie[1], **headers}
     elif subprotocol and token:
         headers = {"authorization": token, **headers}
-    return websocket.accept(request, partial(_converse, route, channel, _about(headers)), subprotocol)
+    return websocket.accept(request, partial(_converse, call_with(*_about(headers))), subprotocol)
 
 
-async def _converse(
-    route: Route, channel: Channel, about: Mapping[str, Any], chunks: AsyncIterator[bytes]
-) -> AsyncGenerator[bytes, None]:
+def _converse(call: _JsonCall, chunks: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
     """Yields the messages of a websocket, which are the lines that a POST would get."""
-    requests = json_objects(route.request_type, chunks, STREAM_OBJECT_BYTES_MAX)
-    try:
-        async with aclosing(_responses(route, requests, channel, about)) as responses:
-            async for data in responses:
-                result = await to_json(route.response_type, data)
-                yield json_line({"result": result} if route.gives_stream else result)
-    except Exception as error:
-        yield _error_line(error) if route.gives_stream else error_json(*_status_of(error))
 
+    async def lines() -> AsyncGenerator[bytes, None]:
+        requests = call.messages(chunks)
+        only = None if call.route.takes_stream else await anext(requests)
+        async with aclosing(call.lines(only, requests)) as parts:
+            async for part in parts:
+                yield part
 
-async def _responses(
-    route: Route, requests: AsyncIterator[bytes], channel: Channel, about: Mapping[str, Any]
-) -> AsyncGenerator[bytes, None]:
-    """Yields the responses of a call. Sends the requests as they arrive, or only the first if it takes no stream."""
-    only = None if route.takes_stream else await anext(requests)
-    call = await channel.stream(route.path, **about)
-    sending = asyncio.create_task(_send(call, requests) if only is None else _discard(requests))
-    try:
-        if only is not None:
-            call.write_nowait(only, end=True)
-        while (data := await call.read()) is not None:
-            yield data
-    finally:
-        call.cancel()
-        sending.cancel()
+    return _ended_by_error(call.route, b"", lines())
 
 
 async def _discard(requests: AsyncIterator[bytes]) -> None:
@@ -167,21 +190,21 @@ async def _send(call: Call, messages: AsyncIterator[bytes]) -> None:
         pass  # the reader of the responses gets the same error
 
 
-async def _in_lines(route: Route, messages: AsyncGenerator[bytes, None]) -> Response:
-    """Returns a response with a line for each message. Raises the error of a call that fails before the first one."""
-    first = await anext(messages, None)
-
-    async def lines() -> AsyncGenerator[bytes, None]:
-        async with aclosing(messages):
-            data = first
-            try:
-                while data is not None:
-                    yield json_line({"result": await to_json(route.response_type, data)}) + b"\n"
-                    data = await anext(messages, None)
-            except Exception as error:
-                yield _error_line(error) + b"\n"
-
-    return Response(HTTPStatus.OK, lines(), "application/json")
+async def _ended_by_error(
+    route: Route, first: bytes, rest: AsyncGenerator[bytes, None]
+) -> AsyncGenerator[bytes, None]:
+    """Yields a first part unless it is empty, and the rest. After a failure, the last line has the error."""
+    part = first
+    async with aclosing(rest):
+        try:
+            if part:
+                yield part
+            async for part in rest:
+                yield part
+        except Exception as error:
+            if part and not part.endswith(b"\n"):
+                yield b"\n"
+            yield (_error_line(error) if route.gives_stream else error_json(*_status_of(error))) + b"\n"
 
 
 def _error_line(error: Exception) -> bytes:
@@ -201,7 +224,7 @@ def _as_etcd(error: RpcError) -> StatusError:
     return StatusError(error.code, "context deadline exceeded" if is_late else error.details)
 
 
-def _about(headers: Mapping[str, str]) -> dict[str, Any]:
+def _about(headers: Mapping[str, str]) -> tuple[float | None, Metadata]:
     """Returns the deadline and the metadata of a call. Raises StatusError."""
     prefix = "grpc-metadata-"  # as in etcd's gateway
     fields = [
@@ -216,4 +239,4 @@ def _about(headers: Mapping[str, str]) -> dict[str, Any]:
         timeout_s = None if timeout is None else decode_timeout(timeout.encode("latin-1"))
     except ValueError as error:
         raise StatusError(StatusCode.INVALID_ARGUMENT, f"a header is invalid: {error}") from None
-    return {"timeout_s": timeout_s, "metadata": metadata}
+    return timeout_s, metadata

@@ -18,6 +18,7 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Command, Operation, Range, Txn
 from paxos_rsm.machines.kv.validation import check, is_read_only
 from paxos_rsm.server.etcd.range_stream import begin_stream, stream_refusal
+from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.etcd.service_calls import EtcdCalls, Read
 from paxos_rsm.server.rpc import parse, status_of_error
 from paxos_rsm.varint import length_delimited
@@ -31,6 +32,9 @@ METHODS: dict[str, tuple[int, type[Request]]] = {
     "Txn": (4, pb.TxnRequest),
     "Compact": (5, pb.CompactionRequest),
 }
+
+DEAR_TXN_BYTES = 8 * 1024
+"""A larger transaction with nested ones is checked in steps first (``screening.py``)."""
 
 
 class KvService:
@@ -48,18 +52,33 @@ class KvService:
         return unary | {"RangeStream": stream}
 
     def _begin(
-        self, field: int, request_type: type[Request], call: ServerCall, *, is_stream: bool = False
+        self,
+        field: int,
+        request_type: type[Request],
+        call: ServerCall,
+        *,
+        is_stream: bool = False,
+        is_screened: bool = False,
     ) -> None:
         calls, data, refusal = self._calls, call.request, None
+        size_bytes = len(data)
         try:
             request: Command | None = plain_request(field, data)
             if request is None:
-                ops_max = self._machine.txn_ops_max
-                request = request_from_pb(parse(request_type, data), ops_max)
+                ops_max, message = self._machine.txn_ops_max, parse(request_type, data)
+                if (
+                    type(message) is pb.TxnRequest
+                    and not is_screened
+                    and size_bytes > DEAR_TXN_BYTES
+                    and _nests(message, ops_max)
+                ):
+                    call.run(partial(self._screen, message))
+                    return
+                request = request_from_pb(message, ops_max)
                 refusal = check(request, ops_max)
                 if is_stream and refusal is None:
                     refusal = stream_refusal(cast(Range, request))
-            calls.refuse(refusal, len(data))
+            calls.refuse(refusal, size_bytes)
         except Exception as error:
             call.fail(*status_of_error(error))
             return
@@ -76,6 +95,19 @@ class KvService:
             calls.read_stale(query)
         else:
             calls.read(query)
+
+    async def _screen(self, txn: pb.TxnRequest, call: ServerCall) -> None:
+        screen = Screen(self._calls, self._machine, call.path, call)
+        screen.require_size(len(call.request))
+        await screen.require_caller()
+        await screen.require_txn(txn, screen.ops_max)
+        self._begin(*METHODS["Txn"], call, is_screened=True)
+
+
+def _nests(txn: pb.TxnRequest, ops_max: int) -> bool:
+    return any(
+        each.HasField("request_txn") for each in (*txn.success[: ops_max + 1], *txn.failure[: ops_max + 1])
+    )
 
 
 def _is_serializable(request: Command | Operation) -> bool:

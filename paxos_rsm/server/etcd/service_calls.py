@@ -7,7 +7,7 @@ UNAVAILABLE "request timed out", or with DEADLINE_EXCEEDED if the client's deadl
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, NamedTuple, TypeAlias, cast
@@ -23,7 +23,7 @@ from paxos_rsm.errors import (
     UnknownOutcome,
 )
 from paxos_rsm.machines.base import Caller
-from paxos_rsm.machines.kv.large_range import LargeRange, LargeTxn
+from paxos_rsm.machines.kv.large_range import Large, is_large
 from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE, KvError, PutResult, RangeResult
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.own_sessions import OwnSessions
@@ -31,6 +31,7 @@ from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.deadlines import Deadlines
 from paxos_rsm.server.etcd.response_headers import Headers
 from paxos_rsm.server.identity import Identities, Login, claim_of, status_of
+from paxos_rsm.server.large_answers import LargeAnswers, Reading, Recipient
 from paxos_rsm.server.leadership import Leadership, requires_leader
 from paxos_rsm.server.rpc import StatusError, status_code_of, status_of_error
 from paxos_rsm.wire.codes import StatusCode
@@ -50,9 +51,6 @@ LEADER_FAILED = KvError(
     "etcdserver: request timed out, possibly due to previous leader failure",
 )
 TOO_MANY_REQUESTS = KvError(StatusCode.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
-
-_BY_HAND = (PutResult, RangeResult)
-_LARGE = (LargeRange, LargeTxn)
 
 DEADLINE_SHARE = 0.8
 """Share of the deadline that a call waits for a leader, so that the client gets a reason and not a time-out."""
@@ -135,6 +133,7 @@ class EtcdCalls:
         self._own = cast(OwnSessions, own_sessions)
         self._leadership = Leadership(replica, tuning)
         self.headers = headers
+        self.large = LargeAnswers()
         self.request_bytes_max = tuning.request_bytes_max
         self._timeout_s = tuning.request_timeout_ms / 1000
         self.loop = asyncio.get_running_loop()
@@ -228,21 +227,20 @@ class EtcdCalls:
             except Exception as error:
                 self.fail(call, error)
             else:
-                self.answer(call, result)
+                self.answer(call, result, read)
 
     def refuse_reads(self, reads: Iterable[Read], error: Exception) -> None:
         for _, _, call in reads:
             self.fail(call, error)
 
-    def answer(self, call: ServerCall, result: Any) -> None:
-        """Ends ``call`` with a result, which may be an error."""
+    def answer(self, call: ServerCall, result: Any, read: Read | None = None) -> None:
+        """Ends ``call`` with a result, which may be an error. ``read`` has found it, unless it comes from the log."""
         try:
-            if type(result) in _LARGE:
-                call.ready_at = self.loop.time()
-                rest: Any = encode_large(result)
-                call.on_cancelled = rest.close  # releases the view, which keeps compacted records in memory
-                self._answer_in_steps(call, [self.headers.encode(result.revision)], rest)
-            elif type(result) in _BY_HAND:
+            if type(result) is PutResult and result.prev_kv is None:
+                call.answer(self.headers.encode(result.revision))
+            elif is_large(result):
+                self._answer_in_steps(call, result, read)
+            elif type(result) is RangeResult:
                 call.answer(encode_response(result, self.headers.encode(result.revision)))
             elif type(result) is Streamed:
                 if not call.is_over:
@@ -252,18 +250,14 @@ class EtcdCalls:
         except Exception as error:
             self.fail(call, error)
 
-    def _answer_in_steps(self, call: ServerCall, parts: list[bytes], rest: Iterator[bytes]) -> None:
-        """Adds one part of a large response in each turn of the event loop."""
-        try:
-            part = next(rest, None)
-        except Exception as error:
-            self.fail(call, error)
-            return
-        if part is None:
-            call.answer_in_parts(parts)
-            return
-        parts.append(part)
-        self.loop.call_soon(self._answer_in_steps, call, parts, rest)
+    def _answer_in_steps(self, call: ServerCall, result: Large, read: Read | None) -> None:
+        call.ready_at = self.loop.time()
+        header = self.headers.encode(result.revision)
+        self.large.encode(
+            encode_large(result),
+            Recipient(call, lambda parts: call.answer_in_parts([header, *parts]), partial(self.fail, call)),
+            None if read is None else Reading(read[1], result.revision, partial(self.query, (read,))),
+        )
 
     def fail(self, call: ServerCall, error: BaseException) -> None:
         call.fail(*status_of_error(self._translated(error)))
@@ -333,6 +327,12 @@ class EtcdCalls:
         await self.need_leader(call)
         async with self.in_etcds_words():
             await asyncio.shield(self._replica.read())  # other calls may wait for the same one
+
+    async def refresh(self) -> None:
+        """Like :meth:`read_index`, but does nothing without a leader."""
+        if self._leadership.has_leader:
+            async with self.in_etcds_words():
+                await asyncio.shield(self._replica.read())
 
     # ---- shared parts ------------------------------------------------------------------------------------------
 

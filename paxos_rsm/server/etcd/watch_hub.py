@@ -13,7 +13,7 @@ turn of the replica advances it at once. Watches that start in the past wait as 
 It reads the history in slices, in turn with other cohorts, and joins the head when it has caught up. Each watch ignores
 revisions before its own next one, so no event is lost or repeated.
 
-**Slices.** The number of records and deliveries in one turn of the event loop is limited. A large revision takes
+**Slices.** Records, deliveries and their bytes in one turn of the event loop are limited. A large revision takes
 several turns: first its records are assigned to their watches, then the watches get them, some in each turn. Each watch
 gets all of its events at once. Meanwhile some watches are ahead of the cursor of their cohort. So progress is reported
 only when the head has read everything (``is_behind``).
@@ -36,7 +36,7 @@ from itertools import islice
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.records import KEY, MOD, VERSION, Record
+from paxos_rsm.machines.kv.records import KEY, MOD, VALUE, VERSION, Record
 from paxos_rsm.machines.kv.types import COMPACTED
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.watch_index import Group, WatchIndex
@@ -46,6 +46,8 @@ log = logging.getLogger(__name__)
 
 COHORTS_MAX = 16
 """Maximum number of cohorts that are far behind. Later watches wait and then form one cohort."""
+DELIVERY_BYTES = 1024
+"""Bytes of values that count as one delivery."""
 
 
 class Event(NamedTuple):
@@ -410,6 +412,8 @@ class WatchHub:
                 self._deliver_to(cohort, tuple(group), revision, wanted, {})
             cohort.cursor = revision + 1
             deliveries += due
+            if found and end < count:
+                deliveries += sum(len(record[VALUE]) for record in records[at:end]) // DELIVERY_BYTES
             at = end
 
     def _begin_large(self, cohort: _Cohort, records: list[Record]) -> None:

@@ -68,6 +68,8 @@ PROGRESS_ID = -1
 """Watch id of responses about all watches of a stream, and about watches that could not be created."""
 WAITING_MAX = 1_000
 """Maximum number of requests of a stream that wait for a read index."""
+FILTERS_MAX = 1_000
+"""Number of filters of a request that are read. There are only two different ones."""
 WRITE_BYTES = 16 * 1024
 """Maximum counted size of responses that are sent together, in one frame of HTTP/2. A single one may be larger."""
 STREAMS_AT_ONCE = 50
@@ -189,7 +191,7 @@ class _Watch:
 
     def events(self, watch: HubWatch, revision: int, events: Events) -> None:
         self.idle = False
-        self.stream.put_events(self, revision, *encoded(events))
+        self.stream.put_events(self, revision, *encoded(events, may_split=self.fragment))
 
     def ended(self, watch: HubWatch, compact_revision: int, resume_revision: int, reason: str) -> None:
         self.stream.watch_ended(self, compact_revision, resume_revision, reason)
@@ -364,7 +366,7 @@ class _Stream:
             self._next_id += 1
         size = WATCH_BYTES + len(request.key) + len(range_end)
         watch = _Watch(self, number, wanted, login, request.progress_notify, request.fragment, size)
-        filters = request.filters
+        filters = request.filters[:FILTERS_MAX]
         watch.hub_watch = self._hub.watch(
             watch,
             key,
@@ -541,6 +543,14 @@ class _Stream:
             if responses and taken + size > WRITE_BYTES:
                 break
             if isinstance(item, _Pending):
+                watch = item.watch
+                if watch.pending is item:
+                    watch.pending = None
+                    if not watch.hub_watch.is_caught_up:
+                        self._show_present(item)
+                if size > WRITE_BYTES and not watch.fragment:
+                    self._send_large(item)
+                    return
                 responses.append(self._with_events(item))
                 if item.sent < len(item.parts):
                     break  # it stays in the queue for the next fragment
@@ -553,12 +563,18 @@ class _Stream:
         if not self._call.has_unsent:
             self._sent()
 
+    def _send_large(self, pending: _Pending) -> None:
+        """Sends the first response of the queue without copying its events."""
+        self._queue.popleft()
+        self._leaving_bytes = pending.size_bytes
+        self._call.send_in_parts(
+            self._responses.in_parts(pending.watch.number, pending.revision, pending.parts)
+        )
+        if not self._call.has_unsent:
+            self._sent()
+
     def _with_events(self, pending: _Pending) -> bytes:
         watch, fragment_bytes = pending.watch, self._tuning.watch_fragment_bytes
-        if watch.pending is pending:
-            watch.pending = None
-            if not watch.hub_watch.is_caught_up:
-                self._show_present(pending)
         if not watch.fragment or pending.size_bytes <= fragment_bytes:
             pending.sent = len(pending.parts)
             return self._responses.with_events(watch.number, pending.revision, pending.parts)

@@ -42,8 +42,10 @@ from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.replica.replica_settings import ReplicaSettings
 from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.etcd.response_headers import Headers
+from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.identity import SERVER, Identities
+from paxos_rsm.server.large_answers import LargeAnswers
 from paxos_rsm.server.listening import client_account
 from paxos_rsm.server.rpc import StatusError, status_of_error
 from paxos_rsm.server.session_service import SessionService
@@ -412,7 +414,7 @@ def make_sessions(replica, settings, identities=None, waiting=None):
     slow, waiting = SlowRequests(replica, 0, has_store=True), waiting or WaitingQueries(replica)
     identities = identities or Identities(None)
     busiest = Busiest(identities.client_of, has_store=True)
-    return SessionService(replica, settings, INCARNATION, identities, slow, waiting, busiest)
+    return SessionService(replica, settings, INCARNATION, identities, slow, waiting, busiest, LargeAnswers())
 
 
 def etcd_calls(replica, **tuning):
@@ -420,6 +422,11 @@ def etcd_calls(replica, **tuning):
     machine, settings = replica.kv, config(**tuning).tuning
     headers = Headers(replica, CLUSTER, MEMBER, lambda: machine.revision)
     return EtcdCalls(replica, OwnSessions(replica, settings), headers, settings, Identities(None))
+
+
+def screen(path="/etcdserverpb.KV/Txn", **tuning):
+    """Returns the checks of a dear request, at a server without access control."""
+    return Screen(etcd_calls(FakeReplica(), **tuning), None, path, FakeCall())
 
 
 class FakeCall:
@@ -452,6 +459,13 @@ class FakeCall:
 
     def answer(self, response):
         self.response.set_result(response)
+
+    def has_room(self, _size_bytes, _go_on):
+        return True
+
+    def answer_in_parts(self, parts):
+        self.parts = parts
+        self.answer(b"".join(parts))
 
     def fail(self, code, details):
         self.response.set_exception(StatusError(code, details))

@@ -58,7 +58,7 @@ async def http_stage(*, leader=True, origins=frozenset(), hosts=(), has_gateway=
             monitoring,
             Origins(origins, hosts),
             partial(InnerChannel, stage.server),
-            REQUEST_BYTES_MAX,
+            stage.etcd,
             stage.server.calls.account,
             has_gateway,
         )

@@ -4,7 +4,6 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2, lease_pb2, lock_pb2, watch_pb2
 from paxos_rsm.server.etcd.gateway_calls import (
-    THREAD_BYTES,
     from_json,
     json_objects,
     routes,
@@ -12,12 +11,12 @@ from paxos_rsm.server.etcd.gateway_calls import (
 )
 from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.codes import StatusCode
-from tests.unit.server.fakes import other_work
+from tests.unit.server.fakes import screen
 
 
 async def parsed(text, message_type=kv_pb2.RangeRequest):
     return message_type.FromString(
-        await from_json(message_type, text.encode() if isinstance(text, str) else text)
+        await from_json(message_type, text.encode() if isinstance(text, str) else text, screen())
     )
 
 
@@ -73,24 +72,24 @@ async def test_what_is_no_request_is_refused_with_a_sentence():
         await parsed('{"success": [{"request_put": {"key": "plain text"}}]}', kv_pb2.TxnRequest)
 
 
-async def test_responses_are_written_as_etcds_gateway_writes_them():
+def test_responses_are_written_as_etcds_gateway_writes_them():
     response = kv_pb2.RangeResponse(
         header=kv_pb2.ResponseHeader(cluster_id=2**63 + 1, revision=3),
         kvs=[kv_pb2.KeyValue(key=b"\xff\xfe", create_revision=2, value=b"", lease=7)],
         count=1,
     )
-    assert await to_json(kv_pb2.RangeResponse, response.SerializeToString()) == {
+    assert to_json(kv_pb2.RangeResponse, response.SerializeToString()) == {
         "header": {"cluster_id": "9223372036854775809", "revision": "3"},
         "kvs": [{"key": "//4=", "create_revision": "2", "lease": "7"}],
         "count": "1",
     }
     event = watch_pb2.WatchResponse(events=[watch_pb2.Event(type=watch_pb2.Event.DELETE)], created=True)
-    assert await to_json(watch_pb2.WatchResponse, event.SerializeToString()) == {
+    assert to_json(watch_pb2.WatchResponse, event.SerializeToString()) == {
         "created": True,
         "events": [{"type": "DELETE"}],
     }
     ttl = lease_pb2.LeaseTimeToLiveResponse(ID=1, TTL=-1, grantedTTL=5, keys=[b"k"])
-    assert await to_json(lease_pb2.LeaseTimeToLiveResponse, ttl.SerializeToString()) == {
+    assert to_json(lease_pb2.LeaseTimeToLiveResponse, ttl.SerializeToString()) == {
         "ID": "1",
         "TTL": "-1",
         "grantedTTL": "5",
@@ -98,21 +97,12 @@ async def test_responses_are_written_as_etcds_gateway_writes_them():
     }
 
 
-async def test_the_loop_goes_on_while_much_is_translated():
-    kvs = [kv_pb2.KeyValue(key=b"%d" % number, value=b"v" * 100) for number in range(5_000)]
-    data = kv_pb2.RangeResponse(kvs=kvs).SerializeToString()
-    assert len(data) > THREAD_BYTES
-    async with other_work() as work:
-        assert len((await to_json(kv_pb2.RangeResponse, data))["kvs"]) == 5_000
-    assert work.turns > 5
-
-
 async def read_all(*chunks, bytes_max=1_000):
     async def body():
         for chunk in chunks:
             yield chunk
 
-    found = [each async for each in json_objects(lock_pb2.LockRequest, body(), bytes_max)]
+    found = [each async for each in json_objects(lock_pb2.LockRequest, body(), bytes_max, screen())]
     return [lock_pb2.LockRequest.FromString(each) for each in found]
 
 
@@ -145,9 +135,9 @@ async def test_what_stands_before_one_that_is_nested_too_deep_is_read():
     async def body():
         yield b'{"lease": 1}{"x": ' + b"[" * 100_000 + b"}"
 
-    objects = json_objects(lock_pb2.LockRequest, body(), 1 << 20)
+    objects = json_objects(lock_pb2.LockRequest, body(), 1 << 20, screen())
     assert await anext(objects) == lock_pb2.LockRequest(lease=1).SerializeToString()
-    with pytest.raises(StatusError, match="nested too deep"):
+    with pytest.raises(StatusError, match="100001 objects, lists and commas"):
         await anext(objects)
 
 

@@ -27,7 +27,7 @@ STALLING_BYTES = 100_000
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch):
     """Makes few keys a large range with many batches."""
-    monkeypatch.setattr(store, "LARGE_KEYS", 40)
+    monkeypatch.setattr(store.MultiVersionStore.large_range, "__defaults__", (40,))
     monkeypatch.setattr(view, "BATCH_RECORDS", 7)
 
 

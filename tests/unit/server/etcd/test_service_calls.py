@@ -28,10 +28,11 @@ async def test_a_large_range_that_is_cancelled_lets_go_of_the_store():
     try:
         calls.query([(replica.kv.begin_read, Range(b"\0", ALL_FROM), call)])
         assert any(not view.is_closed for view in store._views)
-        call.on_cancelled()
-        assert all(view.is_closed for view in store._views)
+        call.is_over = True
+        await until(lambda: all(view.is_closed for view in store._views))
     finally:
         gc.enable()
+    assert not call.response.done()
 
 
 async def test_who_requires_a_leader_or_has_little_time_is_told_in_time_that_there_is_none():
