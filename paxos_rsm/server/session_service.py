@@ -893,6 +893,7 @@ class _Stream:
                 self._all_written()
                 break
             item = queue[0]
+            data: Any
             if isinstance(item, _Read):
                 item.begun_at = item.begun_at or self._loop.time()
                 data = next(item.steps)

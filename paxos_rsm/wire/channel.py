@@ -189,6 +189,16 @@ class Call(RpcStream):
         return decode_metadata(self.initial.fields) if self.initial is not None else ()
 
 
+class _UnframedCall(Call):
+    __slots__ = ()
+
+    def data_received(self, data: bytes, ended: bool) -> None:
+        if data:
+            self.message_received(data)
+        if ended:
+            self.all_received()
+
+
 class _FirstWrite:
     """Delays the first bytes of a connection until its first call: one write instead of four."""
 
@@ -266,6 +276,23 @@ class Channel:
         call = await self._open()
         call.on_message, call.on_end = on_message, on_end
         call.send_head(head)
+        return call
+
+    async def unframed(
+        self, method: str, request: bytes | None, *, timeout_s: float | None = None, metadata: Metadata = ()
+    ) -> Call:
+        """Opens a call whose ``read`` returns bytes as they arrive, with the prefixes of the messages.
+
+        ``request`` is the only one. None: the caller writes a stream of them.
+        """
+        head = self._head(method, metadata)
+        if timeout_s is not None:
+            head += encode_field(b"grpc-timeout", encode_timeout(timeout_s))
+        call = await self._open(_UnframedCall)
+        if request is None:
+            call.send_head(head)
+        else:
+            call.send_whole(head, prefixed(request))
         return call
 
     def _head(self, method: str, metadata: Iterable[tuple[str, str | bytes]]) -> bytes:

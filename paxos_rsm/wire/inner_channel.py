@@ -9,28 +9,16 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any, Self, TypeAlias
 
-from paxos_rsm.wire.channel import Call, Channel, ChannelOptions
-from paxos_rsm.wire.header_blocks import encode_field
+from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.limits import SMALL_BYTES
-from paxos_rsm.wire.metadata import Metadata, encode_timeout
 from paxos_rsm.wire.rpc_server import Server
-from paxos_rsm.wire.rpc_stream import PREFIX_BYTES, prefixed
+from paxos_rsm.wire.rpc_stream import PREFIX_BYTES
 from paxos_rsm.wire.socket_end import SocketEnd
 
 ANSWER_COPIES = 4
 """Memory for a response while the caller converts it to JSON, as a multiple of its size."""
 _LIMITS = replace(ChannelOptions().limits, stream_window_bytes=2 * SMALL_BYTES)
 """The window is small, so that responses which the caller does not take stay in the server's account."""
-
-
-class _UnframedCall(Call):
-    __slots__ = ()
-
-    def data_received(self, data: bytes, ended: bool) -> None:
-        if data:
-            self.message_received(data)
-        if ended:
-            self.all_received()
 
 
 class InnerChannel(Channel):
@@ -48,23 +36,6 @@ class InnerChannel(Channel):
 
     def __exit__(self, *_error: object) -> None:
         self.abandon()
-
-    async def unframed(
-        self, method: str, request: bytes | None, *, timeout_s: float | None, metadata: Metadata
-    ) -> Call:
-        """Opens a call whose ``read`` returns bytes as they arrive, with the prefixes of the messages.
-
-        ``request`` is the only one. None: the caller writes a stream of them.
-        """
-        head = self._head(method, metadata)
-        if timeout_s is not None:
-            head += encode_field(b"grpc-timeout", encode_timeout(timeout_s))
-        call = await self._open(_UnframedCall)
-        if request is None:
-            call.send_head(head)
-        else:
-            call.send_whole(head, prefixed(request))
-        return call
 
     async def _connect(self, end: SocketEnd) -> None:
         # A window for any message: the caller, who has it in memory, has room for it (account.py).

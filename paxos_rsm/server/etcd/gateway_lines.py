@@ -12,6 +12,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
+from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.server.etcd.gateway_calls import to_json
 from paxos_rsm.server.http_responses import json_line
 from paxos_rsm.server.pace import Pace
@@ -29,7 +30,7 @@ PART_BYTES = 256 * 1024
 
 
 class JsonLines:
-    """Reads an unframed call (``InnerChannel.unframed``)."""
+    """Reads an unframed call (``Channel.unframed``)."""
 
     def __init__(self, call: Call, pace: Pace) -> None:
         self._call = call
@@ -71,7 +72,7 @@ class JsonLines:
                     yield piece
             else:
                 end = self._end_of_run(number, end, ahead)
-                text = json_line(to_json(message_type, await self._read(end))[field.name])
+                text = json_line(_value_of(field, message_type, await self._read(end)))
                 yield text[1:-1] if field.is_repeated else text
             size -= end
         yield b"]}" if previous.is_repeated else b"}"
@@ -114,6 +115,19 @@ class JsonLines:
         data = bytes(self._received[:size])
         del self._received[:size]
         return data
+
+
+def _value_of(field: Any, message_type: type[Message], data: bytes) -> Any:
+    """Converts the only field of a message. Lists of key-values by hand, which is faster."""
+    if not field.is_repeated or field.message_type is not pb.KeyValue.DESCRIPTOR:
+        return to_json(message_type, data)[field.name]
+    return [
+        {
+            part.name: base64.b64encode(value).decode() if type(value) is bytes else str(value)
+            for part, value in kv.ListFields()
+        }
+        for kv in getattr(message_type.FromString(data), field.name)
+    ]
 
 
 def _between(previous: Any, field: Any) -> bytes:

@@ -424,9 +424,11 @@ def etcd_calls(replica, **tuning):
     return EtcdCalls(replica, OwnSessions(replica, settings), headers, settings, Identities(None))
 
 
-def screen(path="/etcdserverpb.KV/Txn", **tuning):
+def screen():
     """Returns the checks of a dear request, at a server without access control."""
-    return Screen(etcd_calls(FakeReplica(), **tuning), None, path, FakeCall())
+    return Screen(
+        etcd_calls(FakeReplica(), request_bytes_max=100_000), None, "/etcdserverpb.KV/Txn", FakeCall()
+    )
 
 
 class FakeCall:

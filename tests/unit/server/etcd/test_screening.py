@@ -12,6 +12,7 @@ from paxos_rsm.server.etcd import gateway_calls, kv_service
 from paxos_rsm.server.etcd.gateway_calls import from_json, message_of, to_json
 from paxos_rsm.server.etcd.screening import STEP_PARTS, Screen
 from paxos_rsm.server.rpc import StatusError
+from tests.unit.server import http_stage
 from tests.unit.server.etcd.test_gateway_http import b64, staged
 from tests.unit.server.fakes import guard, screen, until
 
@@ -24,6 +25,11 @@ def nested(operation, width=30):
 
 def text(value):
     return json.dumps(value).encode()
+
+
+@pytest.fixture(autouse=True)
+def _large_requests(monkeypatch):
+    monkeypatch.setattr(http_stage, "REQUEST_BYTES_MAX", 100_000)
 
 
 @pytest.fixture
@@ -48,7 +54,7 @@ def converted(monkeypatch):
 )
 async def test_json_is_refused_by_its_counts_and_its_size(converted, kind, value, words):
     with pytest.raises(StatusError, match=words):
-        await from_json(kind, text(value), screen(request_bytes_max=100_000))
+        await from_json(kind, text(value), screen())
     assert len(converted) <= 5
 
 
