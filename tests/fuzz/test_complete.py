@@ -53,6 +53,7 @@ NOT_FROM_OUTSIDE = {
     "objects.packing:Packing.pack": "unpacks what it has just packed",
     "replica.founding:restore_initial": "passes on the result of read_slices",
     "server.etcd.gateway_lines:JsonLines.parts": "reads the responses of the same server",
+    "server.etcd.gateway_lines:_value_of": "reads the same responses",
     "server.machine_code:MachineCode.check": "reads its own file, which has a checksum",
     "server.machine_code:accept_new_code": "reads the same file",
     "server.reflection:_v1alpha_pool": "reads our own descriptors",

@@ -205,6 +205,14 @@ async def test_a_long_read_lets_the_loop_have_its_turns(stage):
     assert len(seen) >= 2_000 // 256
 
 
+async def test_equal_queries_with_a_large_result_are_executed_once(stage):
+    asked, large = [], b"r" * 300_000
+    stage.replica.begin_query = lambda request: asked.append(request) or large
+    answer = await stage.client().read(1, b"a", b"a", b"b", b"b")
+    assert list(answer.results) == [large] * 4
+    assert asked == [b"a", b"b"]
+
+
 async def test_close_and_half_close_end_the_stream_in_order_and_close_also_the_session(stage):
     client = await stage.opened()
     await client.submit(1, [put(b"a", b"1")])

@@ -113,8 +113,9 @@ def test_others_are_read_at_once(machine):
         Range(b"\0", ALL_FROM),
         Txn((), (Range(b"1"), Range(b"\0", ALL_FROM, limit=LARGE_KEYS + 1), Range(b"000009"))),
         Txn((), (Txn((), (Range(b"\0", ALL_FROM, sort_order=SortOrder.DESCEND), Txn())), Range(b"2"))),
+        Txn((), (Range(b"\0", ALL_FROM, limit=LARGE_KEYS // 2),) * 3),
     ],
-    ids=["a range", "a transaction", "a nested transaction"],
+    ids=["a range", "a transaction", "a nested transaction", "many keys in small ranges"],
 )
 def test_as_a_query_it_has_the_same_bytes(machine, command):
     assert isinstance(machine.begin_read(command), LargeRange | LargeTxn)

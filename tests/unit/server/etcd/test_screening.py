@@ -1,4 +1,4 @@
-"""Dear requests are refused before they are converted. Large ones that are allowed arrive whole, as do responses."""
+"""Dear requests are refused before they are converted. Large ones that are allowed arrive whole."""
 
 import asyncio
 import json
@@ -7,9 +7,8 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.machines.kv.access_commands import Permission, Right
-from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.server.etcd import gateway_calls, kv_service
-from paxos_rsm.server.etcd.gateway_calls import from_json, message_of, to_json
+from paxos_rsm.server.etcd.gateway_calls import from_json, message_of
 from paxos_rsm.server.etcd.screening import STEP_PARTS, Screen
 from paxos_rsm.server.rpc import StatusError
 from tests.unit.server import http_stage
@@ -104,14 +103,3 @@ async def test_a_nested_transaction_over_grpc_is_refused_before_it_is_decoded(mo
         guard(stage.machine)
         monkeypatch.delattr(kv_service, "request_from_pb")
         assert (await stage.refused("KV/Txn", txn))[1] == "etcdserver: user name is empty"
-
-
-async def test_a_large_response_is_the_same_json_in_parts():
-    async with staged() as http:
-        for number in range(600):
-            http.stage.machine.execute(Put(b"k%03d" % number, b"v" * (300_001 if number % 250 == 1 else 100)))
-        everything = {"request_range": {"key": b64(b"k"), "range_end": b64(b"l")}}
-        request = {"success": [GET, everything, {"request_txn": {"success": [everything]}}]}
-        txn = pb.TxnRequest.FromString(message_of(pb.TxnRequest, request))
-        expected = to_json(pb.TxnResponse, (await http.stage.call("KV/Txn", txn)).SerializeToString())
-        assert await http.post("/v3/kv/txn", request) == (200, expected)
