@@ -15,8 +15,6 @@ from paxos_rsm.wire.rpc_server import Server
 from paxos_rsm.wire.rpc_stream import PREFIX_BYTES
 from paxos_rsm.wire.socket_end import SocketEnd
 
-ANSWER_COPIES = 4
-"""Memory for a response while the caller converts it to JSON, as a multiple of its size."""
 _LIMITS = replace(ChannelOptions().limits, stream_window_bytes=2 * SMALL_BYTES)
 """The window is small, so that responses which the caller does not take stay in the server's account."""
 
@@ -41,9 +39,7 @@ class InnerChannel(Channel):
         # A window for any message: the caller, who has it in memory, has room for it (account.py).
         limits = self._server.limits
         window = limits.message_bytes_max + PREFIX_BYTES
-        limits = replace(
-            limits, first_window_bytes=window, stream_window_bytes=window, answer_copies=ANSWER_COPIES
-        )
+        limits = replace(limits, first_window_bytes=window, stream_window_bytes=window)
         ours, theirs = _Pipe(end), _Pipe(self._server.connect(limits), self._client)
         ours.other, theirs.other = theirs, ours
         theirs.protocol.connection_made(theirs)

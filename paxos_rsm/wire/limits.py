@@ -29,8 +29,6 @@ class Limits:
     """The same before the reader has received anything, if that is less. ``SMALL_BYTES`` with an account."""
     unread_bytes_max: int = 64 * MIB
     """Maximum size of received and unread data of a connection without an account, beside one larger message."""
-    answer_copies: int = 1
-    """How often a large answer counts in the account, because its receiver converts it in the same process."""
     strikes_max: int = 100_000
     """Maximum number of frames within ``strikes_s`` that cost the peer nothing, such as pings, settings and empty
     frames. A reset counts as five, so a client can cancel all its calls at once.

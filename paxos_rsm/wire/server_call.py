@@ -495,7 +495,6 @@ class ServerCall(RpcStream):
         account, room = self.connection.account, self._room
         if account is None or size_bytes <= SMALL_BYTES or self.is_over:
             return True
-        size_bytes *= self.connection.limits.answer_copies
         if room is None:
             room = self._room = Holding(account.answers, self.connection.peer, self.evict)
             if not room.ask(size_bytes, go_on) and self.incoming is not None and self.request:
@@ -519,7 +518,7 @@ class ServerCall(RpcStream):
     def _hand_over(self, room: Holding) -> None:
         room.release()
         if self.outgoing is not None:
-            self.outgoing.take_room(self.outgoing.size_bytes * self.connection.limits.answer_copies)
+            self.outgoing.take_room(self.outgoing.size_bytes)
 
     def count_backlog(self, size_bytes: int, *, are_events: bool = False) -> None:
         """Tells the account the size of the method's queue for the client. Sets ``backlog`` unless that is small."""
