@@ -269,6 +269,8 @@ class Ledger:
 
     def _end_slow(self) -> None:
         """Ends the idle holdings of slow clients, the largest client first, until the line has enough memory."""
+        if not self.is_crowded and (not self.line or self._has_memory_for(self.line[0].size_bytes)):
+            return  # the line waits for the server's work
         idle: dict[str, list[Holding]] = defaultdict(list)
         for holding in self.holdings:
             if self._is_idle_for(holding, SLOW_LOOKS):

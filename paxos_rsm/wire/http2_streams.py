@@ -104,6 +104,11 @@ class Stream:
         self.was_reset(ErrorCode.INTERNAL_ERROR, reason, never_processed=False)
 
     @property
+    def waits_for_server(self) -> bool:
+        """Whether the unread bytes wait for their turn, whatever the client does."""
+        return False
+
+    @property
     def request_bytes(self) -> int:
         """Size of what stays in memory of the request until the stream ends."""
         return self.head_bytes
@@ -137,7 +142,10 @@ class Stream:
             self.evict(TOO_SLOW)
         else:
             holding.count(self.unread)
-            holding.wait_for_client()
+            if self.waits_for_server:
+                holding.arrived()
+            else:
+                holding.wait_for_client()
 
     def open_window(self) -> None:
         """Opens the stream's window again, even if received bytes are still here."""

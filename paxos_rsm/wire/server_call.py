@@ -365,6 +365,10 @@ class ServerCall(RpcStream):
             self.on_cancelled()
 
     @property
+    def waits_for_server(self) -> bool:
+        return self.is_held and self._unpacking is None
+
+    @property
     def request_bytes(self) -> int:
         return self.head_bytes + len(self.request)
 

@@ -137,3 +137,11 @@ async def test_large_messages_keep_their_room_until_their_streams_are_read(stage
     assert len(stage.account.requests.line) == 7
     for call in stage.begun:
         assert len(await call.read()) == 1_400_000
+
+
+async def test_a_client_whose_requests_wait_to_be_unpacked_is_not_slow(stage, monkeypatch):
+    monkeypatch.setattr(module, "LOOK_S", 0)
+    core = stage.client("many", "/Hold", [packed(1_400_000)] * 200)
+    await turns()
+    assert core.packed, "some have not had their turn"
+    assert len(core.streams) == 200
