@@ -198,8 +198,9 @@ class _Supervisor(threading.Thread):
         self._connection: socket.socket | None = None
         self._early_ends = 0
         self._was_stopped = False
-        self._spool = Spool(
-            partial(log.warning, "%d lines of the server were dropped because the log was blocked")
+        self._spool = Spool[Callable[[], None]](
+            lambda writes: [write() for write in writes],
+            partial(log.warning, "%d lines of the server were dropped because the log was blocked"),
         )
         """Logs for this thread, which must start servers even while the application's log is blocked."""
         self.settled = threading.Event()

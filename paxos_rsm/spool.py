@@ -10,30 +10,38 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Generic, NamedTuple, TypeVar
+
+T = TypeVar("T")
 
 QUEUED_BYTES_MAX = 512 << 10
 """Maximum bytes that wait for an output."""
+BATCH_BYTES = 64 << 10
+"""Queued bytes that the thread writes at once. While the caller computes, the thread runs only every 5 ms."""
 WAIT_S_MAX = 0.05
 """Maximum seconds that a caller waits for one write."""
 WAIT_SHARE = 0.05
 """Maximum fraction of the time that callers wait for an output."""
 
 
-class _Write(NamedTuple):
-    call: Callable[[], object]
+class _Write(NamedTuple, Generic[T]):
+    item: T
     lines: int
     size: int
 
 
-class Spool:
+class Spool(Generic[T]):
     """Makes the writes to one output, in order. Its thread starts with the first write."""
 
-    def __init__(self, report: Callable[[int], object]) -> None:
-        """``report`` writes how many lines were dropped. The thread calls it where they are missing."""
+    def __init__(self, write: Callable[[list[T]], object], report: Callable[[int], object]) -> None:
+        """``write`` writes items. If it raises an exception, their lines count as dropped.
+
+        ``report`` writes how many lines were dropped. The thread calls it where they are missing.
+        """
+        self._write = write
         self._report = report
         self._changed = threading.Condition()
-        self._queue: deque[_Write] = deque()
+        self._queue: deque[_Write[T]] = deque()
         self._queued_bytes = 0
         self._dropped = 0
         """Number of lines that are missing and not yet reported."""
@@ -45,14 +53,14 @@ class Spool:
         """Seconds that callers may still wait, as of ``_credit_at``."""
         self._credit_at = time.monotonic()
 
-    def add(self, call: Callable[[], object], lines: int, size: int) -> None:
-        """Queues a call that writes ``lines`` lines of ``size`` bytes. If it raises OSError, they count as dropped."""
+    def add(self, item: T, lines: int, size: int) -> None:
+        """Queues an item that has ``lines`` lines and ``size`` bytes."""
         if self._pid != os.getpid():  # a forked child lacks the thread
-            call()
+            self._write([item])
             return
         with self._changed:
             was_idle = self._is_idle()
-            self._queue.append(_Write(call, lines, size))
+            self._queue.append(_Write(item, lines, size))
             self._queued_bytes += size
             self.shorten(QUEUED_BYTES_MAX)
             self._wake()
@@ -83,10 +91,17 @@ class Spool:
     def _is_idle(self) -> bool:
         return not self._queue and not self._is_writing
 
-    def _take(self) -> _Write:
+    def _take(self) -> _Write[T]:
         write = self._queue.popleft()
         self._queued_bytes -= write.size
         return write
+
+    def _take_batch(self) -> list[_Write[T]]:
+        left_bytes = self._queued_bytes - BATCH_BYTES
+        batch = [self._take()]
+        while self._queue and self._queued_bytes > left_bytes:
+            batch.append(self._take())
+        return batch
 
     def _wake(self) -> None:
         self._changed.notify_all()
@@ -94,12 +109,11 @@ class Spool:
             self._has_thread = True
             try:
                 threading.Thread(target=self._run, name="output", daemon=True).start()
-            except (
-                RuntimeError
-            ):  # no memory is left, or Python is ending. This line may be the one that says so.
+            except RuntimeError:
+                # No memory is left, or Python is ending. This line may be the one that says so.
                 self._has_thread = False
                 with contextlib.suppress(OSError):
-                    self._take().call()
+                    self._write([self._take().item])
 
     def _run(self) -> None:
         while True:
@@ -110,13 +124,13 @@ class Spool:
                 if not self._queue:
                     self._has_thread = False
                     return
-                write, missing = self._take(), self._dropped
+                batch, missing = self._take_batch(), self._dropped
                 self._is_writing, self._dropped = True, 0
             try:
                 if missing:
                     self._report(missing)
                     missing = 0
-                write.call()
+                self._write([each.item for each in batch])
             except Exception:  # there is no other place to report it
                 with self._changed:
-                    self._dropped += missing + write.lines
+                    self._dropped += missing + sum(each.lines for each in batch)

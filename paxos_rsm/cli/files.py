@@ -80,10 +80,8 @@ class OutputPath(UserPath):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         path = Path(STDOUT) if value == "-" else super().convert(value, param, ctx)
         descriptor = descriptor_of(path)
-        if (descriptor, None) in (
-            (1, sys.__stdout__),
-            (2, sys.__stderr__),
-        ):  # the null device has taken its place
+        # The null device has replaced a standard stream that was closed at the start.
+        if (descriptor == 1 and sys.__stdout__ is None) or (descriptor == 2 and sys.__stderr__ is None):
             self.fail(f"{path} is closed; give a file or a pipe", param, ctx)
         if descriptor is not None and os.isatty(descriptor):
             if self._is_binary:

@@ -10,12 +10,12 @@
 
 All methods block. Call them with ``asyncio.to_thread`` in a coroutine.
 
-The end of the ``with`` block and the end of this interpreter kill all servers. If this process is killed, each server
-stops because its standard input is closed. Servers run in their own sessions, so Ctrl-C does not reach them.
+The end of the ``with`` block and the end of this interpreter, after its exit handlers, kill all servers. If this
+process is killed, each server stops because its standard input is closed. Servers run in their own sessions, so Ctrl-C
+does not reach them.
 """
 
 import asyncio
-import atexit
 import importlib.util
 import os
 import shutil
@@ -41,7 +41,7 @@ from paxos_rsm.local.fork_server import CAN_FORK, ForkedProcess, fork_process
 from paxos_rsm.local.links import CLIENTS, Links
 from paxos_rsm.local.ports import PortHolder, port_is_free
 from paxos_rsm.local.shim import ServerFaults, preload_library
-from paxos_rsm.process import reserve_standard_descriptors
+from paxos_rsm.process import after_exit_handlers, reserve_standard_descriptors
 from paxos_rsm.system import open_private
 from paxos_rsm.tls import Tls
 from paxos_rsm.wire.codes import RpcError
@@ -546,7 +546,8 @@ class LocalCluster:
 
     def start(self, *, wait: bool = True, timeout_s: float = 30.0) -> None:
         """Starts every server that does not run. With ``wait``, waits until all of them follow one leader."""
-        atexit.register(self.close)
+        _started[self] = os.getpid()
+        after_exit_handlers(_close_all)
         for server in self:
             if not server.running:
                 server.start()
@@ -574,7 +575,7 @@ class LocalCluster:
 
     def close(self) -> None:
         """Closes the clients, kills the running servers, removes a temporary directory, and releases the ports."""
-        atexit.unregister(self.close)
+        _started.pop(self, None)
         while self._clients:
             self._clients.pop().close()
         for server in self:
@@ -656,3 +657,13 @@ class LocalCluster:
             else:
                 phrases.append(f"{server.name} {server.describe_end()}")
         return "; ".join(phrases)
+
+
+_started: dict[LocalCluster, int] = {}
+"""Clusters that are not closed, and the process that started each. A forked child leaves those of its parent alone."""
+
+
+def _close_all() -> None:
+    for cluster, pid in list(_started.items()):
+        if pid == os.getpid():
+            cluster.close()

@@ -38,6 +38,7 @@ from paxos_rsm.replica.replica import Effects
 from paxos_rsm.replica.snapshot_keeper import Outcome
 from paxos_rsm.replica.snapshot_thread import SnapshotThread
 from paxos_rsm.replica.surroundings import Clock
+from paxos_rsm.replica.threads import in_thread
 from paxos_rsm.replica.timer_requests import Told
 from paxos_rsm.storage.base import LogWriter
 from paxos_rsm.storage.files import SMALL_DISK
@@ -162,7 +163,7 @@ class ReplicaLoop:
         await self.network.close()
         if self._marking is not None:
             await self._marking
-        await asyncio.to_thread(self.writer.close)
+        await in_thread(self.writer.close)
         if not self.failed.done():
             self.failed.cancel()
 

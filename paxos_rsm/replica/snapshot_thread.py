@@ -8,6 +8,7 @@ from time import thread_time
 from typing import Any
 
 from paxos_rsm.replica.snapshot_keeper import Done, Work
+from paxos_rsm.replica.threads import in_thread
 
 SLICE_S = 0.005
 """Seconds of serializing at a time. A client's command is delayed by about as much at most."""
@@ -34,8 +35,7 @@ class SnapshotThread:
 
     def _start(self, work: Work, done: Done) -> None:
         if not self._closed:
-            future = self._loop.run_in_executor(self._thread, work)
-            future.add_done_callback(partial(self._finished, done))
+            in_thread(work, self._thread).add_done_callback(partial(self._finished, done))
 
     def _finished(self, done: Done, future: "asyncio.Future[Any]") -> None:
         if self._closed:
@@ -66,4 +66,4 @@ class SnapshotThread:
     async def close(self) -> None:
         """Ends the thread. An unfinished snapshot is discarded."""
         self._closed = True
-        await asyncio.to_thread(self._thread.shutdown, cancel_futures=True)
+        await in_thread(partial(self._thread.shutdown, cancel_futures=True))

@@ -35,6 +35,7 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.printable import printable
 from paxos_rsm.process import on_sigterm, open_standard_streams, reserve_standard_descriptors
 from paxos_rsm.replica.loop import ReplicaLoop
+from paxos_rsm.replica.threads import in_thread
 from paxos_rsm.server import admin_service, health, session_service
 from paxos_rsm.server.admin_service import AdminService, leader_of
 from paxos_rsm.server.assembly import ServerHost, make_replica
@@ -416,15 +417,15 @@ class Server:
         try:
             if replica is not None:
                 if self._code is not None and self._served and await replica.take_last_snapshot():
-                    await asyncio.to_thread(self._code.write, stopped=True)
+                    await in_thread(partial(self._code.write, stopped=True))
                 await replica.stop()
         finally:
             if self._audit is not None:
-                await asyncio.to_thread(self._audit.close)
+                await in_thread(self._audit.close)
             if self._tracing is not None:
-                await asyncio.to_thread(self._tracing.close)
+                await in_thread(self._tracing.close)
             if self._directory is not None:
-                await asyncio.to_thread(self._directory.close)
+                await in_thread(self._directory.close)
             self._stopped.set()
             if self._served:
                 log.info("stopped", extra={"member": self.config.name})

@@ -80,14 +80,15 @@ class _Outlet(io.RawIOBase):
     name = "<spool>"
 
     def __init__(self, write: Callable[[bytes], None], notice: Notice, descriptor: int | None = None) -> None:
-        self._write = write
         self.descriptor = descriptor
-        self.spool = Spool(lambda lines: write(f"{notice(lines)}\n".encode()))
+        self.spool = Spool[bytes](
+            lambda parts: write(b"".join(parts)), lambda lines: write(f"{notice(lines)}\n".encode())
+        )
         _outlets.add(self)
 
     def write(self, data: bytes) -> int:  # type: ignore[override]
         data = bytes(data)
-        self.spool.add(partial(self._write, data), data.count(b"\n"), len(data))
+        self.spool.add(data, data.count(b"\n"), len(data))
         return len(data)
 
     def writable(self) -> bool:

@@ -16,6 +16,7 @@ from paxos_rsm import system
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.histogram import Histogram
 from paxos_rsm.replica.loop import ReplicaLoop
+from paxos_rsm.replica.threads import in_thread
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import Method
@@ -66,13 +67,13 @@ class Samples:
         self.clock_is_synchronised = False
 
     async def run(self) -> None:
-        looking = asyncio.create_task(asyncio.to_thread(self._look))
+        looking = in_thread(self._look)
         before = self._totals()
         while True:
             await asyncio.sleep(EVERY_S)
             before = self._take(before)
             if looking.done():
-                looking = asyncio.create_task(asyncio.to_thread(self._look))
+                looking = in_thread(self._look)
 
     def columns(self) -> pb.Samples:
         """Returns all samples, the oldest first."""

@@ -72,9 +72,8 @@ def _descriptor_for_stacks() -> int:
     if stat.S_ISREG(os.fstat(sys.stderr.fileno()).st_mode):
         return sys.stderr.fileno()
     source, stacks = os.pipe()
-    os.set_blocking(
-        stacks, False
-    )  # faulthandler keeps the thread from running. No other process has this pipe.
+    # While faulthandler writes, the thread cannot read. No other process has this pipe.
+    os.set_blocking(stacks, False)
 
     def copy() -> None:
         with open(source, encoding="ascii", errors="replace") as lines:

@@ -112,6 +112,36 @@ def test_exit_handlers_use_old_and_new_clients_whose_sockets_are_no_standard_str
         assert not kv.range(prefix="exit-lock"), "the new client was closed, too"
 
 
+SERVERS_AT_EXIT = """
+import asyncio, atexit, os, sys, threading
+from paxos_rsm import Client, Server, ServerConfig
+from paxos_rsm.testing import LocalCluster, PortHolder
+
+@atexit.register
+def last_words():
+    for endpoints in (cluster.endpoints, urls[0]):
+        Client(endpoints, timeout_s=30).put("exit", "1")
+    asyncio.run_coroutine_threadsafe(server.stop(), loop).result(30)
+    print(cluster.directory, end="")
+
+cluster = LocalCluster(1)
+cluster.start()
+ports = PortHolder()
+urls = [(f"http://127.0.0.1:{port}",) for port in ports.take(2)]
+server = Server(ServerConfig(data_dir=sys.argv[1], listen_client_urls=urls[0], listen_peer_urls=urls[1]))
+loop = asyncio.new_event_loop()
+loop.run_until_complete(server.start())
+threading.Thread(target=loop.run_forever, daemon=True).start()
+"""
+
+
+def test_an_exit_handler_uses_a_local_cluster_and_stops_an_embedded_server(tmp_path):
+    command = [sys.executable, "-c", SERVERS_AT_EXIT, str(tmp_path / "data")]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert done.stdout, done.stderr
+    assert not os.path.exists(done.stdout), "the cluster was closed afterwards"
+
+
 def output_of(program, cluster):
     endpoints = [each.replace("127.0.0.1", "localhost") for each in cluster.endpoints]
     done = subprocess.run(

@@ -16,7 +16,7 @@ def written():
 
 @pytest.fixture
 def output(written):
-    output = Spool(lambda lines: written.append(f"{lines} dropped"))
+    output = Spool(lambda calls: [call() for call in calls], lambda lines: written.append(f"{lines} dropped"))
     yield output
     output.close()
 
@@ -33,11 +33,25 @@ def test_a_blocked_output_later_gets_the_number_of_dropped_lines_and_the_last_on
     assert written == ["8 dropped", 8, 9]
 
 
+def test_a_backlog_is_written_in_batches_so_that_the_thread_keeps_up_with_a_busy_caller():
+    entered, free, batches = threading.Event(), threading.Event(), []
+    output = Spool(lambda items: (entered.set(), free.wait(), batches.append(items)), batches.append)
+    output.add("first", 1, 1)
+    entered.wait()
+    for number in range(6):
+        output.add(number, 1, spool.BATCH_BYTES // 4)
+    free.set()
+    output.close()
+    assert output.wait(30)
+    assert batches == [["first"], [0, 1, 2, 3], [4, 5]]
+
+
 def test_lines_that_a_full_disk_refuses_are_counted(output, written):
     def refuse():
         raise OSError
 
     output.add(refuse, 3, 1)
+    assert output.wait(30)
     output.add(partial(written.append, "next"), 1, 1)
     assert output.wait(30)
     assert written == ["3 dropped", "next"]
