@@ -18,6 +18,7 @@ from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError
 from paxos_rsm.server.problems import DISK_FREE_BYTES, REMEDIES, problems_of
 from paxos_rsm.storage.dry_files import DryFiles
 from paxos_rsm.storage.owners import check_owners, chown_command, foreign_files
+from paxos_rsm.storage.recovery import LOG_NAME
 from paxos_rsm.storage.verify import Verdict, verify
 
 SYNCS = 100
@@ -108,9 +109,11 @@ def _owners(directory: Path) -> list[pb.Problem]:
 
 
 def _space(directory: Path) -> list[pb.Problem]:
-    """Judges a small disk like a large one, because the server's settings may be the defaults."""
+    """Until a server has reserved its log here, judges a small disk like a large one: the defaults may not fit."""
     disk = shutil.disk_usage(directory)
-    return _judged(str(directory), disk_bytes=max(disk.total, 2 * DISK_FREE_BYTES), disk_free_bytes=disk.free)
+    has_log = any(directory.glob(f"{LOG_NAME}/*.log"))
+    disk_bytes = disk.total if has_log else max(disk.total, 2 * DISK_FREE_BYTES)
+    return _judged(str(directory), disk_bytes=disk_bytes, disk_free_bytes=disk.free)
 
 
 def _judged(name: str, **figures: int) -> list[pb.Problem]:

@@ -30,6 +30,12 @@ def texts(problems):
     return [each.text for each in problems]
 
 
+def test_a_small_disk_is_a_problem_only_until_a_log_fits_there(directory, tmp_path_factory, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Disk(64 << 20, 0, 60 << 20))
+    assert "--log-segment-bytes" in check_machine(tmp_path_factory.mktemp("empty"))[0].remedy
+    assert check_machine(directory) == []
+
+
 def test_all_that_may_be_wrong_with_a_machine(tmp_path, monkeypatch):
     assert check_machine(tmp_path) == []
     assert not list(tmp_path.iterdir())
