@@ -13,10 +13,10 @@ from paxos_rsm.cli.answers import show, show_or_say
 from paxos_rsm.cli.connect import connected
 from paxos_rsm.cli.direct import ask_any, complete_header
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.kv_requests import ask_store, execute
+from paxos_rsm.cli.kv_requests import ask_store, execute, work
 from paxos_rsm.cli.options import LEASE_ID, Settings, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import Style
-from paxos_rsm.lease_ids import new_lease_id
+from paxos_rsm.lease_ids import with_lease_id
 
 NOT_FOUND = "etcdserver: requested lease not found"
 BEATS = 3
@@ -46,8 +46,13 @@ def grant(settings: Settings, ttl: int, number: int | None) -> None:
       paxos-rsm lease grant 60
       id=$(paxos-rsm lease grant 60 | cut -d' ' -f2)
     """
-    request = {"TTL": ttl, "ID": number or new_lease_id()}
-    show(settings, ask_store(settings, "lease_grant", request))
+    answer = work(
+        settings,
+        lambda client: with_lease_id(
+            number or 0, lambda each: execute(client, "lease_grant", {"TTL": ttl, "ID": each})
+        ),
+    )
+    show(settings, answer)
 
 
 @subcommand("revoke", lease)

@@ -466,10 +466,12 @@ class AsyncClient:
         Raises InvalidArgument if the number ``id`` is taken, and OutOfRange if the time is too long.
         """
         from paxos_rsm.client.leases import GrantResult
-        from paxos_rsm.lease_ids import new_lease_id
+        from paxos_rsm.lease_ids import with_lease_id
 
-        number = lease_id(id) or new_lease_id()
-        done = await self._execute("lease_grant", timeout_s, ID=number, TTL=checked_ttl(ttl_s))
+        done = await with_lease_id(
+            lease_id(id),
+            lambda number: self._execute("lease_grant", timeout_s, ID=number, TTL=checked_ttl(ttl_s)),
+        )
         return GrantResult(done.lease_grant.ID, done.lease_grant.TTL)
 
     async def revoke(self, lease: LeaseRef, *, timeout_s: float | None = None) -> None:

@@ -18,7 +18,7 @@ from paxos_rsm.client.commands import (
 from paxos_rsm.client.core import Core
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.kept_alive import KeptAlive
-from paxos_rsm.lease_ids import new_lease_id
+from paxos_rsm.lease_ids import with_lease_id
 from paxos_rsm.steady_clock import steady_s
 
 TIME_TO_LIVE = "/paxos_rsm.v1.Lease/LeaseTimeToLive"
@@ -103,11 +103,15 @@ class AsyncLease(KeptAlive):
         """
         if self._requested:
             raise InvalidArgument(f"lease {self.id:x} was granted before; create a new one")
-        number = self.id or new_lease_id()
+        is_own = not self.id
+        return await with_lease_id(self.id, lambda number: self._grant(number, is_own, timeout_s))
+
+    async def _grant(self, number: int, is_own: bool, timeout_s: float | None) -> Self:
+        """``is_own`` says that the client has drawn ``number``."""
         sent_at = steady_s()
         command = kv_command("lease_grant", ID=number, TTL=self.ttl_s)
         granting = self._core.session.submit(command, self._timeout_s if timeout_s is None else timeout_s)
-        is_own, self.id, self._requested = not self.id, number, True
+        self.id, self._requested, self._over = number, True, False
         try:
             raw = await (granting if is_own else result_of(granting))
         except BaseException as error:

@@ -114,7 +114,7 @@ class KeyQueue:
     async def _enter(self, name: bytes, lease: int, value: bytes, call: ServerCall) -> Place:
         is_granted_here = not lease
         if is_granted_here:
-            lease = new_lease_id()
+            lease = new_lease_id(self._kv.has_lease)
         key, first = place_key(name, lease), first_created(name + b"/")
         txn = Txn(
             (is_created_at(key, 0),),

@@ -47,8 +47,7 @@ class LeaseService:
     async def LeaseGrant(self, request: kv_pb2.LeaseGrantRequest, call: ServerCall) -> Any:
         if not request.ID:
             # Drawn here, because the log must determine the state.
-            while not request.ID or self._machine.lease(request.ID) is not None:
-                request.ID = new_lease_id()
+            request.ID = new_lease_id(lambda number: self._machine.lease(number) is not None)
         response = await self._change(request, call)
         self.clients.used(request.ID, self._calls.identities.client_of(call))
         return response

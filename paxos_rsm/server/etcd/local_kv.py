@@ -126,6 +126,9 @@ class LocalKv:
             found = selected(query, self.revision, [each for each in places if each is not None]).kvs
         return found[0] if found else None
 
+    def has_lease(self, number: int) -> bool:
+        return self._machine.lease(number) is not None
+
     def get(self, key: bytes) -> KeyValue | None:
         found = self.look(Range(key))
         return found[0] if found else None

@@ -1,7 +1,9 @@
 import asyncio
+from unittest.mock import Mock
 
 import pytest
 
+from paxos_rsm import lease_ids
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm._proto import lease_pb2
 from paxos_rsm.cli import lease as lease_module
@@ -18,6 +20,12 @@ def test_grant_prints_its_number(client):
     assert client.machine.lease_ids() == sorted([255, number])
     again = refused("lease", "grant", "100", "--id", "ff", code=1)
     assert again == "Error: etcdserver: lease already exists\n"
+
+
+def test_grant_draws_again_if_its_id_is_taken(client, monkeypatch):
+    run("lease", "grant", "100", "--id", "1")
+    monkeypatch.setattr(lease_ids._RANDOM, "randint", Mock(side_effect=[1, 2]))
+    assert shown("lease", "grant", "100")["ID"] == 2
 
 
 def test_grant_in_other_forms(client):

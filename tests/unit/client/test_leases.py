@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +14,7 @@ from paxos_rsm import (
     LeaseLost,
     OutOfRange,
     TimeToLive,
+    lease_ids,
 )
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.steady_clock import steady_s
@@ -61,6 +63,15 @@ async def test_a_number_that_is_taken(kv):
         assert await kv.leases() == [7], "the lease belongs to another client, so it stays"
         with pytest.raises(InvalidArgument, match="granted before"):
             await lease.grant()
+
+
+async def test_a_drawn_number_that_is_taken_is_drawn_again(kv, monkeypatch):
+    await kv.grant(10, id=7)
+    monkeypatch.setattr(lease_ids._RANDOM, "randint", Mock(side_effect=[7, 8, 7, 9]))
+    assert (await kv.grant(10)).id == 8
+    async with kv.lease(10) as lease:
+        assert (lease.id, lease.alive) == (9, True)
+    assert await kv.leases() == [7, 8]
 
 
 async def test_a_question_while_it_is_being_granted_does_not_lose_it(kv):
