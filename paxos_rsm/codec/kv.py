@@ -325,9 +325,9 @@ def _operation_to_pb(operation: t.Operation) -> pb.RequestOp:
 # ---- results -------------------------------------------------------------------------------------------------
 
 
-def encode_response(result: PutResult | RangeResult, header: bytes) -> bytes:
-    """Encodes etcd's response. ``header`` is its encoded first field."""
-    if isinstance(result, RangeResult):
+def encode_response(result: Any, header: bytes) -> bytes:
+    """Encodes etcd's response to a put or a range. ``header`` is its encoded first field."""
+    if type(result) is RangeResult:
         return header + _fill_kvs(pb.RangeResponse(), result).SerializeToString()
     if result.prev_kv is None:
         return header
@@ -530,9 +530,9 @@ def _fill_kvs(message: pb.RangeResponse, result: RangeResult) -> pb.RangeRespons
 
 def _fill(message: Any, result: Any) -> Any:
     message.header.revision = result.revision
-    if isinstance(result, RangeResult):
+    if type(result) is RangeResult:
         _fill_kvs(message, result)
-    elif isinstance(result, PutResult):
+    elif type(result) is PutResult:
         if result.prev_kv is not None:
             fill_kv(message.prev_kv, result.prev_kv)
     elif isinstance(result, TxnResult):

@@ -256,7 +256,7 @@ def _field(descriptor: Any, name: str) -> Any:
 def _require_exact(value: Mapping[str, Any], descriptor: Any) -> None:
     """Raises ValueError for invalid base64 and unknown names of enumerations, which protobuf would accept."""
     for name, inner in value.items():
-        field = _field(descriptor, name)
+        field = descriptor.fields_by_name.get(name) or _field(descriptor, name)
         if field is None:
             continue
         for each in inner if isinstance(inner, list) else (inner,):
@@ -271,9 +271,10 @@ def _require_exact(value: Mapping[str, Any], descriptor: Any) -> None:
 
 
 def _decoded(name: str, value: str) -> bytes:
+    # The command ``base64`` inserts line breaks.
+    text = value.replace("\n", "").replace("\r", "") if "\n" in value or "\r" in value else value
     try:
-        # The command ``base64`` inserts line breaks.
-        return binascii.a2b_base64(value.replace("\n", "").replace("\r", ""), strict_mode=True)
+        return binascii.a2b_base64(text, strict_mode=True)
     except ValueError as error:
         raise ValueError(f"{name} is not base64 ({error}): {value[:40]!r}") from None
 

@@ -233,6 +233,8 @@ def _about(headers: Mapping[str, str]) -> tuple[float | None, Metadata]:
     if "authorization" in headers:
         fields.append(("authorization", headers["authorization"]))
     timeout = headers.get("grpc-timeout")
+    if not fields and timeout is None:
+        return None, ()
     try:
         metadata = decode_metadata([(name.encode(), value.encode("latin-1")) for name, value in fields])
         encode_metadata(metadata)  # a call could not have other metadata

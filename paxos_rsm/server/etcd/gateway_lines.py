@@ -40,7 +40,8 @@ class JsonLines:
     async def parts(self, message_type: type[Message], *, is_stream: bool) -> AsyncGenerator[bytes, None]:
         """Yields the lines. Only the last part of a line ends with a line feed. Raises RpcError."""
         while await self._has(PREFIX_BYTES):
-            size = int.from_bytes(self._take(PREFIX_BYTES)[1:], "big")
+            size = int.from_bytes(self._received[1:PREFIX_BYTES], "big")
+            del self._received[:PREFIX_BYTES]
             line = b'{"result":' if is_stream else b""
             if size <= STEP_BYTES:
                 line += json_line(to_json(message_type, await self._read(size)))
@@ -107,7 +108,7 @@ class JsonLines:
         return True
 
     async def _read(self, size: int) -> bytes:
-        if not await self._has(size):
+        if len(self._received) < size and not await self._has(size):
             raise RpcError(StatusCode.INTERNAL, "the call ended in the middle of a response")
         return self._take(size)
 
