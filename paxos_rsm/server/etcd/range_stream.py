@@ -5,7 +5,6 @@ when the previous one has left for the socket. In between, the stream holds no v
 not read keeps no compaction from freeing memory. As in etcd, a compaction beyond its revision ends the stream.
 """
 
-import asyncio
 from collections import deque
 from contextlib import closing
 
@@ -111,7 +110,7 @@ class _RangeStream:
 
     async def _pause(self, login: Login) -> None:
         """Lets the server do other work. Raises StatusError if the stream cannot continue afterwards."""
-        await asyncio.sleep(0)
+        await self._calls.large.pace.step()
         self._calls.require_state()
         self._calls.refuse(
             self._calls.identities.lasting_refusal(login, self._request)
