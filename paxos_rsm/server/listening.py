@@ -35,6 +35,8 @@ KEPT_BACK = 150
 LOOK_S = 5.0
 CROWDED, CALM = 0.8, 0.7
 """Shares of the other descriptors at which the warning begins and ends."""
+ANSWERS_BYTES_MIN = 64 * MIB
+"""Minimum limit for the answers of all clients, however low the limit for one session is."""
 
 
 def client_account(tuning: Tuning) -> Account:
@@ -42,7 +44,7 @@ def client_account(tuning: Tuning) -> Account:
     return Account(
         requests_bytes=tuning.pending_bytes_max,
         at_once_bytes=tuning.large_requests_bytes,
-        answers_bytes=8 * tuning.results_bytes_max,
+        answers_bytes=max(8 * tuning.results_bytes_max, ANSWERS_BYTES_MIN),
         events_bytes=32 * tuning.watch_stream_bytes_max,
     )
 

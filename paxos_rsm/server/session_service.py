@@ -770,12 +770,13 @@ class _Stream:
             outcomes.append(outcome)
             self.write()
 
-        self._has_room = True
-        reading = Reading(request, self._replica.status().applied_slot, resume)
+        # A Read that has room must not wait for another reader, who may be waiting for that room.
+        reading = None if self._has_room else Reading(request, self._replica.status().applied_slot, resume)
         self._service.large.encode(parts, Recipient(self._call, resume, resume), reading)
         del parts  # if another reader's parts are used, these must not keep a view of the store
         while not outcomes:
             yield _Pause.UNTIL_READY
+        self._has_room |= outcomes[0] is not None
         if isinstance(outcomes[0], Exception):
             raise outcomes[0]
         return outcomes[0]
@@ -903,6 +904,7 @@ class _Stream:
                     break
                 if not data:
                     queue.popleft()
+                    self._leave_room()
                     self._wait(item)
                     continue
                 if not item.message.wait_ms:
@@ -916,9 +918,12 @@ class _Stream:
             else:
                 call.send(data)
             if self._has_room and type(item) is _Read:
-                self._has_room = False
-                call.use_room()
+                self._leave_room()
         self._is_writing = False
+
+    def _leave_room(self) -> None:
+        self._has_room = False
+        self._call.use_room()
 
     def _all_written(self) -> None:
         if self._closing:

@@ -6,16 +6,18 @@ another ledger, and answers need nothing but a reading client. So no circle of w
 Each ledger follows the same rule:
 
 1. A large item asks for room before it enters memory (:meth:`Holding.ask`), and waits if there is none. Clients take
-   turns, by bytes. A single item always gets room. If too many wait, the last in line is refused.
+   turns, by bytes. A single item always gets room, and leaves some for others. If too many wait, the last is refused.
 2. Small items never wait, and are counted while they stay (:meth:`Holding.count`). If they crowd the ledger, clients
    get no more before they have read what they have. If they overdraw it, the calls of such clients end.
 3. While an item waits or the ledger is crowded, slow clients lose the calls whose bytes they do not send or read.
+   They keep them if they hold little, so that ending the calls would not help.
 """
 
 import asyncio
 from bisect import bisect_left, insort
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from itertools import count
 from typing import NamedTuple
 
@@ -33,6 +35,10 @@ SLOW_LOOKS = 10
 """Looks over which the pace of a client is measured."""
 SLOW_SHARE = 30
 """A client is slow if it moves less than this fraction of its bytes within ``SLOW_LOOKS``."""
+SPARED_SHARE = 4
+"""Slow clients together may keep this fraction of a ledger, as long as the line advances."""
+OTHERS_SHARE = 3
+"""Fraction of a ledger that one item leaves to the others, however large it is."""
 
 TOO_SLOW = "the server needs the memory of this call, whose client sends or reads too slowly"
 TOO_MANY = "too many large requests wait at this server; retry later, or use another one"
@@ -117,10 +123,13 @@ class Ledger:
     def __init__(self, bytes_max: int, at_once_bytes: int | None = None) -> None:
         self._loop = asyncio.get_running_loop()
         self._bytes_max = bytes_max
+        self._item_bytes_max = bytes_max - bytes_max // OTHERS_SHARE
         self._at_once_bytes = at_once_bytes
         self.holdings: dict[Holding, None] = {}
         self.large_bytes = 0
         """Bytes of the holdings that have room."""
+        self._charged_bytes = 0
+        """The same, with at most ``_item_bytes_max`` for each."""
         self.small_bytes = 0
         """Bytes of the other holdings."""
         self.is_crowded = False
@@ -137,6 +146,8 @@ class Ledger:
         self.moved: list[Counter[str]] = []
         """Bytes that each client has moved, in the two latest halves of ``SLOW_LOOKS``."""
         self.timer: asyncio.TimerHandle | None = None
+        self._delayed: list[str] = []
+        """Clients whose bytes wait for the server's work now."""
         self._first_look = 0
         self._turn = 0
         """Bytes that each waiting client has got on average."""
@@ -188,6 +199,7 @@ class Ledger:
     def _add(self, holding: Holding, size_bytes: int) -> None:
         if holding.has_room:
             self.large_bytes += size_bytes
+            self._charged_bytes += max(-self._item_bytes_max, min(size_bytes, self._item_bytes_max))
         else:
             self.small_bytes += size_bytes
             self.is_crowded = self.small_bytes > self._bytes_max // 2
@@ -205,7 +217,8 @@ class Ledger:
         return self._has_memory_for(size_bytes)
 
     def _has_memory_for(self, size_bytes: int) -> bool:
-        return not self.large_bytes or self.large_bytes + self.small_bytes + size_bytes <= self._bytes_max
+        used_bytes = self._charged_bytes + self.small_bytes
+        return not self.large_bytes or used_bytes + min(size_bytes, self._item_bytes_max) <= self._bytes_max
 
     def line_up(
         self, holding: Holding, size_bytes: int, go_on: Callable[[], None], kept_bytes: int, *, is_next: bool
@@ -244,6 +257,15 @@ class Ledger:
 
     # ---- slow clients ----------------------------------------------------------------------------------------
 
+    @contextmanager
+    def delaying(self, client: str) -> Iterator[None]:
+        """Marks a time in which the server delays the bytes of a client. A look meanwhile finds the client fast."""
+        self._delayed.append(client)
+        try:
+            yield
+        finally:
+            self._delayed.remove(client)
+
     def _begin_to_look(self) -> None:
         if self.timer is None:
             self._first_look, self.moved = self.looks, [Counter()]
@@ -256,6 +278,7 @@ class Ledger:
             return
         self.timer = self._loop.call_later(LOOK_S, self._look)
         self.looks += 1
+        self.moved[-1].update(dict.fromkeys(self._delayed, self.size_bytes))
         self.busy = {each for each in self.busy if not self._is_idle_for(each, ARRIVAL_LOOKS)}
         self._admit_soon()
         if (self.looks - self._first_look) % (SLOW_LOOKS // 2) == 0:
@@ -268,21 +291,31 @@ class Ledger:
         return holding.idle_since is not None and self.looks - holding.idle_since >= looks
 
     def _end_slow(self) -> None:
-        """Ends the idle holdings of slow clients, the largest client first, until the line has enough memory."""
+        """Ends the idle holdings of slow clients, the largest client first, while that helps others."""
         if not self.is_crowded and (not self.line or self._has_memory_for(self.line[0].size_bytes)):
             return  # the line waits for the server's work
         idle: dict[str, list[Holding]] = defaultdict(list)
         for holding in self.holdings:
             if self._is_idle_for(holding, SLOW_LOOKS):
                 idle[holding.client].append(holding)
+        slow = {
+            client: size_bytes
+            for client, size_bytes in self.by_client().most_common()
+            if client in idle and sum(each[client] for each in self.moved) * SLOW_SHARE < size_bytes
+        }
+        slow_bytes = sum(slow.values())
         wanted_bytes = sum(place.size_bytes for place in self.line)
-        for client, size_bytes in self.by_client().most_common() if idle else ():
+        others_leave = any(each.has_room and each.client not in slow for each in self.holdings)
+        for client, size_bytes in slow.items():
             if not self.is_crowded and (not self.line or self._has_memory_for(wanted_bytes)):
                 return
-            if sum(each[client] for each in self.moved) * SLOW_SHARE < size_bytes:
-                for holding in idle[client]:
-                    if holding in self.holdings:  # otherwise it has ended with another one of its call
-                        self._end(holding, TOO_SLOW)
+            line_advances = others_leave or not self.line or self._has_memory_for(self.line[0].size_bytes)
+            if line_advances and slow_bytes <= self._bytes_max // SPARED_SHARE:
+                return
+            slow_bytes -= size_bytes
+            for holding in idle[client]:
+                if holding in self.holdings:  # otherwise it has ended with another one of its call
+                    self._end(holding, TOO_SLOW)
 
     def _end(self, holding: Holding, reason: str) -> None:
         self.ended += 1

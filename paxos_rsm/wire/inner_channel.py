@@ -6,6 +6,7 @@ channel, because a connection determines who calls.
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import Any, Self, TypeAlias
 
@@ -13,7 +14,7 @@ from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.rpc_server import Server
 from paxos_rsm.wire.rpc_stream import PREFIX_BYTES
-from paxos_rsm.wire.socket_end import SocketEnd
+from paxos_rsm.wire.socket_end import SocketEnd, peer_name
 
 _LIMITS = replace(ChannelOptions().limits, stream_window_bytes=2 * SMALL_BYTES)
 """The window is small, so that responses which the caller does not take stay in the server's account."""
@@ -27,6 +28,7 @@ class InnerChannel(Channel):
         super().__init__("localhost:0", ChannelOptions(_LIMITS))
         self.certificate = certificate
         self._server = server
+        self._peer = peer
         self._client = {"peername": peer, "peercert": certificate}
 
     def __enter__(self) -> Self:
@@ -34,6 +36,11 @@ class InnerChannel(Channel):
 
     def __exit__(self, *_error: object) -> None:
         self.abandon()
+
+    def delaying_answers(self) -> AbstractContextManager[None]:
+        """Marks a time in which the caller, and not its client, is the reason why responses stay unread."""
+        account = self._server.calls.account
+        return nullcontext() if account is None else account.answers.delaying(peer_name(self._peer))
 
     async def _connect(self, end: SocketEnd) -> None:
         # A window for any message: the caller, who has it in memory, has room for it (account.py).

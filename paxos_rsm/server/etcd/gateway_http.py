@@ -84,6 +84,10 @@ class _JsonCall:
     def _screen(self) -> Screen:
         return Screen(self.etcd.calls, self.etcd.store, self.route.path, self)
 
+    async def _step(self) -> None:
+        with self.channel.delaying_answers():
+            await self.etcd.calls.large.pace.step()
+
     async def lines(
         self, only: bytes | None, requests: AsyncIterator[bytes] | None = None
     ) -> AsyncGenerator[bytes, None]:
@@ -93,7 +97,7 @@ class _JsonCall:
         if requests is not None:
             sending = asyncio.create_task(_send(call, requests) if only is None else _discard(requests))
         try:
-            lines = JsonLines(call, self.etcd.calls.large.pace)
+            lines = JsonLines(call, self._step)
             async for part in lines.parts(route.response_type, is_stream=route.gives_stream):
                 yield part
         finally:

@@ -5,7 +5,7 @@ client reads. So the gateway never holds a whole large response, in either form.
 """
 
 import base64
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
@@ -15,7 +15,6 @@ from google.protobuf.message_factory import GetMessageClass
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.server.etcd.gateway_calls import to_json
 from paxos_rsm.server.http_responses import json_line
-from paxos_rsm.server.pace import Pace
 from paxos_rsm.varint import VARINT_BYTES_MAX, field_at
 from paxos_rsm.wire.channel import Call
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -32,9 +31,10 @@ PART_BYTES = 256 * 1024
 class JsonLines:
     """Reads an unframed call (``Channel.unframed``)."""
 
-    def __init__(self, call: Call, pace: Pace) -> None:
+    def __init__(self, call: Call, step: Callable[[], Awaitable[None]]) -> None:
+        """``step`` waits for the turn of the next step."""
         self._call = call
-        self._pace = pace
+        self._step = step
         self._received = bytearray()
 
     async def parts(self, message_type: type[Message], *, is_stream: bool) -> AsyncGenerator[bytes, None]:
@@ -60,7 +60,7 @@ class JsonLines:
         yield b"{"
         previous: Any = None
         while size:
-            await self._pace.step()
+            await self._step()
             ahead = min(size, STEP_BYTES)
             await self._has(ahead)
             number, start, end = field_at(self._received, 0)
@@ -85,7 +85,7 @@ class JsonLines:
             return
         yield b'"'
         for at in range(0, size, BASE64_STEP_BYTES):
-            await self._pace.step()
+            await self._step()
             yield base64.b64encode(await self._read(min(BASE64_STEP_BYTES, size - at)))
         yield b'"'
 

@@ -516,7 +516,6 @@ class _Stream:
         if self._call.on_message is None and self._has_room:
             self._call.resume(self.received)
         if self._queue:
-            # Streams share their events, but each response is a copy.
             first = self._queue[0]
             is_large = isinstance(first, _Pending) and (size := first.size_bytes) > SMALL_BYTES
             if is_large and not self._call.has_room(size, self.wake):

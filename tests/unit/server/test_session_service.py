@@ -16,6 +16,7 @@ from paxos_rsm.paxos.membership import Member
 from paxos_rsm.replica import local_sessions
 from paxos_rsm.server import session_service
 from paxos_rsm.server.identity import SERVER, Identities
+from paxos_rsm.server.large_answers import FREE_STEPS
 from paxos_rsm.server.signed_tokens import SignedTokens
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import StatusCode
@@ -211,6 +212,26 @@ async def test_equal_queries_with_a_large_result_are_executed_once(stage):
     answer = await stage.client().read(1, b"a", b"a", b"b", b"b")
     assert list(answer.results) == [large] * 4
     assert asked == [b"a", b"b"]
+
+
+async def test_a_read_that_has_room_does_not_wait_for_an_equal_one_that_waits_for_this_room():
+    account, large, gate = Account(1 << 20, 1 << 20, 1 << 20, 1 << 20), b"r" * 700_000, []
+
+    def steps(request):
+        yield from [b""] * (FREE_STEPS + 1)
+        while request == b"first" and not gate:
+            yield b""
+        yield large
+
+    async with staged(account=account) as stage:
+        stage.replica.begin_query = steps
+        both = asyncio.create_task(stage.client().read(1, b"first", b"second"))
+        await until(lambda: stage.answers.large_bytes)
+        one = asyncio.create_task(stage.client().read(1, b"second"))
+        await until(lambda: stage.answers.line)
+        gate.append("open")
+        assert [list(each.results) for each in await asyncio.gather(both, one)] == [[large] * 2, [large]]
+        await until(lambda: not stage.answers.size_bytes)
 
 
 async def test_close_and_half_close_end_the_stream_in_order_and_close_also_the_session(stage):

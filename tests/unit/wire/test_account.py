@@ -107,7 +107,7 @@ async def test_a_request_that_arrives_slowly_lets_the_next_one_begin_and_still_c
 
 async def test_clients_that_do_not_read_or_only_trickle_lose_their_room_to_one_that_waits():
     story = Story()
-    silent, trickling, reading, produced = (story.ask(name, 25) for name in "strp")
+    silent, trickling, reading, produced = map(story.ask, "strp", (30, 30, 20, 20))
     for holding in (silent, trickling, reading):
         holding.wait_for_client()
 
@@ -137,3 +137,43 @@ async def test_small_items_that_crowd_the_ledger_cost_the_largest_slow_client_it
     await story.looks(2 * SLOW_LOOKS)
     assert [name for name, _ in story.ended] == ["b1", "b2"]
     assert (story.ledger.is_crowded, story.ledger.timer) == (False, None)
+
+
+async def test_an_item_above_the_whole_ledger_leaves_room_for_others_but_not_for_a_second_one():
+    story = Story()
+    story.ask("p", 1), story.ask("a", 1_000), story.ask("b", 1_000), story.ask("c", 30)
+    await story.turns()
+    assert story.admitted == ["p", "a", "c"]
+
+
+async def test_a_paused_client_that_holds_little_stays_while_the_line_waits_for_others():
+    story = Story()
+    paused, backup, reading = story.ask("p", 1), story.holding("b"), story.ask("r", 60)
+    backup.count(MB)
+    for holding in (paused, backup, reading):
+        holding.wait_for_client()
+    story.ask("w", 60)
+    await story.looks(3 * SLOW_LOOKS, lambda: reading.moved(MB))
+    reading.release()
+    await story.turns()
+    assert (story.admitted, story.ended) == (["p", "r", "w"], [])
+
+
+async def test_a_paused_client_that_holds_little_loses_it_if_the_line_waits_for_nothing_else():
+    story = Story()
+    story.holding("s").count(45 * MB)
+    story.ask("p", 1).wait_for_client()
+    story.ask("w", 60)
+    await story.looks(2 * SLOW_LOOKS)
+    assert (story.admitted, story.ended) == (["p", "w"], [("p", TOO_SLOW)])
+
+
+async def test_a_client_is_not_slow_while_the_server_delays_its_bytes():
+    story = Story()
+    story.ask("j", 60).wait_for_client()
+    story.ask("w", 60)
+    with story.ledger.delaying("j"):
+        await story.looks(3 * SLOW_LOOKS)
+    assert not story.ended
+    await story.looks(2 * SLOW_LOOKS)
+    assert story.ended == [("j", TOO_SLOW)]
