@@ -69,6 +69,8 @@ class Request:
 
     @property
     def asks_for_websocket(self) -> bool:
+        if "upgrade" not in self.headers:
+            return False
         wanted = {"connection": "upgrade", "upgrade": "websocket"}
         return all(word in listed(self.headers.get(name, "").lower()) for name, word in wanted.items())
 
@@ -123,7 +125,6 @@ class HttpConnection(asyncio.Protocol):
         self.is_answering = False
         self.incoming: Holding | None = None
         """Counts the body of the request."""
-        self._outgoing: Holding | None = None
         self._account = account
         self._answer = answer
         self._open_channel = open_channel
@@ -211,7 +212,6 @@ class HttpConnection(asyncio.Protocol):
             raise
         finally:
             self._release_request()
-            self._release_answer()
 
     async def _answer_all(self) -> None:
         """Answers requests until one is the last."""
@@ -223,8 +223,6 @@ class HttpConnection(asyncio.Protocol):
                     self._release_request()
                 await self._send(response)
                 del response  # the connection may be idle for long
-                if self._outgoing is not None:
-                    self._release_answer()
                 self.is_answering = False
                 if self._http.states != {h11.CLIENT: h11.DONE, h11.SERVER: h11.DONE}:
                     return
@@ -346,11 +344,6 @@ class HttpConnection(asyncio.Protocol):
             self.incoming.release()
             self.incoming = None
 
-    def _release_answer(self) -> None:
-        if self._outgoing is not None:
-            self._outgoing.release()
-            self._outgoing = None
-
     # ---- responses -----------------------------------------------------------------------------------------
 
     async def _send(self, response: Response) -> None:
@@ -443,7 +436,7 @@ class HttpConnection(asyncio.Protocol):
             self._write(data)
             await self._until_read()
             return
-        holding = self._outgoing = Holding(self._account.answers, self._client, self._evict)
+        holding = Holding(self._account.answers, self._client, self._evict)
         holding.take_room(len(data))
         holding.wait_for_client()
         rest = memoryview(data)
@@ -457,7 +450,8 @@ class HttpConnection(asyncio.Protocol):
             if not self.transport.is_closing():
                 self._write(bytes(rest))  # a websocket's close frame must not begin within another frame
             raise
-        self._release_answer()
+        finally:
+            holding.release()
 
 
 def _origin_form(target: str) -> str:

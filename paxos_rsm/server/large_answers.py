@@ -71,7 +71,7 @@ class _Answer:
         has_room = asyncio.Event()
         while self.is_wanted and not self.recipients[0].call.has_room(size_bytes, has_room.set):
             with suppress(TimeoutError):
-                await asyncio.wait_for(has_room.wait(), LOOK_S)  # nothing tells that a recipient has left
+                await asyncio.wait_for(has_room.wait(), LOOK_S)  # also notices a recipient that has left
             has_room.clear()
 
 

@@ -770,7 +770,7 @@ class _Stream:
             outcomes.append(outcome)
             self.write()
 
-        # A Read that has room must not wait for another reader, who may be waiting for that room.
+        # A Read that has room must not wait for another reader, which may be waiting for that room.
         reading = None if self._has_room else Reading(request, self._replica.status().applied_slot, resume)
         self._service.large.encode(parts, Recipient(self._call, resume, resume), reading)
         del parts  # if another reader's parts are used, these must not keep a view of the store
