@@ -19,7 +19,7 @@ from paxos_rsm import errors
 from paxos_rsm._proto import session_pb2
 from paxos_rsm.codec.services import service_of
 from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.server_call import Method, ServerCall
+from paxos_rsm.wire.server_call import Method, ServerCall, check_memory
 
 Methods: TypeAlias = Mapping[str, Method]
 """Methods by path, ``/package.Service/Method``."""
@@ -88,6 +88,8 @@ def status_of_error(error: BaseException) -> tuple[StatusCode, str]:
         return error.code, error.details
     if isinstance(error, errors.PaxosRsmError):
         return status_code_of(error), str(error)
+    if isinstance(error, MemoryError):
+        check_memory()
     log.error("a request failed with an unexpected error", exc_info=error)
     return StatusCode.INTERNAL, BUG
 

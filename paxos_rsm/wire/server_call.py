@@ -34,6 +34,9 @@ from paxos_rsm.wire.limits import KIB, MIB, SMALL_BYTES
 from paxos_rsm.wire.metadata import Metadata, decode_metadata, decode_timeout, encode_message
 from paxos_rsm.wire.rpc_stream import BOMB_BYTES_PER_STRIKE, BOMB_RATIO, PREFIX_BYTES, RpcStream, prefixed
 
+SPARE_BYTES = 16 << 20
+"""Bytes that a server needs after a call has failed for lack of memory."""
+
 log = logging.getLogger(__name__)
 
 STREAM_WINDOW_BYTES = 256 * KIB
@@ -96,11 +99,17 @@ class _Unpacking(Enum):
     """Now, whatever its size."""
 
 
+def check_memory() -> None:
+    """Reports a MemoryError to the event loop, unless memory is left for usual calls. A server then stops."""
+    asyncio.get_running_loop().call_soon(bytes, SPARE_BYTES)
+
+
 def status_of_error(error: Exception) -> tuple[StatusCode, str]:
     """Returns the status of a call whose method has raised ``error``. Logs an unexpected one."""
     if isinstance(error, RpcError):
         return error.code, error.details
     if isinstance(error, MemoryError):
+        check_memory()
         log.error("out of memory for a call", exc_info=error)
         return StatusCode.RESOURCE_EXHAUSTED, "the server has no memory for this call"
     log.error("a call failed with an unexpected error", exc_info=error)

@@ -187,7 +187,7 @@ def test_the_unit_of_an_application(host, ports):
 
 def test_the_command_of_the_container(host, ports):
     """With the restrictions of the Kubernetes manifest. test_container.py builds the image, which takes minutes."""
-    steps = instructions()
+    steps = instructions("container")
     uid, _ = steps["USER"].split(":")
     host.add_user("container", "--non-unique", "--uid", uid)
     entry, *arguments = json.loads(steps["ENTRYPOINT"]) + json.loads(steps["CMD"])

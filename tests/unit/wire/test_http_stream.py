@@ -96,8 +96,8 @@ async def test_a_client_that_leaves_ends_its_request():
     async with browsing() as (client, made):
         async with client.stream("GET", "/wait"):
             assert not made[0].lost.done()
+        await client.aclose()  # httpx does not reset a stream that it leaves
         assert isinstance(await made[0].lost, ConnectionResetError)
-        assert (await client.get("/")).status_code == 200
 
 
 @pytest.mark.parametrize("length", ["1", "3", "x"])
