@@ -45,6 +45,10 @@ PYTHON_TESTS := $(addprefix tests/,pythons test_private_names.py compatibility u
     unit/machines/test_any_upgrade.py sim integration/test_shared_server.py integration/test_client_surroundings.py \
     integration/test_user_machine.py integration/test_tls.py)
 
+# What starts the commands of the manual and the files of deploy/ as their users do.
+MANUAL_TESTS := $(patsubst %,tests/integration/test_%.py,reader application_page discovery_page operations_page \
+    security_page alerts container kubernetes prometheus systemd units validators)
+
 NOT_FOREIGN := $(ETCD_TESTS:%=--ignore %) --ignore tests/interop --ignore tests/kubernetes
 
 # What the style tools look at; folders that are not there (yet) are left out.
@@ -58,7 +62,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test test-unit test-integration test-long test-cases test-lowest test-pythons test-etcd test-interop \
+.PHONY: help setup demo test test-manual test-unit test-integration test-long test-cases test-lowest test-pythons test-etcd test-interop \
         test-kubernetes campaigns sim worlds model fuzz mutants crash-images chaos bench bench-peers docs check lint types floors check-gen fmt gen hooks build release clean distclean
 
 help: ## list the targets
@@ -69,13 +73,16 @@ setup: $(STAMP) ## make .venv with everything in it (every other target does so 
 demo: $(STAMP) ## three servers, a killed leader, a restart: shows that no acknowledged write is lost
 	$(BIN)/paxos-rsm demo
 
-test: $(STAMP) ## every test (PYTEST_WORKERS=1: one after the other; PYTEST_ARGS='-k lease -x' goes to pytest)
+test: $(STAMP) ## the tests of the code (PYTEST_WORKERS=1: one after the other; PYTEST_ARGS='-k lease -x' goes to pytest)
 	@echo "running the tests: about five minutes on two cores, less on more"
 	@# On the first run, pytest compiles every test file. Two processes do so here, instead of each one for itself.
 	@test -d tests/__pycache__ || { echo "compiling the tests: once, up to two minutes without output"; \
 	    find tests -name 'test_*.py' | sort | xargs -n 90 -P 2 $(BIN)/pytest -q --collect-only >/dev/null 2>&1; } || true
 	@echo "collecting the tests: up to a minute until the first dot, and then one for each test"
-	$(PYTEST) $(TESTS) $(NOT_FOREIGN)
+	$(PYTEST) $(TESTS) $(NOT_FOREIGN) $(MANUAL_TESTS:%=--ignore %)
+
+test-manual: $(STAMP) ## types the commands of the manual, and starts the files of deploy/
+	$(PYTEST) $(MANUAL_TESTS)
 
 test-unit: $(STAMP) ## the tests that start no server processes
 	$(PYTEST) tests $(NOT_FOREIGN) -m 'not integration'
