@@ -235,7 +235,7 @@ class Stream:
         connection.unsent_bytes += size
         self.get_ready()
         connection.pump()
-        if self._unsent is not None and connection.account is not None:
+        if self.has_unsent and connection.account is not None:
             if self.outgoing is None:
                 self.outgoing = Holding(connection.account.answers, connection.peer, self.evict)
                 size += self.request_bytes
