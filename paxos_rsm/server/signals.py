@@ -6,7 +6,7 @@ that was started in that terminal, unless `nohup` protects it. The others want a
 **SIGUSR1** shows on stderr what the process is doing. The stack of the event loop comes at once, even if it is stuck,
 because ``faulthandler`` needs no Python code. When the event loop runs, the stacks of all threads follow, and the log
 gets a line for each place at which tasks wait. Not earlier, because to read the stack of a running thread may crash.
-If stderr is not a file, a thread passes the stacks on. It has to wait while C code keeps the interpreter lock.
+If stderr is not a file, a thread passes the first stack on. It has to wait while C code keeps the interpreter lock.
 
 When the process crashes, or systemd's watchdog ends it with SIGABRT, the stack of one thread comes, usually that of the
 event loop.
@@ -58,13 +58,11 @@ def _has_terminal() -> bool:
 
 def show_on_signal() -> None:
     """Shows the activity of this process at each SIGUSR1. Call it on the event loop of the main thread."""
-    stacks = None
-    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, lambda: _show(stacks))
+    asyncio.get_running_loop().add_signal_handler(signal.SIGUSR1, _show)
     # This fails if stderr is closed or not a file.
     with contextlib.suppress(ValueError, OSError, RuntimeError, AttributeError):
         faulthandler.enable(all_threads=False)
-        stacks = _descriptor_for_stacks()
-        faulthandler.register(signal.SIGUSR1, stacks, all_threads=False, chain=True)
+        faulthandler.register(signal.SIGUSR1, _descriptor_for_stacks(), all_threads=False, chain=True)
 
 
 def _descriptor_for_stacks() -> int:
@@ -84,9 +82,15 @@ def _descriptor_for_stacks() -> int:
     return stacks
 
 
-def _show(stacks: int | None) -> None:
-    if stacks is not None:
-        faulthandler.dump_traceback(stacks)
+def _show() -> None:
+    # The stacks do not pass through the copying thread, whose lines are lost if the process ends soon.
+    with contextlib.suppress(OSError):
+        source, stacks = os.pipe()
+        with open(source, encoding="ascii", errors="replace") as text:
+            with open(stacks, "wb") as file:
+                os.set_blocking(stacks, False)
+                faulthandler.dump_traceback(file)
+            sys.stderr.write(text.read())
     log_tasks()
 
 
