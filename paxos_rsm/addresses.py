@@ -53,7 +53,7 @@ def socket_path(url: str) -> str | None:
 def host_and_port(address: str) -> tuple[str, int]:
     """Splits a parsed address. The host has no brackets, and is the name that the server's certificate must have.
 
-    As in etcdctl, the host of a socket is the name of its file up to a colon. Its port is 0.
+    For a Unix socket, the port is 0, and the host is the file name up to the first colon, as in etcdctl.
     """
     if (path := socket_path(address)) is not None:
         return path.rpartition("/")[2].partition(":")[0] or "localhost", 0

@@ -122,7 +122,7 @@ class OutputFile:
         self._path, self._what, self._mode = path, what, mode
         self._target = Path(os.path.realpath(path))
         self._part = None if is_stream(path) else Path(f"{self._target}.{os.getpid()}.part")
-        """The name of an ordinary file until it is complete."""
+        """The temporary file that replaces the target when it is complete. None for a stream."""
         self._has_data = False
 
     def __enter__(self) -> "OutputFile":

@@ -4,8 +4,8 @@ Several transactions are in flight, and the destination may receive them in any 
 previous transaction was executed, and this one was not. A call whose answer was lost may have executed it.
 
 A revision with more changes than a transaction may have becomes nested transactions, and its deletions become ranges.
-If the destination refuses one for its size, the writer finds out how many operations it allows. If that does not help,
-the revision is sent alone, in its smallest form. If that fails, too, the command stops.
+If the destination refuses a transaction as too large, the writer probes the destination's limit of operations. If that
+does not help, it sends the revision alone, without unchanged values and leases. If that fails, too, ``mirror`` stops.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ from paxos_rsm.wire.codes import RpcError
 OPERATIONS_MAX = 128
 """Default of --max-txn-ops, the operations or conditions of a transaction. A nested one has what its parent leaves."""
 CONDITIONS_MAX = 3
-"""Maximum number of conditions that the writer gives a transaction."""
+"""Maximum number of conditions in a transaction that this module builds."""
 IN_FLIGHT_MAX = 256
 IN_FLIGHT_BYTES = 4 << 20
 """Maximum number of transactions in flight, and the size from which no further one joins them."""

@@ -236,7 +236,7 @@ class Background:
 
 
 _started: set[Background] = set()
-"""Those that have a loop and are not stopped."""
+"""The instances whose event loop has started and is not stopped."""
 
 
 def _stop_all() -> None:

@@ -364,7 +364,7 @@ def _filled(message: Message) -> Iterable[bytes]:
 
 
 def _encode_kvs(field: int, kvs: Iterable[KeyValue]) -> Iterator[bytes]:
-    """Encodes key-values as a field. Ends a step whenever it has copied LARGE_BYTES."""
+    """Encodes key-values as a repeated field. Yields an empty part after every LARGE_BYTES, for a pause."""
     holder, name = _HOLDERS[field]
     copied, room_bytes = holder(), LARGE_BYTES
     add = getattr(copied, name).add

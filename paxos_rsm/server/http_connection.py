@@ -64,7 +64,7 @@ class Request:
 
     @property
     def is_secure(self) -> bool:
-        """Whether it came over TLS."""
+        """Whether the request came over TLS."""
         return self.connection.transport.get_extra_info("sslcontext") is not None
 
     @property

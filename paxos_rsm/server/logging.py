@@ -71,7 +71,7 @@ def check_outputs(outputs: Iterable[str]) -> None:
 
 
 def dropped_notice(log_format: str, lines: int) -> str:
-    """Returns the line of the log that stands for dropped lines."""
+    """Returns the log line that says how many lines were dropped."""
     message = "lines were dropped because this output was blocked or could not be written"
     record = log.makeRecord(log.name, logging.WARNING, "", 0, message, (), None, extra={"lines": lines})
     return Formatter(as_json=log_format == "json").format(record)

@@ -87,7 +87,7 @@ class Origins:
         return None if is_foreign or transport is None else transport.get_extra_info("peercert")
 
     def without_foreign_cookies(self, headers: Mapping[str, str], *, is_secure: bool) -> Mapping[str, str]:
-        """Returns the headers of a request that was not refused.
+        """Returns the headers of a request, without its cookies if a foreign page has sent it.
 
         A browser sends cookies for each page. They count for the server's own origin and for those that ``--cors``
         names, but not for ``*``: every page could act as the user.

@@ -697,8 +697,8 @@ class _Stream:
         size_bytes = paused_at_bytes = 0
         try:
             for number, request in enumerate(message.requests):
-                is_dear = size_bytes - paused_at_bytes > LARGE_BYTES and request not in recent
-                if is_dear or (number and not number % QUERIES_PER_SLICE):
+                is_expensive = size_bytes - paused_at_bytes > LARGE_BYTES and request not in recent
+                if is_expensive or (number and not number % QUERIES_PER_SLICE):
                     paused_at_bytes = size_bytes
                     yield _Pause.NEXT_TURN
                 result: Any = None

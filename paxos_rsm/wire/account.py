@@ -129,7 +129,7 @@ class Ledger:
         self.large_bytes = 0
         """Bytes of the holdings that have room."""
         self._charged_bytes = 0
-        """The same, with at most ``_item_bytes_max`` for each."""
+        """Bytes of the holdings that have room, counting at most ``_item_bytes_max`` for each."""
         self.small_bytes = 0
         """Bytes of the other holdings."""
         self.is_crowded = False

@@ -566,7 +566,7 @@ class ServerCall(RpcStream):
             self.calls.loop.call_soon(_continue_reads, self.connection)
 
     def _overdraws(self) -> bool:
-        """Ends a call without room for its answer if the account is overdrawn. Returns whether it did."""
+        """Ends the call if unread answers exceed their limit and it has reserved no room. Returns whether it did."""
         account = self.connection.account
         if account is None or not account.answers.is_overdrawn or self._room is not None:
             return False

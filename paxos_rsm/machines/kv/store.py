@@ -355,7 +355,7 @@ class MultiVersionStore:
 
     @property
     def expired_revision(self) -> int:
-        """The revision at which the rules allow a compaction of a full store. 0 or less: none."""
+        """The revision up to which the retention lets a full store compact. 0 or less: it must not compact."""
         rules = self.rules
         if rules is None:
             return 0
@@ -418,7 +418,7 @@ class MultiVersionStore:
         return selected(command, self.revision, list(self.scan(command.key, command.range_end)))
 
     def large_range(self, command: Range, keys_max: int = LARGE_KEYS) -> LargeRange | None:
-        """Returns a range with more keys, to be read in batches. None if it is small or has an error."""
+        """Returns a range with more than ``keys_max`` keys, to be read in batches. None if it is small or invalid."""
         key, range_end, limit, at = command[:4]
         if not range_end or command.count_only or (0 < limit <= keys_max and is_in_order(command)):
             return None

@@ -4,7 +4,7 @@ The JSON is protobuf's mapping in the form of etcd's gateway: original field nam
 ignored. As in etcd, two things are stricter than in protobuf: bytes must be valid base64, so that a key that was not
 encoded is refused, and enumerations must have valid names.
 
-A request with many bytes or parts is *dear*. It is checked and converted in steps (``screening.py``).
+A request with many bytes or parts is *expensive*. It is checked and converted in steps (``screening.py``).
 """
 
 import binascii
@@ -87,12 +87,12 @@ DECODER = json.JSONDecoder()
 SPACE = re.compile(r"[ \t\r\n]*")
 """White space of JSON (RFC 8259, section 2), which is less than Python's."""
 
-DEAR_BYTES = 64 * 1024
-"""A larger request is dear."""
-DEAR_PARTS = 1_000
-"""A request with more objects, lists and commas is dear. Only a transaction may have so many."""
+EXPENSIVE_BYTES = 64 * 1024
+"""Size in bytes above which a request is expensive."""
+EXPENSIVE_PARTS = 1_000
+"""A request with more objects, lists and commas is expensive. Only a transaction may have so many."""
 PART_BYTES_MIN = 4
-"""A dear transaction has at least this number of bytes for each such part. The densest valid one has six."""
+"""An expensive transaction has at least this number of bytes for each such part. The densest valid one has six."""
 STEP_OBJECTS = 100
 """Number of requests on a stream in one step."""
 
@@ -133,28 +133,28 @@ def to_json(message_type: type[Message], data: bytes) -> Any:
 
 async def from_json(message_type: type[Message], body: bytes, screen: Screen) -> bytes:
     """Converts JSON to a serialized message. An empty body is an empty message. Raises StatusError."""
-    if len(body) <= DEAR_PARTS or not await _is_dear(message_type, body, screen):
+    if len(body) <= EXPENSIVE_PARTS or not await _is_expensive(message_type, body, screen):
         return _from_json(message_type, body)
     value, message = _object_of(_parsed(body)), message_type()
     try:
-        await _DearConversion(screen).fill(message, value, screen.ops_max, 0)
+        await _ExpensiveConversion(screen).fill(message, value, screen.ops_max, 0)
     except MALFORMED as error:
         raise _malformed(message_type, error) from None
     return message.SerializeToString()
 
 
-async def _is_dear(message_type: type[Message], body: bytes, screen: Screen) -> bool:
-    """Raises StatusError for a dear request that is refused without parsing it."""
-    if len(body) > DEAR_BYTES:
+async def _is_expensive(message_type: type[Message], body: bytes, screen: Screen) -> bool:
+    """Raises StatusError for an expensive request that is refused without parsing it."""
+    if len(body) > EXPENSIVE_BYTES:
         await screen.step()
     parts = sum(body.count(mark) for mark in (b"{", b"[", b",") if mark in body)
-    if len(body) <= DEAR_BYTES and parts <= DEAR_PARTS:
+    if len(body) <= EXPENSIVE_BYTES and parts <= EXPENSIVE_PARTS:
         return False
     await screen.require_caller()
-    if parts > DEAR_PARTS and message_type is not pb.TxnRequest:
-        words = f"it has {parts} objects, lists and commas, and at most {DEAR_PARTS} are allowed"
+    if parts > EXPENSIVE_PARTS and message_type is not pb.TxnRequest:
+        words = f"it has {parts} objects, lists and commas, and at most {EXPENSIVE_PARTS} are allowed"
         raise _malformed(message_type, ValueError(words))
-    if parts > max(DEAR_PARTS, len(body) // PART_BYTES_MIN):
+    if parts > max(EXPENSIVE_PARTS, len(body) // PART_BYTES_MIN):
         raise status_of(TOO_MANY_OPS)
     await screen.step()
     return True
@@ -192,8 +192,8 @@ def _merge(value: dict[str, Any], message: Message) -> None:
     json_format.ParseDict(value, message, ignore_unknown_fields=True)
 
 
-class _DearConversion:
-    """Converts one dear request, message by message. Protobuf converts all but bytes and inner messages."""
+class _ExpensiveConversion:
+    """Converts one expensive request, message by message. Protobuf converts all but bytes and inner messages."""
 
     def __init__(self, screen: Screen) -> None:
         self._screen = screen
@@ -202,7 +202,7 @@ class _DearConversion:
 
     async def fill(self, message: Any, value: dict[str, Any], ops_max: int, depth: int) -> None:
         """Raises StatusError, or an error in MALFORMED. ``depth`` is the number of transactions around the message."""
-        if len(value) > DEAR_PARTS:
+        if len(value) > EXPENSIVE_PARTS:
             raise ValueError(f"an object has {len(value)} fields")
         descriptor = message.DESCRIPTOR
         fields = {name: field for name in value if (field := _field(descriptor, name)) is not None}
@@ -285,7 +285,7 @@ async def json_objects(
     """Yields messages from consecutive JSON objects of at most ``bytes_max`` bytes. Raises StatusError."""
     waiting = b""
     async for chunk in chunks:
-        if len(waiting) > DEAR_PARTS:  # it is parsed again
+        if len(waiting) > EXPENSIVE_PARTS:  # it is parsed again
             await screen.step()
         waiting = (waiting + chunk).lstrip(b" \t\r\n")
         # Only a closing brace can complete an object. After a line, other values must get their error.
@@ -294,7 +294,7 @@ async def json_objects(
             for number, (value, text) in enumerate(values, 1):
                 if not number % STEP_OBJECTS:
                     await screen.step()
-                if len(text) <= DEAR_PARTS:
+                if len(text) <= EXPENSIVE_PARTS:
                     yield message_of(message_type, value)
                 else:
                     yield await from_json(message_type, text.encode(), screen)

@@ -23,7 +23,7 @@ from paxos_rsm.wire.rpc_stream import PREFIX_BYTES
 STEP_BYTES = 32 * 1024
 """Maximum size of the fields that one step converts, in some milliseconds."""
 BASE64_STEP_BYTES = 3 * 64 * 1024
-"""The same for the bytes of one large field. Base64 needs a multiple of three."""
+"""Maximum bytes of one large field that a step converts. Base64 needs a multiple of three."""
 PART_BYTES = 256 * 1024
 """A longer line is yielded in parts of about this size."""
 

@@ -33,7 +33,7 @@ METHODS: dict[str, tuple[int, type[Request]]] = {
     "Compact": (5, pb.CompactionRequest),
 }
 
-DEAR_TXN_BYTES = 8 * 1024
+EXPENSIVE_TXN_BYTES = 8 * 1024
 """A larger transaction with nested ones is checked in steps first (``screening.py``)."""
 
 
@@ -69,7 +69,7 @@ class KvService:
                 if (
                     type(message) is pb.TxnRequest
                     and not is_screened
-                    and size_bytes > DEAR_TXN_BYTES
+                    and size_bytes > EXPENSIVE_TXN_BYTES
                     and _nests(message, ops_max)
                 ):
                     call.run(partial(self._screen, message))

@@ -1,4 +1,4 @@
-"""Refuses requests that are dear to decode before the server has decoded them.
+"""Refuses requests that are expensive to decode before the server has decoded them.
 
 A request of 1.5 MB may have 750,000 parts, which take seconds. So the server first checks the caller, and then each
 part by itself, in steps. The services and the state machine repeat these checks, and only theirs allow a request.

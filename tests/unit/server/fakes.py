@@ -425,7 +425,7 @@ def etcd_calls(replica, **tuning):
 
 
 def screen():
-    """Returns the checks of a dear request, at a server without access control."""
+    """Returns the checks of an expensive request, at a server without access control."""
     return Screen(
         etcd_calls(FakeReplica(), request_bytes_max=100_000), None, "/etcdserverpb.KV/Txn", FakeCall()
     )

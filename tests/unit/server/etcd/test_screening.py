@@ -1,4 +1,4 @@
-"""Dear requests are refused before they are converted. Large ones that are allowed arrive whole."""
+"""Expensive requests are refused before they are converted. Large ones that are allowed arrive whole."""
 
 import asyncio
 import json
