@@ -6,7 +6,7 @@ know yet that the new one was added, so the new server asks for some seconds bef
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Sequence
 
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.entries import configuration_from_pb, configuration_to_pb
@@ -28,6 +28,7 @@ LAG_S = 5.0
 """Seconds until the servers that answer must know the new member."""
 PAUSE_S = 0.25
 CALL_S = 3.0
+"""Seconds for a connection and the answer. A server that joins allows as much more each time that it asks again."""
 STRAGGLERS_S = 0.1
 """Seconds for which :func:`newest_description` waits for further answers after the first one."""
 
@@ -138,7 +139,7 @@ async def describe(
     patience_s: float = PATIENCE_S,
     lag_s: float = LAG_S,
 ) -> Description:
-    """Asks the servers at ``urls`` in turn until one has a configuration that ``check`` accepts.
+    """Asks the servers at ``urls`` until one has a configuration that ``check`` accepts.
 
     ``check`` may raise RefusedByCluster, which is raised here if no server gives a better answer for ``lag_s`` seconds.
     Also raises RefusedByCluster if the cluster is still forming, and ConfigError if no server answers within
@@ -153,24 +154,25 @@ async def describe(
     loop = asyncio.get_running_loop()
     deadline = loop.time() + patience_s
     refused_at: float | None = None
+    call_s = CALL_S
     while True:
         refusal: RefusedByCluster | None = None
         forming: str | None = None
         silent: list[str] = []
-        for url in urls:
-            description = await _ask(open_channel(url))
-            if isinstance(description, str):
-                silent.append(f"{url} ({description})")
-                continue
-            if description.configuration is None:
-                forming = url
-                continue
-            try:
-                check(description)
-            except RefusedByCluster as error:
-                refusal = error
-                continue
-            return description
+        async with contextlib.aclosing(_answers([open_channel(url) for url in urls], call_s)) as answers:
+            async for number, description in answers:
+                if isinstance(description, str):
+                    silent.append(f"{urls[number]} ({description})")
+                    continue
+                if description.configuration is None:
+                    forming = urls[number]
+                    continue
+                try:
+                    check(description)
+                except RefusedByCluster as error:
+                    refusal = error
+                    continue
+                return description
         now = loop.time()
         if refusal is None:
             refused_at = None
@@ -179,7 +181,7 @@ async def describe(
             if now >= min(refused_at + lag_s, deadline):
                 raise refusal
         if now >= deadline:
-            asked = f"; no answer from {'; '.join(silent)}" if silent else ""
+            asked = f"; no answer from {'; '.join(sorted(silent))}" if silent else ""
             if forming is None:
                 raise ConfigError(
                     "--initial-cluster-state existing: no server of the cluster has answered within "
@@ -190,28 +192,38 @@ async def describe(
                 f"that runs{asked}. Start its other members first. Start an initial member with "
                 "--initial-cluster-state new"
             )
+        call_s = min(call_s + CALL_S, max(CALL_S, deadline - now))
         await asyncio.sleep(PAUSE_S)
 
 
 async def newest_description(channels: Iterable[Channel]) -> Description | None:
     """Asks all servers once, at the same time. Returns the newest configuration, or None if no server has told one."""
-    calls = [asyncio.create_task(_ask(channel)) for channel in channels]
     told: list[Description] = []
-    try:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(None) as limit:
-                waiting = set(calls)
-                while waiting:
-                    done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-                    answers = (call.result() for call in calls if call in done)
-                    told += [each for each in answers if isinstance(each, Description) and each.configuration]
-                    if told and limit.when() is None:
+    with contextlib.suppress(TimeoutError):
+        async with contextlib.aclosing(_answers(channels, CALL_S)) as answers, asyncio.timeout(None) as limit:
+            async for _, answer in answers:
+                if isinstance(answer, Description) and answer.configuration:
+                    told.append(answer)
+                    if limit.when() is None:
                         limit.reschedule(asyncio.get_running_loop().time() + STRAGGLERS_S)
+    return max(told, key=_progress, default=None)
+
+
+async def _answers(
+    channels: Iterable[Channel], call_s: float
+) -> AsyncGenerator[tuple[int, Description | str], None]:
+    """Asks all servers at the same time. Yields the index of a channel with its answer, or with why there is none."""
+    calls = [asyncio.create_task(_ask(channel, call_s)) for channel in channels]
+    waiting = set(calls)
+    try:
+        while waiting:
+            done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
+            for number in sorted(map(calls.index, done)):
+                yield number, calls[number].result()
     finally:
         for call in calls:
             call.cancel()
         await asyncio.gather(*calls, return_exceptions=True)
-    return max(told, key=_progress, default=None)
 
 
 def _progress(description: Description) -> tuple[int, ...]:
@@ -220,9 +232,9 @@ def _progress(description: Description) -> tuple[int, ...]:
     return (len(configuration.removed), len(configuration.everybody)) if configuration is not None else ()
 
 
-async def _ask(channel: Channel) -> Description | str:
+async def _ask(channel: Channel, call_s: float) -> Description | str:
     try:
-        return decode_description(await channel.unary(DESCRIBE_METHOD, b"", timeout_s=CALL_S))
+        return decode_description(await channel.unary(DESCRIBE_METHOD, b"", timeout_s=call_s))
     except RpcError as error:
         return NO_PEER_PORT if error.code is StatusCode.UNIMPLEMENTED else str(error)
     except MalformedMessage as error:

@@ -12,6 +12,9 @@ RECEIVED_BYTES_MAX = 1 << 20
 STREAMS_PER_CONNECTION_MAX = 8
 """A peer needs one; while it reconnects, two."""
 
+KEEPALIVE_ROUND_TRIPS = 4
+"""Round trips for the answer to a PING: one, and three for which TCP stalls if a packet is lost twice."""
+
 
 @frozen
 class TransportOptions:
@@ -27,29 +30,32 @@ class TransportOptions:
     """Bulk messages queued for one peer, in bytes."""
     background_bytes_max: int = 4 * 1024 * 1024
     """Parts of snapshots queued for one peer, in bytes."""
-    connect_timeout_ms: int = 600
-    tls_connect_timeout_ms: int = 1_500
+    connect_timeout_ms: int = 10_000
+    """Time for a connection, including its TLS handshake. It allows for a long distance and lost packets."""
+    redial_ms: int = 750
+    """Time without a connection after which another attempt begins beside the earlier ones."""
+    tls_redial_ms: int = 1_500
     """The same for a connection with TLS, including its handshake."""
     backoff_min_ms: int = 100
     backoff_max_ms: int = 250
     handshake_timeout_ms: int = 3_000
-    """Time for the connection and both Hellos."""
+    """Time for both Hellos, once there is a connection."""
     keepalive_ms: int = 1_500
     """Silence after which the peer is asked for a sign of life."""
     keepalive_timeout_ms: int = 2_500
-    """Time for the peer to answer. After it the connection is closed."""
+    """Time for the peer to answer, plus ``KEEPALIVE_ROUND_TRIPS``. After it the connection is closed."""
     alive_interval_ms: int = 125
     """Interval of the signs of life that a busy server sends, several in an election time-out."""
 
 
-def wire_limits(options: TransportOptions) -> Limits:
+def wire_limits(options: TransportOptions, distance_ms: int = 0) -> Limits:
     """Returns the limits of both ends of a connection between servers."""
     return Limits(
         message_bytes_max=RECEIVED_BYTES_MAX,
         streams_max=STREAMS_PER_CONNECTION_MAX,
         handshake_s=options.handshake_timeout_ms / 1000,
         ping_after_s=options.keepalive_ms / 1000,
-        ping_timeout_s=options.keepalive_timeout_ms / 1000,
+        ping_timeout_s=(options.keepalive_timeout_ms + KEEPALIVE_ROUND_TRIPS * distance_ms) / 1000,
     )
 
 
@@ -57,7 +63,9 @@ def channel_options(
     options: TransportOptions, tls: ssl.SSLContext | None = None, tls_host: str = ""
 ) -> ChannelOptions:
     """Returns the options of connections that we open to a peer port."""
-    timeout_ms = options.connect_timeout_ms if tls is None else options.tls_connect_timeout_ms
     return ChannelOptions(
-        limits=wire_limits(options), connect_timeout_s=timeout_ms / 1000, tls=tls, tls_host=tls_host
+        limits=wire_limits(options),
+        connect_timeout_s=options.connect_timeout_ms / 1000,
+        tls=tls,
+        tls_host=tls_host,
     )

@@ -21,17 +21,16 @@ from paxos_rsm.settings import url_address
 from paxos_rsm.structs import mutable
 from paxos_rsm.transport.handshake import Hello, Reason, Refusal
 from paxos_rsm.transport.log import RepeatLog
-from paxos_rsm.transport.options import TransportOptions
+from paxos_rsm.transport.options import TransportOptions, wire_limits
 from paxos_rsm.transport.outbox import Outbox
 from paxos_rsm.transport.peer_frames import Packed, decode_reply, encode_durable_record, encode_hello
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
+from paxos_rsm.transport.round_trips import RoundTrips
 from paxos_rsm.wire.channel import Call, Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
 
 STREAM_METHOD = "/paxos_rsm.v1.Paxos/Stream"
 
-MEASURE_S = 15.0
-"""Seconds between two measurements of the round trip."""
 SHORT_LIFE_S = 1.0
 """A stream that ends sooner counts as a failed attempt, because the peer may end every one of them."""
 
@@ -49,6 +48,8 @@ class PeerTraffic:
     """Number of messages that were dropped because the peer was not connected."""
     round_trips: Histogram = field(default_factory=lambda: Histogram(ROUND_TRIP_SECONDS))
     """Seconds between a PING and its answer."""
+    latest: RoundTrips = field(default_factory=RoundTrips)
+    """The latest round trips of the open stream. Empty if there is none."""
 
 
 @mutable
@@ -73,6 +74,8 @@ class PeerLink:
     """Whether this server became a member after the latest configuration that we know."""
     on_up: "Callable[[PeerLink, Hello], None]"
     on_down: "Callable[[PeerLink, NodeId], None]"
+    on_measured: "Callable[[PeerLink], None]"
+    """Called after each round trip."""
     on_refused: Callable[[Refusal], None]
     """Gets the peer's refusal of our Hello."""
     on_failed: Callable[[Exception], None]
@@ -126,11 +129,15 @@ class PeerLink:
 
         def answered() -> None:
             connection.on_pong = None
-            self.traffic.round_trips.add(loop.time() - sent_at)
+            seconds, latest = loop.time() - sent_at, self.traffic.latest
+            self.traffic.round_trips.add(seconds)
+            latest.add(seconds)
+            connection.limits = wire_limits(self.options, latest.distance_ms)
+            self._measuring = loop.call_later(latest.pause_s, self._measure, call)
+            self.on_measured(self)
 
         connection.on_pong = answered
         connection.ping()
-        self._measuring = loop.call_later(MEASURE_S, self._measure, call)
 
     def move(self, url: str, peer_url: str) -> None:
         """The peer's address has changed: ends the stream to the old one. Raises ConfigError for a malformed URL."""
@@ -183,11 +190,11 @@ class PeerLink:
         return self._random.uniform(longest / 2, longest) / 1000
 
     async def _attempt(self) -> bool:
-        channel, where = self.new_channel(), (self.url, self.peer_url)
-        self._channel = channel
+        where = self.url, self.peer_url
         ended: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         connected = False
         try:
+            channel = self._channel = await self._connect()
             async with asyncio.timeout(self.options.handshake_timeout_ms / 1000):
                 self._call = await channel.stream(STREAM_METHOD, on_end=lambda error: _set(ended, error))
                 if where != (self.url, self.peer_url):
@@ -215,9 +222,36 @@ class PeerLink:
         except MalformedMessage as error:
             self._say_ended(str(error))
         finally:
-            self._call = self._channel = None
-            await channel.close()
+            opened, self._call, self._channel = self._channel, None, None
+            if opened is not None:
+                await opened.close()
         return connected
+
+    async def _connect(self) -> Channel:
+        """Returns a connected channel. The first attempt that ends decides. Raises RpcError.
+
+        A distant peer needs a patient attempt. A host that returns needs a new one, because TCP backs off.
+        """
+        attempts: dict[asyncio.Task[None], Channel] = {}
+        try:
+            while True:
+                channel = self.new_channel()
+                attempts[asyncio.create_task(channel.connect())] = channel
+                wait_ms = (
+                    self.options.redial_ms if channel.options.tls is None else self.options.tls_redial_ms
+                )
+                done, _ = await asyncio.wait(
+                    attempts, timeout=wait_ms / 1000, return_when=asyncio.FIRST_COMPLETED
+                )
+                for attempt in done:
+                    attempt.result()
+                    return attempts.pop(attempt)
+                self._trouble = f"cannot connect to {channel.target}: no answer so far"
+        finally:
+            for attempt, channel in attempts.items():
+                attempt.cancel()
+                attempt.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
+                channel.abandon()
 
     async def _shake_hands(self, call: Call) -> Hello | None:
         await call.write(encode_hello(self.own_hello()))
@@ -273,6 +307,8 @@ class PeerLink:
         finally:
             if self._measuring is not None:
                 self._measuring.cancel()
+            call.connection.on_pong = None
+            self.traffic.latest = RoundTrips()
             self.node = None
             self.outbox.clear()
             self.on_down(self, node)

@@ -53,7 +53,7 @@ from paxos_rsm.transport.lookout import (
     is_not_called,
     is_not_reached,
 )
-from paxos_rsm.transport.options import TransportOptions
+from paxos_rsm.transport.options import TransportOptions, wire_limits
 from paxos_rsm.transport.peer_frames import Packed, pack
 from paxos_rsm.transport.peer_link import PeerLink, PeerTraffic
 from paxos_rsm.transport.peer_port import peer_server
@@ -135,6 +135,7 @@ class Transport:
     """By member id."""
     _by_node: dict[NodeId, PeerLink] = field(default_factory=dict)
     """The links with an open stream."""
+    _distances_ms: dict[NodeId, int] = field(default_factory=dict)
     _service: PeerService = field(init=False)
     _signs_of_life: SignsOfLife | None = None
     _server: Server | None = None
@@ -187,6 +188,7 @@ class Transport:
             is_later=self._is_later,
             on_up=self._link_up,
             on_down=self._link_down,
+            on_measured=self._measured,
             on_refused=self._refused,
             on_failed=self._failed,
             log=self._log,
@@ -236,6 +238,10 @@ class Transport:
         for member_id, link in self._links.items():
             link.traffic.received_bytes = self._service.received_bytes[member_id]
         return {member_id: link.traffic for member_id, link in self._links.items()}
+
+    def distances_ms(self) -> Mapping[NodeId, int]:
+        """Returns the time to allow for a round trip to each connected peer that is not near."""
+        return self._distances_ms
 
     def set_report(self, report: Callable[[bytes], bytes]) -> None:
         """Sets the function that answers the encoded ReportRequest of a peer. It must not block."""
@@ -535,7 +541,17 @@ class Transport:
     def _link_down(self, link: PeerLink, node: NodeId) -> None:
         if self._by_node.get(node) is link:
             del self._by_node[node]
+            self._distances_ms.pop(node, None)
         self._stream_down(node)
+
+    def _measured(self, link: PeerLink) -> None:
+        node, distance_ms = link.node or 0, link.traffic.latest.distance_ms
+        if distance_ms:
+            self._distances_ms[node] = distance_ms
+        else:
+            self._distances_ms.pop(node, None)
+        if incoming := self._service.streams.get(node):
+            incoming.call.connection.limits = wire_limits(self.options, distance_ms)
 
     def _stream_up(self, theirs: Hello) -> None:
         member = theirs.member

@@ -12,6 +12,5 @@ def test_a_dead_link_is_noticed_within_four_seconds():
 
 
 def test_a_peer_that_returns_is_met_within_a_second():
-    """At worst an attempt has just begun, gets no answer, and is followed by the longest pause."""
-    options = TransportOptions()
-    assert options.connect_timeout_ms + options.backoff_max_ms <= 950
+    """At worst an attempt has just begun and gets no answer."""
+    assert TransportOptions().redial_ms <= 950

@@ -301,6 +301,7 @@ async def test_a_hello_that_cannot_be_made_is_told():
         is_later=lambda _: False,
         on_up=lambda *_: None,
         on_down=lambda *_: None,
+        on_measured=lambda _: None,
         on_refused=lambda _: None,
         on_failed=failed.append,
         log=RepeatLog(logging.getLogger()),
