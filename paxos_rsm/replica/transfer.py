@@ -1,9 +1,10 @@
 """Transfers snapshots between servers.
 
 A server that needs slots which its peers have compacted fetches a snapshot from one of them. It gets the file
-unchanged, in parts: it requests each part by its offset, a few ahead. So an interrupted fetch can continue, with the
-same peer or after a restart. The peer answers at a limited rate that leaves capacity for its clients. If it shows no
-sign of life, the fetch ends after the first wait without progress, so that another peer can be asked.
+unchanged, in parts: it requests each part by its offset, as many ahead as the link needs (``fetch_window.py``). So an
+interrupted fetch can continue, with the same peer or after a restart. The peer answers at a limited rate that leaves
+capacity for its clients. If it shows no sign of life, the fetch ends after the first wait without progress, so that
+another peer can be asked.
 
 **The file decides where a fetch continues.** A part is written only if it starts at the end of the file, which may be
 that of an earlier fetch or of another snapshot. Therefore each report of a write names the end of the file. Unless a
@@ -20,16 +21,17 @@ from typing import TypeAlias
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.paxos.messages import Envelope, FetchSnapshot, SnapshotChunk
 from paxos_rsm.paxos.types import NodeId, Slot
+from paxos_rsm.replica.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX, FetchWindow
 from paxos_rsm.structs import frozen, mutable
 
 PART_BYTES = 256 << 10
-WINDOW_PARTS = 4
-"""Maximum parts that are requested and not written yet."""
-QUESTIONS_MAX = 2 * WINDOW_PARTS
+QUESTIONS_MAX = WINDOW_PARTS_MAX + WINDOW_PARTS
 """Maximum waiting requests of one peer. A peer that sends more is repeating lost ones."""
 TRIES_MAX = 5
 SILENT_TRIES_MAX = 2
 """Tries with a peer that has not sent a part yet. Nothing is lost by trying another one."""
+PATIENCE_FACTOR_MAX = 10
+"""Maximum factor by which a long or slow link lengthens the wait for a part."""
 SNAPSHOT_BYTES_MAX = 1 << 40
 """Maximum size of a snapshot, more than a state in memory can have. Guards against creating a file of a wrong size."""
 
@@ -75,6 +77,7 @@ class _Fetch:
 
     peer: NodeId
     progress_at: int
+    window: FetchWindow
     slot: Slot = 0
     size: int = 0
     asked: int = 0
@@ -106,6 +109,8 @@ class Transfer:
         self._ticked_at = ticks.now
         # receiving
         self._fetch: _Fetch | None = None
+        self._window: FetchWindow | None = None
+        """Kept for the next fetch from the same peer, because parts that were requested earlier may still arrive."""
         self.begun = 0
         self._at_least: Slot = 0
         self._partial: tuple[Slot, int, int] | None = None
@@ -146,7 +151,7 @@ class Transfer:
             fetch.progress_at = now  # it is being checked and installed
         if fetch is not None and self._has_vanished(fetch):
             self._give_up()
-        elif fetch is not None and now - fetch.progress_at >= self._patience << fetch.tries:
+        elif fetch is not None and now - fetch.progress_at >= self._patience_with(fetch) << fetch.tries:
             fetch.tries += 1
             tries_max = TRIES_MAX if fetch.heard else SILENT_TRIES_MAX
             if fetch.tries >= tries_max:  # not simulated: rare
@@ -155,10 +160,10 @@ class Transfer:
                 # Parts on their way may be lost. A part that arrives twice is written once.
                 fetch.asked = fetch.come
                 fetch.progress_at = now
+                fetch.window.timed_out()
                 self._ask()
-        if self._questions:
-            self._budget = min(self._budget + ticks * self._rate, max(self._rate, WINDOW_PARTS * self._part))
-            self._serve()
+        self._budget = min(self._budget + ticks * self._rate, max(self._rate, WINDOW_PARTS * self._part))
+        self._serve()
         for node in [n for n, (_, at) in self._sent.items() if now - at > 20 * self._patience]:
             # not simulated: rare
             del self._sent[node]
@@ -180,7 +185,9 @@ class Transfer:
             return
         self._at_least = at_least
         self.begun += 1
-        fetch = self._fetch = _Fetch(peer, self.ticks.now)
+        if self._window is None or self._window.peer != peer:
+            self._window = FetchWindow(peer)
+        fetch = self._fetch = _Fetch(peer, self.ticks.now, self._window)
         if self._partial is not None and self._partial[0] >= at_least:
             fetch.slot, fetch.size, fetch.written = self._partial
             fetch.come = fetch.asked = fetch.written
@@ -195,11 +202,21 @@ class Transfer:
             return
         if not fetch.come:
             # A peer answers a request for the first part with its newest snapshot, whichever that is.
-            self._send(fetch.peer, FetchSnapshot(self._at_least, 0))
+            self._request(fetch, self._at_least, 0)
             return
-        while fetch.asked < fetch.size and fetch.asked < fetch.written + WINDOW_PARTS * self._part:
-            self._send(fetch.peer, FetchSnapshot(fetch.slot, fetch.asked))
+        end = min(fetch.size, fetch.written + fetch.window.parts * self._part)
+        while fetch.asked < end:
+            self._request(fetch, fetch.slot, fetch.asked)
             fetch.asked = min(fetch.asked + self._part, fetch.size)
+
+    def _request(self, fetch: _Fetch, slot: Slot, offset: int) -> None:
+        fetch.window.requested(offset, self.ticks.now)
+        self._send(fetch.peer, FetchSnapshot(slot, offset))
+
+    def _patience_with(self, fetch: _Fetch) -> int:
+        """Returns the ticks without progress after which requests are first repeated."""
+        link_ticks = 2 * (fetch.window.round_trip_ticks or 0)
+        return min(self._patience + link_ticks, PATIENCE_FACTOR_MAX * self._patience)
 
     def chunk(self, sender: NodeId, message: SnapshotChunk) -> None:
         """Handles a part, or the answer that there is none."""
@@ -220,9 +237,13 @@ class Transfer:
             self._gone(fetch, message)
             return
         if (message.slot, message.size, message.offset) != (fetch.slot, fetch.size, fetch.come):
+            if message.offset > fetch.come:
+                fetch.window.arrived_early()
             return
+        fetch.window.arrived(message.offset, self.ticks.now)
         fetch.unwritten.append(message.offset)
         fetch.come += len(message.data)
+        fetch.asked = max(fetch.asked, fetch.come)  # after a time-out, parts may arrive that were only late
         fetch.progress_at, fetch.tries, fetch.heard = self.ticks.now, 0, True
         self._tasks.append(WritePart(fetch.slot, fetch.size, message.offset, message.data))
 
@@ -230,7 +251,7 @@ class Transfer:
         """The peer no longer has that snapshot. Requests another one from the start."""
         if message.slot == fetch.slot:
             self._partial = None
-            self._fetch = _Fetch(fetch.peer, self.ticks.now)
+            self._fetch = _Fetch(fetch.peer, self.ticks.now, fetch.window)
             self._ask()
 
     def written(self, slot: Slot, through: int) -> None:
@@ -253,7 +274,7 @@ class Transfer:
 
     def finished(self) -> None:
         """The fetched snapshot was installed or cannot be used. The next fetch starts anew."""
-        self._fetch = self._partial = None
+        self._fetch = self._partial = self._window = None
 
     def drop(self) -> None:
         """Forgets all snapshots of this server, even partial ones. They may be wrong, so peers must not get them."""

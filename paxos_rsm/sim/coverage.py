@@ -32,6 +32,7 @@ MODULES = (
     "paxos_rsm.replica.replica",
     "paxos_rsm.replica.snapshot_keeper",
     "paxos_rsm.replica.timers",
+    "paxos_rsm.replica.fetch_window",
     "paxos_rsm.replica.transfer",
     "paxos_rsm.replica.turns",
     "paxos_rsm.storage.base",

@@ -9,6 +9,9 @@ from paxos_rsm.wire.limits import Limits
 RECEIVED_BYTES_MAX = 1 << 20
 """Largest frame taken from a peer. Releases before our own wire layer send frames of up to 832 KiB."""
 
+STREAM_WINDOW_BYTES = 32 << 20
+"""Bytes that a peer may send ahead. More than a snapshot has in flight, so that heartbeats need not wait."""
+
 STREAMS_PER_CONNECTION_MAX = 8
 """A peer needs one; while it reconnects, two."""
 
@@ -28,8 +31,8 @@ class TransportOptions:
     """Urgent messages queued for one peer, in bytes."""
     queue_bytes_max: int = 64 * 1024 * 1024
     """Bulk messages queued for one peer, in bytes."""
-    background_bytes_max: int = 4 * 1024 * 1024
-    """Parts of snapshots queued for one peer, in bytes."""
+    background_bytes_max: int = 32 * 1024 * 1024
+    """Parts of snapshots queued for one peer, in bytes. All requested parts wait here if a long link stalls."""
     connect_timeout_ms: int = 10_000
     """Time for a connection, including its TLS handshake. It allows for a long distance and lost packets."""
     redial_ms: int = 750
@@ -53,6 +56,7 @@ def wire_limits(options: TransportOptions, distance_ms: int = 0) -> Limits:
     return Limits(
         message_bytes_max=RECEIVED_BYTES_MAX,
         streams_max=STREAMS_PER_CONNECTION_MAX,
+        stream_window_bytes=STREAM_WINDOW_BYTES,
         handshake_s=options.handshake_timeout_ms / 1000,
         ping_after_s=options.keepalive_ms / 1000,
         ping_timeout_s=(options.keepalive_timeout_ms + KEEPALIVE_ROUND_TRIPS * distance_ms) / 1000,

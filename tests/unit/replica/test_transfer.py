@@ -7,11 +7,11 @@ import pytest
 
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.paxos.messages import Envelope, FetchSnapshot, SnapshotChunk
+from paxos_rsm.replica.fetch_window import WINDOW_PARTS
 from paxos_rsm.replica.transfer import (
     PART_BYTES,
     QUESTIONS_MAX,
     SNAPSHOT_BYTES_MAX,
-    WINDOW_PARTS,
     FinishFetch,
     ReadPart,
     Transfer,
@@ -400,7 +400,7 @@ def test_no_more_is_sent_than_the_rate_allows_and_peers_take_turns():
         read += transfer.take()[1]
     assert 14 <= len(read) <= 17
     assert {task.to for task in read[:2] if isinstance(task, ReadPart)} == {A, B}
-    for _ in range(20 * PATIENCE):
+    for _ in range(10 * QUESTIONS_MAX):
         pass_ticks(transfer)
         read += transfer.take()[1]
     assert len(read) == 2 * QUESTIONS_MAX

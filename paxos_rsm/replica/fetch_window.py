@@ -1,0 +1,77 @@
+"""Decides how many parts of a snapshot are requested ahead.
+
+A link is full when the parts in flight are those that it carries in one round trip. More parts only wait in queues. The
+window is that number and half as many again, so it grows in each round trip until the link, the sender's rate or the
+disk is the limit. The round trip is the *shortest* wait for a part, because queues lengthen the others. BBR sizes the
+window of TCP in the same way (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016).
+"""
+
+from collections import deque
+from dataclasses import field
+
+from paxos_rsm.paxos.types import NodeId
+from paxos_rsm.structs import frozen, mutable
+
+WINDOW_PARTS = 4
+"""Parts in the smallest window, which is that of a short or slow link."""
+WINDOW_PARTS_MAX = 96
+"""Parts in the largest window: 32 MiB/s over 750 ms. They must fit into ``TransportOptions.background_bytes_max``."""
+
+
+@frozen
+class _Arrival:
+    at: int
+    carried_parts: int
+    """Number of parts that arrived in the round trip up to this one."""
+
+
+@mutable
+class FetchWindow:
+    """The measurements of the link to one peer. Times are ticks."""
+
+    peer: NodeId
+    round_trip_ticks: int | None = None
+    """The shortest time from a request to its part. None until a part has arrived."""
+    _parts_max: int = WINDOW_PARTS_MAX
+    _requested_at: dict[int, int] = field(default_factory=dict)
+    """The time of the first request for each missing part, by offset. A part may answer any of the requests for it."""
+    _arrivals: deque[_Arrival] = field(default_factory=deque)
+    """The parts that arrived within a round trip before the latest one."""
+    _has_gap: bool = False
+
+    @property
+    def parts(self) -> int:
+        """Maximum number of parts that are requested and not written yet."""
+        # The recent maximum, because a short pause between two parts says nothing about the link.
+        carried = max((each.carried_parts for each in self._arrivals), default=0)
+        return max(WINDOW_PARTS, min(carried * 3 // 2 + 1, self._parts_max))
+
+    def requested(self, offset: int, now: int) -> None:
+        """Records a request."""
+        self._requested_at.setdefault(offset, now)
+
+    def arrived(self, offset: int, now: int) -> None:
+        """Records the arrival of the part that was expected next."""
+        self._has_gap = False
+        if offset not in self._requested_at:  # not simulated: rare
+            return
+        waited = now - self._requested_at.pop(offset)
+        if self.round_trip_ticks is None or waited < self.round_trip_ticks:
+            self.round_trip_ticks = waited
+        while self._arrivals and self._arrivals[0].at <= now - self.round_trip_ticks:
+            self._arrivals.popleft()
+        self._arrivals.append(_Arrival(now, len(self._arrivals) + 1))
+
+    def arrived_early(self) -> None:
+        """Records the arrival of a later part than the expected one."""
+        self._has_gap = True
+
+    def timed_out(self) -> None:
+        """Starts again with the smallest window.
+
+        A gap shows that the peer's queues have overflowed. Those of earlier releases are short, so the window then
+        stays at half the size that it had.
+        """
+        if self._has_gap and self.parts > WINDOW_PARTS:  # not simulated: rare
+            self._parts_max = self.parts // 2
+        self._arrivals.clear()
