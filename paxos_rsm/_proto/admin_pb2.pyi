@@ -280,6 +280,7 @@ class MemberStatus(_message.Message):
     CONNECTED_FIELD_NUMBER: _builtins.int
     LEARNER_FIELD_NUMBER: _builtins.int
     JOINED_FIELD_NUMBER: _builtins.int
+    ROUND_TRIP_US_FIELD_NUMBER: _builtins.int
     member_id: _builtins.int
     name: _builtins.str
     peer_url: _builtins.str
@@ -289,6 +290,8 @@ class MemberStatus(_message.Message):
     """it does not vote"""
     joined: _builtins.bool
     """a server has started as this member"""
+    round_trip_us: _builtins.int
+    """the shortest of the last seconds, from the server that reports; 0: not known"""
     @_builtins.property
     def client_urls(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
@@ -301,10 +304,11 @@ class MemberStatus(_message.Message):
         connected: _builtins.bool = ...,
         learner: _builtins.bool = ...,
         joined: _builtins.bool = ...,
+        round_trip_us: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_urls", b"client_urls", "connected", b"connected", "joined", b"joined", "learner", b"learner", "member_id", b"member_id", "name", b"name", "peer_url", b"peer_url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["client_urls", b"client_urls", "connected", b"connected", "joined", b"joined", "learner", b"learner", "member_id", b"member_id", "name", b"name", "peer_url", b"peer_url", "round_trip_us", b"round_trip_us"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -438,6 +442,9 @@ class ServerOverview(_message.Message):
     REPAIR_ERROR_FIELD_NUMBER: _builtins.int
     REFUSED_FIELD_NUMBER: _builtins.int
     REVOCATION_LIST_ENDS_AT_MS_FIELD_NUMBER: _builtins.int
+    ELECTION_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    REQUEST_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    READ_LEASE_MS_FIELD_NUMBER: _builtins.int
     error: _builtins.str
     """why it does not answer"""
     at_ms: _builtins.int
@@ -485,6 +492,12 @@ class ServerOverview(_message.Message):
     """that file"""
     repair_error: _builtins.str
     """why it cannot write lost files anew, so that it neither votes nor leads; empty: it can"""
+    election_timeout_ms: _builtins.int
+    """in effect now, for its farthest peer; 0: an earlier release"""
+    request_timeout_ms: _builtins.int
+    """its setting; 0: an earlier release"""
+    read_lease_ms: _builtins.int
+    """its setting; 0: no leases, or an earlier release"""
     @_builtins.property
     def status(self) -> Global___StatusResponse: ...
     @_builtins.property
@@ -556,10 +569,13 @@ class ServerOverview(_message.Message):
         repair_error: _builtins.str = ...,
         refused: _abc.Iterable[Global___RefusedServer] | None = ...,
         revocation_list_ends_at_ms: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        election_timeout_ms: _builtins.int = ...,
+        request_timeout_ms: _builtins.int = ...,
+        read_lease_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["samples", b"samples", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "error", b"error", "file_lost_at_ms", b"file_lost_at_ms", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quota_bytes", b"quota_bytes", "refused", b"refused", "repair_error", b"repair_error", "revision", b"revision", "revocation_list_ends_at_ms", b"revocation_list_ends_at_ms", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "election_timeout_ms", b"election_timeout_ms", "error", b"error", "file_lost_at_ms", b"file_lost_at_ms", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quota_bytes", b"quota_bytes", "read_lease_ms", b"read_lease_ms", "refused", b"refused", "repair_error", b"repair_error", "request_timeout_ms", b"request_timeout_ms", "revision", b"revision", "revocation_list_ends_at_ms", b"revocation_list_ends_at_ms", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

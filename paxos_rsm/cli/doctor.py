@@ -24,7 +24,9 @@ if TYPE_CHECKING:
     from paxos_rsm._proto import admin_pb2 as pb
     from paxos_rsm.cli.cluster_check import ClusterReport
 
-CLIENT_COMMAND = re.compile(r"(?<=`)paxos-rsm (status|member|compaction|backup)\b[^`]*(?=`)")
+CLIENT_COMMAND = re.compile(r"(?<=`)paxos-rsm (status|member|move-leader|compaction|backup)\b[^`]*(?=`)")
+DISTANT_MS = 10
+"""Milliseconds of a round trip between two members from which the round trips are printed. JSON always has them."""
 
 
 @subcommand("doctor")
@@ -82,6 +84,7 @@ def doctor(
     could be reached; 3 DIR is no data directory.
     """
     from paxos_rsm.cli.machine_check import check_certificate, check_directory, check_machine
+    from paxos_rsm.server.distances import Distances
     from paxos_rsm.server.problems import REMEDIES
 
     if logs and bundle is None:
@@ -100,6 +103,7 @@ def doctor(
     checked = list(found)
     is_reached = True
     versions: list[tuple[str, str]] = []
+    round_trips: list[tuple[str, str, float]] = []
     if not checked or has_endpoints():
         use_service(settings)
         report, files = asyncio.run(_ask(settings, with_files=bundle is not None))
@@ -112,12 +116,13 @@ def doctor(
         versions = [
             (each.status.name, each.status.version) for each in report.overview.servers if not each.error
         ]
+        round_trips = list(Distances(report.overview.servers).pairs())
         is_reached = bool(names)
         checked += [f"the cluster with {', '.join(names)}"] if names else []
     urgency = {alert: number for number, alert in enumerate(REMEDIES)}
     # A newer server may know further alerts.
     problems.sort(key=lambda each: (not each.critical, urgency.get(each.alert, len(urgency))))
-    _show(settings, [_as_typed(each, ctx) for each in problems], checked, sound, versions)
+    _show(settings, [_as_typed(each, ctx) for each in problems], checked, sound, versions, round_trips)
     if bundle is not None:
         from paxos_rsm.cli.support_bundle import of_logs, of_machine, write_bundle
 
@@ -169,11 +174,15 @@ def _show(
     checked: Sequence[str],
     sound: Sequence[str],
     versions: Sequence[tuple[str, str]],
+    round_trips: Sequence[tuple[str, str, float]],
 ) -> None:
     fields = ("critical", "member", "text", "remedy", "alert")
     rows = [{name: getattr(each, name) for name in fields} for each in problems]
     if settings.write_out == "json":
-        print_json({"checked": checked, "problems": rows, "version": __version__, "versions": dict(versions)})
+        links = [{"members": [one, other], "ms": ms} for one, other, ms in round_trips]
+        about: dict[str, object] = {"round_trips": links} if links else {}
+        about |= {"version": __version__, "versions": dict(versions)}
+        print_json({"checked": checked, "problems": rows, **about})
     elif settings.write_out == "fields":
         for row in rows:
             print_fields(row)
@@ -190,6 +199,9 @@ def _show(
             click.echo(f"No problem was found in {', '.join(sound)}.")
     if settings.write_out not in ("json", "fields"):
         # Not on stdout, which scripts compare.
+        if any(ms >= DISTANT_MS for _, _, ms in round_trips):
+            links_told = ", ".join(f"{one} to {other} {ms:,.1f} ms" for one, other, ms in round_trips)
+            click.echo(f"Round trips: {printable(links_told)}", err=True)
         click.echo(f"Version of {describe_versions([*versions, ('this command', __version__)])}", err=True)
 
 

@@ -159,6 +159,10 @@ class ServerOverview:
     lost_file: str = ""
     repair_error: str = ""
     """Why it cannot write lost files anew. Meanwhile it neither votes nor leads."""
+    round_trips_us: tuple[tuple[str, int], ...] = ()
+    """The name of each member that it is connected to, and the shortest round trip of the last seconds."""
+    election_timeout_ms: int = 0
+    """The election time-out in effect, which follows the round trips; 0: an earlier release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,6 +261,11 @@ def overview_of(answer: pb.OverviewResponse, given: Sequence[str]) -> Overview:
             server,
             status=status_of(next(iter(usable), ""), server.status, server.error),
             hears=tuple(member.name for member in server.status.members if member.connected),
+            round_trips_us=tuple(
+                (member.name, member.round_trip_us)
+                for member in server.status.members
+                if member.round_trip_us
+            ),
         )
 
     return made_of(Overview, answer, servers=tuple(map(made_server, answer.servers)))

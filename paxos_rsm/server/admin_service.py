@@ -3,6 +3,7 @@
 ``leader_age_ms`` shows how old the information is.
 """
 
+import math
 from dataclasses import field
 
 from paxos_rsm import system
@@ -92,6 +93,8 @@ class AdminService:
     def _members(self, status: ReplicaStatus) -> list[pb.MemberStatus]:
         config, me = self._config, self._identity.incarnation
         if status.configuration is not None:
+            traffic = self._replica.network.traffic()
+            round_trips_us = {peer: math.ceil(each.latest.least_s * 1e6) for peer, each in traffic.items()}
             return [
                 pb.MemberStatus(
                     member_id=member.member_id,
@@ -101,6 +104,7 @@ class AdminService:
                     connected=member.incarnation in status.reachable or member.incarnation == me,
                     learner=member.learner,
                     joined=member.incarnation != 0,
+                    round_trip_us=round_trips_us.get(member.member_id, 0),
                 )
                 for member in status.configuration.members
             ]

@@ -297,6 +297,7 @@ class Server:
             slow.latest,
             replica.network.turned_away,
             self._revocation_list_ends,
+            tuning,
         )
         methods = {
             **self._sessions.methods(),

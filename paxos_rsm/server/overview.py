@@ -31,6 +31,7 @@ from paxos_rsm.server.http_responses import Response, json_response
 from paxos_rsm.server.problems import problems_of
 from paxos_rsm.server.rpc import parse
 from paxos_rsm.server.samples import Samples
+from paxos_rsm.settings import Tuning
 from paxos_rsm.structs import mutable
 from paxos_rsm.transport.handshake import Reason
 from paxos_rsm.transport.transport import TurnedAway
@@ -38,7 +39,7 @@ from paxos_rsm.wire.inner_channel import OpenChannel
 from paxos_rsm.wire.server_call import ServerCall
 
 PEER_TIMEOUT_S = 0.7
-"""Seconds for another member to answer. Clients change to another server after one second of silence."""
+"""Seconds for a near member to answer. Clients change to another server after one second of silence."""
 WATCHERS_SHOWN = 5
 """Maximum number of clients that a server reports for their watches."""
 HOLDERS_SHOWN = 5
@@ -63,6 +64,7 @@ class Overview:
     turned_away: Mapping[int, TurnedAway] = field(default_factory=dict)
     revocation_list_ends: Mapping[str, float] = field(default_factory=dict)
     """The expiry time of the lists of revoked certificates, by their file."""
+    _tuning: Tuning = field(default_factory=Tuning)
     _started_at_ms: int = field(default_factory=lambda: _now_ms())
     _queues: QueueList | None = None
 
@@ -118,6 +120,9 @@ class Overview:
             leader_changes=samples.leader_changes,
             oldest_write_ms=int(self._replica.replica.local.oldest_wait_s() * 1000),
             revision=0 if store is None else store.revision,
+            election_timeout_ms=self._tuning.election_timeout_ms,
+            request_timeout_ms=self._tuning.request_timeout_ms,
+            read_lease_ms=self._tuning.read_lease_ms,
             refused=self._refused(),
             slow_requests=self.slow_requests(),
             busy_keys=etcd.calls.busiest.busy_keys(),

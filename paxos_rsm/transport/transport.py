@@ -248,11 +248,15 @@ class Transport:
         self._report = report
 
     async def reports(self, request: bytes, timeout_s: float) -> dict[int, bytes | str]:
-        """Asks each peer for its report by an encoded ReportRequest. Returns it by member id, or why there is none."""
+        """Asks each peer for its report by an encoded ReportRequest. Returns it by member id, or why there is none.
+
+        A distant peer has two round trips more than ``timeout_s``, because TCP may need two for a report.
+        """
 
         async def ask(link: PeerLink) -> bytes | str:
+            allowed_s = timeout_s + 2 * link.traffic.latest.distance_ms / 1000
             try:
-                return parse(pb.ReportResponse, await link.call(REPORT_METHOD, request, timeout_s)).server
+                return parse(pb.ReportResponse, await link.call(REPORT_METHOD, request, allowed_s)).server
             except MalformedMessage as error:
                 return str(error)
             except RpcError as error:

@@ -15,7 +15,7 @@ def test_a_leader_dies_while_a_member_never_came_and_the_store_is_full(new_clust
     call = "doctor", "--endpoints", ",".join(cluster.endpoints), "--command-timeout", f"{TIMEOUT_S}s"
     done = ask(cluster, *call)
     assert (done.returncode, done.stdout) == (0, b"Everything is well: the cluster with n1, n2, n3\n")
-    assert done.stderr.decode() == f"Version of n1, n2, n3, this command: {__version__}\n"
+    assert done.stderr.decode().endswith(f"Version of n1, n2, n3, this command: {__version__}\n")
 
     awaited = cluster.add()
     with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:

@@ -126,6 +126,19 @@ def test_a_member_that_only_this_server_cannot_ask_is_not_called_down(stage: Sta
     assert card.endswith("Warning")
 
 
+def test_the_servers_show_their_round_trips_to_each_other(stage: Stage) -> None:
+    stage.open()
+    members = [{"member_id": "1", "name": "n1"}, {"member_id": "2", "name": "n2", "round_trip_us": 80_400}]
+    new = {"status": {"member_id": "1", "name": "n1", "leader": "n1", "members": members}}
+    earlier = {"status": {"member_id": "2", "name": "n2", "leader": "n1"}}
+    show = "const { showOverview } = await import('/ui/overview.js'); showOverview($0);"
+    read = (
+        "return [...document.querySelector('#servers tbody').lastChild.cells].map((cell) => cell.innerText)"
+    )
+    told = stage.browser.run(show + read, {"asked": "n1", "servers": [new, earlier]})
+    assert told == ["Round trip to n2", "80.4 ms", "–"]
+
+
 def test_a_slow_request_says_where_its_time_went(stage: Stage) -> None:
     stage.open()
     steps = [{"name": "queue"}, {"name": "disk", "took_us": 380_000}, {"name": "quorum", "took_us": 32_000}]

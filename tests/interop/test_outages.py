@@ -94,7 +94,7 @@ class Night:
         said = [""]
 
         def begins():
-            said.append(re.sub("(?m)^Version of .*\n", "", self.ask("doctor", None)))
+            said.append(re.sub("(?m)^(Version of|Round trips:) .*\n", "", self.ask("doctor", None)))
             # Syncs may seem slow on a busy machine.
             return re.match(
                 pattern, re.sub(r"warning: .* for a sync\.\n.*\n", "", said[-1]) or "Everything is well"

@@ -2,7 +2,7 @@
 
 import { make } from "./dom.js";
 import { reachGraph } from "./reach.js";
-import { count, number, period, size } from "./words.js";
+import { count, microseconds, number, period, size } from "./words.js";
 
 const BEHIND_SLOTS = 10_000; // as in the alert PaxosMemberBehind
 
@@ -20,6 +20,7 @@ export function serversSection({ asked, servers }) {
     ["Disk free", (server) => size(server.disk_free_bytes), (server) => server.disk_full],
     ["Running for", (server) => period(number(server.at_ms) - number(server.started_at_ms))],
     ["Version", ({ status }) => status.version],
+    ...(servers.length > 1 ? servers.map(roundTripRow) : []),
   ];
   const cell = (server, [, written, isBad], row) => {
     if (server.error) return make("td", { class: row ? "missing" : "bad" }, row ? "–" : "no answer");
@@ -34,6 +35,14 @@ export function serversSection({ asked, servers }) {
       make("tbody", {}, rows.map((row, index) =>
         make("tr", {}, make("th", { scope: "row" }, row[0]), servers.map((server) => cell(server, row, index))))))),
   ];
+}
+
+/** The round trips from each server to one member. Earlier releases do not report them. */
+function roundTripRow({ status: to }) {
+  return [`Round trip to ${to.name}`, ({ status }) => {
+    const measured = status.members?.find((member) => member.member_id === to.member_id)?.round_trip_us;
+    return measured ? microseconds(measured) : "–";
+  }];
 }
 
 function columnHead({ status, error }, index) {

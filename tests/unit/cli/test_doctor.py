@@ -1,5 +1,7 @@
 """``paxos-rsm doctor``: order, output and exit codes."""
 
+import json
+
 import pytest
 
 from paxos_rsm import __version__
@@ -31,6 +33,16 @@ def test_a_healthy_cluster_takes_one_line(told):
     result = run("doctor")
     assert (result.exit_code, result.stdout) == (0, "Everything is well: the cluster with n1, n2\n")
     assert result.stderr == f"Version of n1, n2: 0.0.9; this command: {__version__}\n"
+
+
+def test_the_round_trips_between_distant_members_are_shown(told):
+    _, servers = told
+    far = pb.MemberStatus(member_id=3, round_trip_us=225_400)
+    servers[0] = pb.ServerOverview(status=pb.StatusResponse(name="n1", member_id=1, members=[far]))
+    servers.append(pb.ServerOverview(status=pb.StatusResponse(name="n3", member_id=3)))
+    assert run("doctor").stderr.startswith("Round trips: n1 to n3 225.4 ms\n")
+    as_json = json.loads(run("doctor", "-w", "json").stdout)
+    assert as_json["round_trips"] == [{"members": ["n1", "n3"], "ms": 225.4}]
 
 
 def test_the_most_urgent_comes_first_and_decides_the_exit_code(told):

@@ -127,12 +127,14 @@ class FakeReplica:
         """The protocol level that all members support."""
         self.reports = {}
         """What the peers report, by member id."""
+        self.traffic = {}
         self.network = SimpleNamespace(
             least_level=lambda: self.level,
             least_level_seen=lambda: self.level,
             has_seen_below=lambda level: self.level < level,
             members_below=lambda level: ["n2"] if self.level < level else [],
             set_report=lambda report: None,
+            traffic=lambda: self.traffic,
             reports=self._ask_for_reports,
         )
         self.replica = self  # the synchronous part, of which services see little

@@ -20,6 +20,7 @@ from paxos_rsm.server.overview import Overview, over_http
 from paxos_rsm.server.rpc import methods_of
 from paxos_rsm.server.samples import Samples
 from paxos_rsm.storage.identity import Identity
+from paxos_rsm.transport.peer_link import PeerTraffic
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel
@@ -62,6 +63,15 @@ async def stage(tmp_path):
     async with serving(stage.methods) as (stage.server, stage.channel):
         yield stage
     stage.etcd.close()
+
+
+async def test_a_server_reports_its_round_trips_and_the_settings_that_must_fit_them(stage):
+    traffic = stage.replica.traffic[0x32] = PeerTraffic()
+    traffic.latest.add(0.5)
+    traffic.latest.add(0.25)
+    [own] = (await stage.read(local=True)).servers
+    assert [member.round_trip_us for member in own.status.members] == [0, 250_000, 0, 0]
+    assert (own.election_timeout_ms, own.request_timeout_ms, own.read_lease_ms) == (500, 7_000, 0)
 
 
 async def test_each_member_is_there_with_its_report_or_why_there_is_none(stage):

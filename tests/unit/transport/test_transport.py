@@ -2,6 +2,7 @@ import asyncio
 import errno
 import logging
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 
@@ -258,6 +259,17 @@ async def test_peers_report_and_a_dead_one_has_a_reason():
     assert told[2] == b"report of n2"
     assert isinstance(told[3], str)
     assert told[3]
+
+
+async def test_a_distant_peer_has_more_time_for_its_report():
+    a, b = make_peers(2)
+    b.transport.set_report(lambda request: b"report")
+    await start(a, b)
+    assert isinstance((await a.transport.reports(b"", 0))[2], str)
+    a.transport.traffic()[2].latest = SimpleNamespace(
+        distance_ms=15_000, pause_s=60, add=lambda seconds: None
+    )
+    assert await a.transport.reports(b"", 0) == {2: b"report"}
 
 
 async def test_a_message_too_large_for_any_peer_is_not_sent(caplog):
