@@ -1,4 +1,4 @@
-"""How ``benchmarks/peers`` turns measurements into figures. ``tests/etcd/test_benchmarks.py`` runs whole rows."""
+"""How the benchmarks turn measurements into figures. ``tests/etcd/test_benchmarks.py`` runs whole rows."""
 
 import asyncio
 import os
@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+from benchmarks.distances.network import DelayLine
+from benchmarks.distances.table import ETCD, OURS, TUNED_ETCD, Link, Result, markdown
 from benchmarks.peers import visibility
 from benchmarks.peers.commands import run_timed
 from benchmarks.peers.fixed_rates import latencies_ms
@@ -60,3 +62,39 @@ def test_a_timed_command_must_succeed():
     assert cpu_ms > 0
     with pytest.raises(RuntimeError, match="no such key"):
         run_timed([sys.executable, "-c", "raise SystemExit('no such key')"])
+
+
+IP_HEADER = b"\x45" + bytes(11)
+"""An IPv4 header up to its two addresses."""
+
+
+def test_a_packet_returns_to_its_sender_after_half_a_round_trip():
+    line = DelayLine(round_trip_ms=500, loss=0)
+    line.send(IP_HEADER + b"near" + b"far." + b"data", now_s=1)
+    assert line.pause_s(1) == 0.25
+    assert [*line.arrivals(1.24)] == []
+    assert [*line.arrivals(1.25)] == [IP_HEADER + b"far." + b"near" + b"data"]
+    assert (line.delivered_bytes, line.pause_s(1.25)) == (24, None)
+
+
+def test_a_line_loses_its_share_of_packets():
+    line = DelayLine(round_trip_ms=0, loss=0.25)
+    for _ in range(4_000):
+        line.send(IP_HEADER + bytes(8), now_s=0)
+    assert 2_750 < len([*line.arrivals(0)]) < 3_250  # nine standard deviations
+
+
+def test_distances_mark_what_is_worse_than_the_better_etcd():
+    one, two, failed = Result.of_seconds(1), Result.of_seconds(2), Result("no cluster")
+    systems = {
+        OURS: {"between": two, "equal": one, "failed": failed},
+        ETCD: {"between": failed, "equal": one, "failed": two},
+        TUNED_ETCD: {"between": one, "equal": two, "failed": failed},
+    }
+    assert markdown({Link(225, 1): systems}).splitlines() == [
+        "| round trip | loss | system | between | equal | failed |",
+        "| --- | --- | --- | --- | --- | --- |",
+        "| 225 ms | 1 % | paxos_rsm | **2 s (worse)** | 1 s | **no cluster (worse)** |",
+        "| 225 ms | 1 % | etcd | no cluster | 1 s | 2 s |",
+        "| 225 ms | 1 % | etcd, tuned | 1 s | 2 s | no cluster |",
+    ]

@@ -1,6 +1,7 @@
-"""Runs rows of ``make bench-peers`` for a moment: each figure must have a sample of ours and one of etcd's."""
+"""Runs the comparisons with etcd for a moment: each figure must have a sample of ours and one of etcd's."""
 
 import json
+import os
 import subprocess
 import sys
 from shutil import which
@@ -26,3 +27,18 @@ def test_rows_of_ordinary_use(tmp_path):
         assert "not_measured" not in row, row
         for figure in row.values():
             assert len(figure["ours"]) == len(figure["theirs"]) == 1
+
+
+def test_a_write_over_a_distance_takes_at_least_a_round_trip():
+    if etcd_path() is None:
+        pytest.skip(f"etcd is not installed; {HOW_TO_INSTALL}")
+    probe = ["unshare", "--net", "setpriv", "ip", "link"]
+    if not (which("unshare") and os.access("/dev/net/tun", os.W_OK)) or subprocess.call(probe):
+        pytest.skip("needs a network namespace with a TUN device, ip and setpriv; run it as root on Linux")
+    options = "--round-trips-ms 80 --loss-percent 0 --parts load --seconds 0.5"
+    command = [sys.executable, "-m", "benchmarks.distances", *options.split()]
+    printed = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout
+    rows = [line.split(" | ") for line in printed.splitlines() if line.startswith("| 80 ms")]
+    assert [row[2] for row in rows] == ["paxos_rsm", "etcd"]
+    for *_, slowest in rows:
+        assert float(slowest.strip("*").split()[0]) >= 0.08
