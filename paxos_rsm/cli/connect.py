@@ -1,15 +1,18 @@
 """Opens a client for one command, after checking that a server can be reached.
 
 Scripts need different exit codes for an unreachable server and a missing leader, but the client retries both until the
-time limit. So :func:`dial` first opens a connection, for at most ``--dial-timeout``, and closes it at once.
+time limit. So :func:`dial` first connects to all servers, for at most ``--dial-timeout``. The command uses the
+first connection that succeeds, which leads to the nearest server and saves a round trip.
 """
 
 import asyncio
 import contextlib
 import logging
+import random
+import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from paxos_rsm.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
@@ -23,6 +26,8 @@ if TYPE_CHECKING:
     from paxos_rsm.client import AsyncClient, MemberStatus
 
 T = TypeVar("T")
+OnConnection = Callable[[str, socket.socket], None]
+"""Gets an endpoint and a TCP connection to it, from which nothing was read. The connection is closed afterwards."""
 
 REDIAL_PAUSE_S = 0.1
 
@@ -36,22 +41,47 @@ logging.getLogger("paxos_rsm.client.outage").setLevel(logging.ERROR)
 @contextlib.asynccontextmanager
 async def connected(settings: Settings) -> "AsyncIterator[AsyncClient]":
     """Opens a client of the servers in ``settings``. Raises BadConnection if no server can be reached."""
-    await dial(settings.endpoints, settings.dial_timeout_s)
     # Imported here so that help and completion do not load gRPC.
     from paxos_rsm.client import AsyncClient
 
-    async with AsyncClient(settings.endpoints, timeout_s=settings.command_timeout_s) as client:
+    async with (
+        dialled(settings, spread=True) as endpoints,
+        AsyncClient(endpoints, timeout_s=settings.command_timeout_s) as client,
+    ):
         try:
             yield client
         except ClientError as error:
             raise await _explained(error, client, settings) from error
 
 
-async def dial(endpoints: Sequence[str], timeout_s: float) -> None:
+@contextlib.asynccontextmanager
+async def dialled(settings: Settings, *, spread: bool = False) -> AsyncIterator[tuple[str, ...]]:
+    """Yields the endpoints. The one that :func:`dial` has reached first has its connection.
+
+    Among equally near servers that is the first one, or with ``spread`` a random one.
+    """
+    from paxos_rsm.client.endpoints import parse_endpoints
+
+    given = settings.endpoints
+    reached: dict[str, str] = {}
+    with contextlib.ExitStack() as connections:
+
+        def keep(endpoint: str, connection: socket.socket) -> None:
+            if not reached:
+                reached[endpoint] = parsed = parse_endpoints([endpoint])[0]
+                parsed.dialled = [connections.enter_context(connection.dup())]
+
+        await dial(random.sample(given, len(given)) if spread else given, settings.dial_timeout_s, keep)
+        yield tuple(reached.get(each, each) for each in given)
+
+
+async def dial(endpoints: Sequence[str], timeout_s: float, on_connection: OnConnection | None = None) -> None:
     """Returns as soon as one endpoint accepts a connection. Raises BadConnection after ``timeout_s``."""
     deadline = time.monotonic() + timeout_s
     while True:
-        attempts = [asyncio.create_task(_attempt(endpoint, deadline)) for endpoint in endpoints]
+        attempts = [
+            asyncio.create_task(_attempt(endpoint, deadline, on_connection)) for endpoint in endpoints
+        ]
         reasons = []
         for attempt in asyncio.as_completed(attempts):
             reason = await attempt
@@ -79,18 +109,34 @@ async def open_streams(
         return await asyncio.open_unix_connection(short, ssl=tls, server_hostname=host if tls else None)
 
 
-async def _attempt(endpoint: str, deadline: float) -> str | None:
+class _Unread(asyncio.Protocol):
+    """Leaves the server's first bytes in the socket."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        cast(asyncio.Transport, transport).pause_reading()
+
+
+async def _attempt(endpoint: str, deadline: float, on_connection: OnConnection | None) -> str | None:
     """Returns why ``endpoint`` cannot be connected to, or None if it can."""
+    address = parse_address(endpoint)
     try:
         async with asyncio.timeout(max(0.0, deadline - time.monotonic())):
-            _, writer = await open_streams(endpoint)
+            if socket_path(address) is None:
+                transport, _ = await asyncio.get_running_loop().create_connection(
+                    _Unread, *host_and_port(address)
+                )
+                if on_connection is not None:
+                    on_connection(endpoint, transport.get_extra_info("socket"))
+                transport.close()
+            else:
+                _, writer = await open_streams(endpoint)
+                writer.close()
     except TimeoutError:
         return f"{endpoint}: connection timed out"
     except ConnectionRefusedError:
         return f"{endpoint}: connection refused"
     except OSError as error:
         return f"{endpoint}: {(error.strerror or str(error)).lower()}"
-    writer.close()
     return None
 
 

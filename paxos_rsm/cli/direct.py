@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from paxos_rsm.cli.connect import dial
+from paxos_rsm.cli.connect import dialled
 from paxos_rsm.cli.failures import plain_reason
 from paxos_rsm.cli.options import Settings
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
@@ -46,19 +46,20 @@ async def ask_each(
 
 
 def ask_any(settings: Settings, method: str, /, **fields: Any) -> Any:
-    """Asks one server after the other. Raises BadConnection if none can be reached, otherwise the last error."""
+    """Asks one server after the other, the nearest first. Raises BadConnection, or the last server's error."""
+    from paxos_rsm.client.endpoints import dialled_first
 
     async def ask_them() -> Any:
-        await dial(settings.endpoints, settings.dial_timeout_s)
         share_s = settings.command_timeout_s / len(settings.endpoints)
         last: ClientError | None = None
-        for endpoint in settings.endpoints:
-            try:
-                return await ask(endpoint, method, share_s, **fields)
-            except InvalidArgument:
-                raise  # every server would refuse it
-            except ClientError as error:
-                last = error
+        async with dialled(settings) as endpoints:
+            for endpoint in dialled_first(endpoints):
+                try:
+                    return await ask(endpoint, method, share_s, **fields)
+                except InvalidArgument:
+                    raise  # every server would refuse it
+                except ClientError as error:
+                    last = error
         raise last or ClientError("no endpoint was given")
 
     return asyncio.run(ask_them())

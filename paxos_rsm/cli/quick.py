@@ -63,10 +63,11 @@ def _get(arguments: list[str]) -> bytes | None:
     from paxos_rsm.varint import fields, length_delimited
     from paxos_rsm.wire.lone_call import call
 
-    # Processes spread over the servers.
-    host, port = addresses[os.getpid() % len(addresses)] or ("", 0)
+    # Processes spread over equally near servers.
+    first = os.getpid() % len(addresses)
+    (host, port), *others = filter(None, addresses[first:] + addresses[:first])
     key = os.fsencode(words[1])
-    found = call(host, port, RANGE, length_delimited(REQUEST_KEY, key), TIMEOUT_S)
+    found = call(host, port, RANGE, length_delimited(REQUEST_KEY, key), TIMEOUT_S, *others)
     if found is None:
         return None
     shown = (KV_VALUE,) if value_only else (KV_KEY, KV_VALUE)

@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError, Message
 
 from paxos_rsm.client.endpoints import EndpointRing, may_repeat, open_channel
 from paxos_rsm.client.failures import MAY_SUCCEED_LATER, error_of
+from paxos_rsm.client.patience import allowance_s
 from paxos_rsm.client.traces import traceparent
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -20,7 +21,7 @@ from paxos_rsm.wire.codes import RpcError, StatusCode
 M = TypeVar("M", bound=Message)
 
 ATTEMPT_S = 1.0
-"""Seconds that the first server may be silent if there is another one."""
+"""Seconds that the first server may be silent if there is another one. Its distance adds to them."""
 DOUBLINGS_MAX = 6
 LOGINS_MAX = 3
 """Number of attempts at a call that access control refuses."""
@@ -55,8 +56,11 @@ class Calls:
             if left_s <= 0:
                 raise Unavailable(f"no server answered within {timeout_s:g} s; the last one tried: {last}")
             ring.go_home()
+            if not attempts:
+                ring.go_nearer()
             rounds = min(attempts // len(ring), DOUBLINGS_MAX)
             silence_s = ATTEMPT_S * 2.0**rounds if ring.has_others else math.inf
+            silence_s += allowance_s(ring.round_trip_s or 0.0, ring.distances.leader_s)
             endpoint = ring.current
             attempts += 1
             if on_attempt is not None:
@@ -74,6 +78,7 @@ class Calls:
                 elif error.code not in MAY_SUCCEED_LATER:
                     raise refusal(error, endpoint, method) from None
                 last = f"{endpoint}: {error}"
+                ring.distances.failed(endpoint, loop.time())
                 await asyncio.sleep(min(ring.failed(), max(deadline - loop.time(), 0)))
             except asyncio.CancelledError:
                 task = asyncio.current_task()

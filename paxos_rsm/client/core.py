@@ -70,7 +70,9 @@ class Core:
         from paxos_rsm.client.calls import Calls
 
         self._check_open()
-        return Calls(self.endpoints)
+        calls = Calls(self.endpoints)
+        calls.ring.distances = self.session.ring.distances
+        return calls
 
     @cached_property
     def watches(self) -> "WatchStream":
@@ -110,6 +112,7 @@ class Core:
 
     def _sharing(self, stream: S) -> S:
         stream.ring.outage = self.session.ring.outage
+        stream.ring.distances = self.session.ring.distances
         stream.when_needed = self._needed
         return stream
 

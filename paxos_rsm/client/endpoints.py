@@ -3,12 +3,14 @@
 A name may stand for several servers. Each failure of such an endpoint moves on to the next address of its name.
 
 Each client shuffles the endpoints once, so the clients of a dead server spread over the others. From the second round
-on, pauses grow exponentially with jitter, so that clients that lost a server together do not return together.
+on, pauses grow exponentially with jitter, so that clients that lost a server together do not return together. A client
+leaves a working server only for a much nearer one (distances.py).
 
 The processes of a SharedServer have a *home*, the server of their machine. While it does not work, they use the others.
 """
 
 import random
+import socket
 import ssl
 import time
 from collections import Counter
@@ -19,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from paxos_rsm.addresses import is_secure, parse_address, secure_url, socket_path
 from paxos_rsm.client.credentials import Credentials, UserChannel
+from paxos_rsm.client.distances import Distances
 from paxos_rsm.client.failures import INVALID_TOKEN, NO_USER, OLD_REVISION
 from paxos_rsm.client.outage import Outage
 from paxos_rsm.errors import ConfigError, InvalidArgument
@@ -42,7 +45,7 @@ HOME_PAUSE_S = 30.0
 class Endpoint(str):
     """The address of a server, as a URL if it uses TLS, with all that :func:`open_channel` needs."""
 
-    __slots__ = ("cluster_id", "credentials", "failures", "is_starting", "others", "tls")
+    __slots__ = ("cluster_id", "credentials", "dialled", "failures", "is_starting", "others", "tls")
     tls: ssl.SSLContext | None
     credentials: Credentials | None
     failures: int
@@ -52,6 +55,8 @@ class Endpoint(str):
     """Returns the URLs of the other servers, if this one is the client's home."""
     cluster_id: int
     """The cluster of the client's home, because the URLs of the others may be old. 0: unknown."""
+    dialled: list[socket.socket]
+    """A connection to the server that nothing has used yet, or none. The next channel takes it."""
 
     def __new__(
         cls,
@@ -70,7 +75,15 @@ class Endpoint(str):
         self.is_starting = is_starting
         self.others = others
         self.cluster_id = cluster_id
+        self.dialled = []
         return self
+
+    def after_failure(self) -> "Endpoint":
+        """Returns the same endpoint, which uses the next address of its name."""
+        failures = self.failures + 1
+        return Endpoint(
+            self.address, self.tls, self.credentials, failures, self.is_starting, self.others, self.cluster_id
+        )
 
     @property
     def address(self) -> str:
@@ -96,8 +109,15 @@ def open_channel(endpoint: str) -> Channel:
     if endpoint.tls is not None or endpoint.failures:
         options = ChannelOptions(tls=endpoint.tls, address=endpoint.failures)
     if endpoint.credentials is None:
-        return Channel(endpoint.address, options)
-    return UserChannel(endpoint.address, options, endpoint.credentials)
+        channel = Channel(endpoint.address, options)
+    else:
+        channel = UserChannel(endpoint.address, options, endpoint.credentials)
+    channel.dialled = endpoint.dialled
+    return channel
+
+
+def dialled_first(endpoints: Iterable[str]) -> list[str]:
+    return sorted(endpoints, key=lambda each: not (isinstance(each, Endpoint) and each.dialled))
 
 
 def is_starting(endpoint: str) -> bool:
@@ -145,9 +165,9 @@ def parse_endpoints(
         login = credentials or credentials_of(each)
         if isinstance(each, Endpoint):
             context = each.tls if given is None else given
-            parsed[
-                Endpoint(each.address, context, login, 0, each.is_starting, each.others, each.cluster_id)
-            ] = None
+            copied = Endpoint(each.address, context, login, 0, each.is_starting, each.others, each.cluster_id)
+            copied.dialled = each.dialled
+            parsed[copied] = None
             continue
         for part in listed(each):
             try:
@@ -226,7 +246,7 @@ class EndpointRing:
     """Decides which server to try next, and after what pause."""
 
     def __init__(self, endpoints: Sequence[str], rng: random.Random = RNG) -> None:
-        self._order = rng.sample(endpoints, len(endpoints))
+        self._order = dialled_first(rng.sample(endpoints, len(endpoints)))
         self._rng = rng
         self._at = 0
         self.failures = 0
@@ -235,6 +255,7 @@ class EndpointRing:
         """Whether a server has ever worked."""
         self._refusals: dict[str, str] = {}
         self.outage = Outage()
+        self.distances = Distances()
         self.home = next((each for each in endpoints if isinstance(each, Endpoint) and each.others), None)
         self._home_due = 0.0
         """Time from which the home may be tried again."""
@@ -264,6 +285,41 @@ class EndpointRing:
     @property
     def knows_others(self) -> bool:
         return len(self._order) > 1 or bool(self._others())
+
+    @property
+    def round_trip_s(self) -> float | None:
+        """The round trip to the current server. None if it is unknown."""
+        return 0.0 if self.current == self.home else self.distances.round_trip_s(self.current)
+
+    @property
+    def choices(self) -> list[str]:
+        """The endpoints among which distance decides. Empty while the client uses its home."""
+        return [] if self.current == self.home else [each for each in self._order if each != self.home]
+
+    @property
+    def rivals(self) -> list[str]:
+        """The endpoints to try while the current one is overdue. If it is the only one, its next address."""
+        current = self.current
+        others = [each for each in self.choices if each != current]
+        return others or [current.after_failure() if isinstance(current, Endpoint) else current]
+
+    @property
+    def nearer(self) -> str | None:
+        """A working server that is much nearer than the current one."""
+        return self.distances.nearer(self.current, self.choices)
+
+    def go_nearer(self) -> bool:
+        """Makes a much nearer server the current one. Returns whether there is one."""
+        nearer = self.nearer
+        if nearer is not None:
+            self._at = self._order.index(nearer)
+        return nearer is not None
+
+    def put_next(self, endpoint: str) -> None:
+        """Changes the order so that ``endpoint`` follows the current one."""
+        if endpoint in self._order and endpoint != self.current:
+            order, old, new = self._order, self._order.index(endpoint), (self._at + 1) % len(self._order)
+            order[old], order[new] = order[new], order[old]
 
     def replace(self, endpoints: Sequence[str]) -> None:
         """Changes the list of endpoints. The one in use stays in use if it is still in the list."""
@@ -306,15 +362,7 @@ class EndpointRing:
         Logs ``reason`` if all of them have failed.
         """
         if isinstance(left := self.current, Endpoint):
-            self._order[self._at] = Endpoint(
-                left.address,
-                left.tls,
-                left.credentials,
-                left.failures + 1,
-                left.is_starting,
-                left.others,
-                left.cluster_id,
-            )
+            self._order[self._at] = left.after_failure()
         if left == self.home:
             self._home_due = time.monotonic() + HOME_PAUSE_S
             others = self._others()

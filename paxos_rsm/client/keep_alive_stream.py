@@ -26,7 +26,7 @@ class KeepAliveStream(ServerStream[pb.LeaseKeepAliveResponse]):
     def __init__(
         self, endpoints: Sequence[str], leases: Collection[object], of_another_cluster: Callable[[int], str]
     ) -> None:
-        super().__init__(endpoints, Patience())
+        super().__init__(endpoints, Patience(pings_need_leader=True))
         self._leases = leases
         self._of_another_cluster = of_another_cluster
         self._unsent: deque[tuple[int, asyncio.Future[int]]] = deque()
@@ -72,6 +72,8 @@ class KeepAliveStream(ServerStream[pb.LeaseKeepAliveResponse]):
         while self._unsent:
             lease, future = self._unsent.popleft()
             if not future.done():
+                if not self._sent:
+                    self._leader_asked()
                 self._sent.append((lease, future))
                 return pb.LeaseKeepAliveRequest(ID=lease).SerializeToString()
         return None
@@ -111,6 +113,7 @@ class KeepAliveStream(ServerStream[pb.LeaseKeepAliveResponse]):
         lease, future = self._sent.popleft() if self._sent else (0, None)
         if future is None or lease != answer.ID:
             raise LostError(f"it answered a keep-alive of lease {answer.ID:x} that it did not get")
+        self._leader_answered()
         self._probe_sent = False
         self._lookout.progressed()
         self.ring.succeeded()

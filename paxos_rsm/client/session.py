@@ -31,7 +31,7 @@ from paxos_rsm.client.reads import PROBE_ID, Answer, Query, Reads
 from paxos_rsm.client.stream import WRONG_FOR_EVER, LostError, ServerStream
 from paxos_rsm.client.traces import traceparent
 from paxos_rsm.client.window import Command, Window
-from paxos_rsm.client.wire import read_message
+from paxos_rsm.client.wire import SESSION_METHOD, read_message
 from paxos_rsm.errors import (
     ClientError,
     DeadlineExceeded,
@@ -47,7 +47,7 @@ FRAME_BYTES_MAX = 1024 * 1024
 
 PATIENCE = Patience()
 CLOSE_S = 0.25
-"""Seconds that ``close`` waits for the server to end the stream."""
+"""Seconds that ``close`` waits for the server to end the stream. It does not wait for a more distant server."""
 ALARM_STEP_S = 0.01
 
 
@@ -77,7 +77,7 @@ REPEATED_PAUSE_S_MAX = 4.0
 class Session(ServerStream[pb.ServerMessage]):
     """Sends commands and queries to any reachable server. Belongs to one event loop. See AsyncClient."""
 
-    METHOD = "/paxos_rsm.v1.Session/Stream"
+    METHOD = SESSION_METHOD
     ANSWER = pb.ServerMessage
     TASKS = "paxos_rsm client"
 
@@ -157,7 +157,8 @@ class Session(ServerStream[pb.ServerMessage]):
             return
         if self._heard and (self._opened or not self._reads.asked):  # a query may wait for long
             self._wake()  # sends Close when the queues are empty; the server then ends the stream
-            await asyncio.wait([runner], timeout=CLOSE_S)
+            is_in_reach = (self.ring.round_trip_s or 0.0) < CLOSE_S
+            await asyncio.wait([runner], timeout=CLOSE_S if is_in_reach else 0)
         await self._end(runner)
 
     def _fail_all(self) -> None:
@@ -272,6 +273,8 @@ class Session(ServerStream[pb.ServerMessage]):
         window = self._window
         if not self._open_sent and window.has_commands:
             self._open_sent = True
+            if not window.session:  # a new session goes through the log
+                self._leader_asked()
             opening = pb.Open(
                 session=window.session,
                 cluster_id=self.cluster_id,
@@ -286,7 +289,11 @@ class Session(ServerStream[pb.ServerMessage]):
         return self._next_read() or self._next_frame()
 
     def _next_frame(self) -> bytes | None:
-        return None if self._frames_held or not self._opened else self._window.next_message()
+        if self._frames_held or not self._opened:
+            return None
+        if self._window.pending and not self._window.in_flight:
+            self._leader_asked()
+        return self._window.next_message()
 
     def _next_read(self) -> bytes | None:
         return None if self._reads_held else self._reads.next_message(self.cluster_id)
@@ -322,6 +329,7 @@ class Session(ServerStream[pb.ServerMessage]):
                     self._take_refused(results)
                 elif self._window.results(results.first_seq, results.results):
                     self._progressed()
+                    self._leader_answered()
                 if self._window.pending:
                     self._wake()  # there may be room in the window now
             case "read_results":
@@ -346,6 +354,8 @@ class Session(ServerStream[pb.ServerMessage]):
 
     def _take_opened(self, opened: pb.Opened) -> None:
         self._check_cluster(opened.cluster_id)
+        if not self._opened:
+            self._leader_answered()
         try:
             frame_bytes_max = opened.frame_bytes_max or FRAME_BYTES_MAX
             self._window.opened(opened.session, opened.next_seq, frame_bytes_max)

@@ -4,6 +4,9 @@ One task, the *runner*, exists while the stream is needed. It connects, waits un
 to the next server. Messages need no task: received ones go to ``_take`` at once, and ``_wake`` sends everything that
 was queued in one turn of the event loop at its end.
 
+A second task, the *scout*, exists only while the server is overdue or far away. It looks for a better server. A move
+is like a loss, except that it does not count as a failure.
+
 Subclasses define the messages. They also decide when a server is useless: ``_take`` raises LostError, other methods
 call ``_drop``.
 """
@@ -12,7 +15,7 @@ import abc
 import asyncio
 import logging
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import ClassVar, Generic, NoReturn, TypeVar
@@ -31,6 +34,10 @@ WRONG_FOR_EVER = (StatusCode.FAILED_PRECONDITION, StatusCode.INVALID_ARGUMENT)
 
 STARTING_PAUSE_S = 0.02
 """Seconds between two looks at a server that is starting."""
+SCOUT_PAUSE_S = 1.0
+"""Seconds between two looks for a nearer server."""
+MOVE_S_MAX = 2.0
+"""Maximum seconds that a move waits for a moment without outstanding responses."""
 
 M = TypeVar("M", bound=Message)
 
@@ -72,11 +79,19 @@ class ServerStream(abc.ABC, Generic[M]):
         self._next_look: asyncio.TimerHandle | None = None
         self._probe_sent = False
         """Whether the last ping is not answered yet."""
+        self._connected_at: float | None = None
+        """When the stream was connected. None before that, and after the first response."""
+        self._leader_asked_at: float | None = None
+        self._scout: asyncio.Task[None] | None = None
+        self._move_by: float | None = None
+        """Latest time of the move to a nearer server. None if there is no such server."""
 
     @property
     def trouble(self) -> str:
         """Why no server works at present. Empty if one does, or if none was tried."""
-        return (self.ring.refusals or self._last_loss) if self.ring.failures else ""
+        if self.ring.failures:
+            return self.ring.refusals or self._last_loss
+        return f"{self.ring.current}: it could not be reached" if self._lookout.is_overdue else ""
 
     @property
     def _is_open(self) -> bool:
@@ -183,6 +198,15 @@ class ServerStream(abc.ABC, Generic[M]):
         self._lookout.start(loop.time())
         self._next_look = loop.call_at(self._lookout.due, self._look)
 
+    def _leader_asked(self) -> None:
+        """Starts to time a request that needs the leader and does not wait behind another one."""
+        self._leader_asked_at = asyncio.get_running_loop().time()
+
+    def _leader_answered(self) -> None:
+        if self._leader_asked_at is not None:
+            self.ring.distances.leader_answered(asyncio.get_running_loop().time() - self._leader_asked_at)
+            self._leader_asked_at = None
+
     # ---- checks of the server ------------------------------------------------------------------------------
 
     def _look(self) -> None:
@@ -196,10 +220,12 @@ class ServerStream(abc.ABC, Generic[M]):
         now = loop.time()
         if self._is_moving():
             self._lookout.moved(now)
-        loss = self._lookout.look(now)
+        loss = self._lookout.look(now, self.ring.round_trip_s, self.ring.distances.leader_s)
         if loss:
             self._drop(loss)
             return
+        if self._lookout.is_overdue and self._scout is None:
+            self._start_scout(self._race)
         if self._lookout.is_quiet and not self._probe_sent:
             self._probe_sent = True
             self._probe()
@@ -218,6 +244,56 @@ class ServerStream(abc.ABC, Generic[M]):
             self._next_look.cancel()
             self._next_look = None
 
+    # ---- the scout -----------------------------------------------------------------------------------------
+
+    def _start_scout(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
+        self._scout = asyncio.get_running_loop().create_task(work(), name=f"{self.TASKS} scout")
+
+    def _stop_scout(self) -> None:
+        if self._scout is not None:
+            self._scout.cancel()
+            self._scout = None
+        self._move_by = None
+
+    async def _race(self) -> None:
+        """Leaves the overdue server as soon as another connection answers."""
+        from paxos_rsm.client.survey import first_to_answer  # few clients need it
+
+        first = await first_to_answer(self.ring.rivals, self.ring.distances)
+        self.ring.put_next(first)
+        self._drop(f"it could not be reached before {first} answered")
+
+    def _first_response(self, round_trip_s: float) -> None:
+        self._connected_at = None
+        self._stop_scout()
+        self.ring.distances.measured(self.ring.current, round_trip_s)
+        if self.ring.distances.is_far(self.ring.current) and self.ring.choices:
+            self._start_scout(self._approach)
+
+    async def _approach(self) -> None:
+        """Surveys the servers when that is due, and moves to a much nearer one."""
+        await asyncio.sleep(SCOUT_PAUSE_S)  # a client that makes one call has gone by then
+        from paxos_rsm.client.survey import survey
+
+        loop, ring = asyncio.get_running_loop(), self.ring
+        async with asyncio.TaskGroup() as surveys:
+            while ring.distances.is_far(ring.current):
+                now = loop.time()
+                for endpoint in ring.choices:
+                    if len(ring) > 1 and ring.distances.begin_survey(endpoint, now):
+                        surveys.create_task(survey(endpoint, ring.distances))
+                self._move_by = None if ring.nearer is None else self._move_by or now + MOVE_S_MAX
+                self._move_if_due(now)
+                await asyncio.sleep(SCOUT_PAUSE_S)
+
+    def _move_if_due(self, now: float) -> None:
+        if self._move_by is None or (self._awaits and now < self._move_by):
+            return
+        self._move_by, left = None, self.ring.current
+        if self._lost is not None and not self._lost.done() and not self._closed and self.ring.go_nearer():
+            log.info("left %s (%s): %s is much nearer", left, self.METHOD, self.ring.current)
+            self._drop("another server is much nearer")
+
     # ---- the runner ----------------------------------------------------------------------------------------
 
     async def _run(self) -> None:
@@ -225,10 +301,11 @@ class ServerStream(abc.ABC, Generic[M]):
         try:
             while self._is_wanted and not self._closed:
                 self.ring.go_home()
+                self.ring.go_nearer()
                 endpoint = self.ring.current
                 reason = await self._serve(endpoint)
                 if self.ring.current != endpoint:
-                    continue  # the server of this machine works again
+                    continue  # a move to the home, or to a nearer server
                 if isinstance(reason, RpcError) and self.ring.is_useless(reason):
                     self._refuse(reason.details)
                 elif isinstance(reason, LoginRefused):
@@ -237,6 +314,7 @@ class ServerStream(abc.ABC, Generic[M]):
                     self._refused_by(reason)
                 if self._is_missed:
                     self._last_loss = f"{endpoint}: {reason}"
+                    self.ring.distances.failed(endpoint, asyncio.get_running_loop().time())
                     pause_s = self.ring.failed(self._last_loss)
                     level = logging.DEBUG if self.ring.outage.is_logged else logging.INFO
                     log.log(
@@ -289,7 +367,7 @@ class ServerStream(abc.ABC, Generic[M]):
                 self.METHOD, metadata=self.METADATA, on_message=self._receive, on_end=self._ended
             )
             if not lost.done():
-                self._call = call
+                self._call, self._connected_at = call, loop.time()
                 call.on_drained = self._write
                 self._write()
             await asyncio.wait([lost])
@@ -297,10 +375,14 @@ class ServerStream(abc.ABC, Generic[M]):
         except RpcError as error:
             return lost.result() if lost.done() else error
         finally:
-            self._call = self._lost = None
+            scout = self._scout
+            self._call = self._lost = self._connected_at = self._leader_asked_at = None
             self._stop_looking()
+            self._stop_scout()
             self._stream_lost()
             await channel.close()
+            if scout is not None:
+                await asyncio.wait([scout])
 
     def _write(self) -> None:
         """Sends messages until the socket is full. Called again when it has room."""
@@ -335,9 +417,14 @@ class ServerStream(abc.ABC, Generic[M]):
     def _receive(self, data: bytes) -> None:
         if self._lost is None or self._lost.done():
             return
-        self._lookout.heard(asyncio.get_running_loop().time())
+        now = asyncio.get_running_loop().time()
+        self._lookout.heard(now)
         try:
+            if self._connected_at is not None:
+                self._first_response(now - self._connected_at)
             self._take(self._decoded(data))
+            if self._move_by is not None:
+                self._move_if_due(now)
         except LostError as lost:
             self._drop(str(lost))
         except Exception as error:

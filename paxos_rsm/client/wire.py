@@ -8,6 +8,8 @@ from collections.abc import Iterable
 
 from paxos_rsm.varint import varint
 
+SESSION_METHOD = "/paxos_rsm.v1.Session/Stream"
+
 FRAME_HEAD_BYTES_MAX = 3 * 11
 """Maximum size of ``session``, ``first_seq`` and ``received_below``: a tag and up to ten bytes each."""
 

@@ -219,6 +219,8 @@ class Channel:
     def __init__(self, target: str, options: ChannelOptions | None = None) -> None:
         self.target = target
         self.options = options or _default_options()
+        self.dialled: list[socket.socket] = []
+        """Unused connections to the target. The channel takes one of them instead of making a new one."""
         self._host, self._port = host_and_port(target)
         self._path = socket_path(target)
         self._is_address = self._host[-1:].isdigit() or ":" in self._host
@@ -399,6 +401,9 @@ class Channel:
         if tls is not None:
             tls.set_alpn_protocols(["h2"])
         name = None if tls is None else self.options.tls_host or self._host
+        if self.dialled:
+            await loop.create_connection(lambda: end, sock=self.dialled.pop(), ssl=tls, server_hostname=name)
+            return
         if self._path is not None:
             with short_path(self._path) as path:
                 await loop.create_unix_connection(lambda: end, path, ssl=tls, server_hostname=name)

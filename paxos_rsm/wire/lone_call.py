@@ -5,12 +5,9 @@ a successful call needs. It never reports an error: after anything unexpected, t
 :class:`~paxos_rsm.wire.channel.Channel`. Therefore it is only for calls that may be executed twice.
 """
 
+import select
 import socket
 import time
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Any
 
 DATA, HEADERS, RST_STREAM, SETTINGS, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 7, 8
 END_STREAM = 1
@@ -29,20 +26,68 @@ FIELD_BYTES_MAX = 126
 """Longer names and values need another encoding of their length."""
 REQUEST_BYTES_MAX = 16_000
 """Larger requests need several frames."""
+HEAD_START_S = 0.005
+"""Seconds that an address has to accept the connection before the next one is tried, too."""
+CONNECT_S = 1.0
+"""Maximum seconds to connect."""
 
 
-def call(host: str, port: int, method: str, request: bytes, timeout_s: float) -> bytes | None:
-    """Returns the response, or None if there is none in time, or anything other than a plain successful response."""
+def call(
+    host: str, port: int, method: str, request: bytes, timeout_s: float, *others: tuple[str, int]
+) -> bytes | None:
+    """Returns the response, or None if there is none in time, or anything other than a plain successful response.
+
+    One of the ``others`` gets the call if it is much nearer. The time that connecting took is added to ``timeout_s``.
+    """
     if len(request) > REQUEST_BYTES_MAX:
         return None
-    deadline = time.monotonic() + timeout_s
+    began = time.monotonic()
+    attempts: dict[socket.socket, str] = {}
     try:
-        address: Any = (host.encode("ascii"), port)  # a str would import the codec for IDNA
-        with socket.create_connection(address, timeout_s) as connection:
-            connection.sendall(_opening(f"{host}:{port}", method, request))
-            return _response(connection, deadline)
+        connection = _first_connection([(host, port), *others], attempts)
+        now = time.monotonic()
+        connection.settimeout(timeout_s)
+        connection.sendall(_opening(attempts[connection], method, request))
+        return _response(connection, now + (now - began) + timeout_s)
     except (OSError, UnicodeError):
         return None
+    finally:
+        for each in attempts:
+            each.close()
+
+
+def _first_connection(servers: list[tuple[str, int]], attempts: dict[socket.socket, str]) -> socket.socket:
+    """Returns the first connection that succeeds. Adds all sockets to ``attempts``, each with its server."""
+    pending: list[socket.socket] = []
+
+    def connected(wait_s: float) -> socket.socket | None:
+        while pending and (ready := select.select([], pending, [], wait_s)[1]):
+            pending.remove(ready[0])
+            try:
+                ready[0].getpeername()
+            except OSError:
+                continue
+            return ready[0]
+        return None
+
+    for host, port in servers:
+        # A str would import the codec for IDNA.
+        for family, kind, _, _, address in socket.getaddrinfo(
+            host.encode("ascii"), port, type=socket.SOCK_STREAM
+        ):
+            try:
+                attempt = socket.socket(family, kind)
+            except OSError:
+                continue  # the machine has no IPv6
+            attempts[attempt] = f"{host}:{port}"
+            attempt.setblocking(False)
+            attempt.connect_ex(address)
+            pending.append(attempt)
+            if connection := connected(HEAD_START_S):
+                return connection
+    if connection := connected(CONNECT_S):
+        return connection
+    raise ConnectionError
 
 
 def _opening(authority: str, method: str, request: bytes) -> bytes:

@@ -66,6 +66,8 @@ class Network:
         """Links that are cut, as pairs of sender and receiver."""
         self.delay_s = DELAY_S
         """Average latency in seconds."""
+        self.round_trips: dict[frozenset[Machine], float] = {}
+        """Seconds that distance adds to the round trip between two machines."""
         self.bytes_per_s = 125e6
         self.narrow: dict[Machine, float] = {}
         """Bytes per second of machines with slow links."""
@@ -118,7 +120,7 @@ class Network:
         if there is None:
             raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
         while True:
-            await asyncio.sleep(2 * self.delay())
+            await asyncio.sleep(2 * self.delay(machine, there))
             if there.is_up and not self.is_cut(machine, there) and not self.is_cut(there, machine):
                 break
             await asyncio.sleep(CONNECT_RETRY_S)
@@ -131,8 +133,9 @@ class Network:
         theirs.process.call(listener.accept, theirs)
         return ours
 
-    def delay(self) -> float:
-        return self.delay_s * (0.5 + self.random.random())
+    def delay(self, sender: Machine, receiver: Machine) -> float:
+        distance_s = self.round_trips.get(frozenset((sender, receiver)), 0.0) / 2 if self.round_trips else 0.0
+        return distance_s + self.delay_s * (0.5 + self.random.random())
 
     def is_cut(self, sender: Machine, receiver: Machine) -> bool:
         return (sender, receiver) in self.cuts
@@ -300,7 +303,7 @@ class End(asyncio.Transport):
         network = self.network
         now = network.loop.now
         self._free_at = max(now, self._free_at) + len(data) / network.speed(self.machine, self.peer.machine)
-        self._lands_at = max(self._lands_at, self._free_at + network.delay())
+        self._lands_at = max(self._lands_at, self._free_at + network.delay(self.machine, self.peer.machine))
         if network.on_sent is not None:
             network.on_sent(now, kind, data)
         self._flying.append((kind, data))

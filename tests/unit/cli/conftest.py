@@ -32,7 +32,6 @@ def client(monkeypatch):
     FakeClient.reset()
     monkeypatch.setattr("paxos_rsm.client.AsyncClient", FakeClient)
     monkeypatch.setattr(connect, "dial", dial)
-    monkeypatch.setattr(direct, "dial", dial)
     monkeypatch.setattr(direct, "ask", ask)
     return FakeClient
 

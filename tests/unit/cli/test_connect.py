@@ -3,11 +3,14 @@ import socket
 
 import pytest
 
-from paxos_rsm.cli.connect import dial, different_clusters, missing_quorum
+from paxos_rsm.cli.connect import dial, dialled, different_clusters, missing_quorum
 from paxos_rsm.cli.failures import BadConnection
+from paxos_rsm.cli.options import Settings
 from paxos_rsm.client import MemberStatus
+from paxos_rsm.client.endpoints import EndpointRing, open_channel, parse_endpoints
 from tests.network import unknown_names
 from tests.unit.cli.helpers import refused
+from tests.unit.wire.helpers import running_server
 
 
 def test_no_server_is_exit_code_2_with_the_reason(nobody):
@@ -24,6 +27,19 @@ async def test_one_server_is_enough(nobody):
         listener.listen()
         there = f"127.0.0.1:{listener.getsockname()[1]}"
         await dial([nobody, there], 30)
+
+
+async def test_a_command_uses_the_connection_that_succeeded_first(nobody):
+    async with running_server() as server:
+        there = f"127.0.0.1:{server.port}"
+        async with dialled(Settings(endpoints=(nobody, there)), spread=True) as endpoints:
+            assert endpoints == (nobody, there)
+            assert {EndpointRing(parse_endpoints(endpoints)).current for _ in range(20)} == {there}
+            local = endpoints[1].dialled[0].getsockname()
+            channel = open_channel(endpoints[1])
+            assert await channel.unary("/test.Service/Echo", b"1") == b"1"
+            assert channel._end.transport.get_extra_info("sockname") == local
+            await channel.close()
 
 
 async def test_a_server_that_is_starting_is_waited_for(nobody):

@@ -117,3 +117,17 @@ def test_parts_of_a_large_message_are_signs_of_life_and_progress():
         assert not lookout.look(now)
         assert not lookout.is_quiet
     assert looks(lookout, 60, 100, NEVER)[1] == SILENT.format(5)
+
+
+@pytest.mark.parametrize(("pings_need_leader", "limit"), [(False, 5 + 2), (True, 5 + 2 + 4)])
+def test_limits_grow_with_the_measured_times(pings_need_leader, limit):
+    lookout = started(replace(PATIENCE, pings_need_leader=pings_need_leader))
+    losses = (lookout.look(now, round_trip_s=0.5, leader_s=2) for now in range(1, 100))
+    assert next(filter(None, losses)) == SILENT.format(limit)
+
+
+def test_a_server_at_an_unknown_distance_is_overdue_before_it_is_left():
+    lookout = Lookout(PATIENCE)
+    lookout.start(0)
+    seen = [(lookout.look(now, None), lookout.is_overdue) for now in range(1, 7)]
+    assert seen == 2 * [("", False)] + 3 * [("", True)] + [(UNREACHED.format(6), True)]

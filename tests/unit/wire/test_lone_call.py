@@ -43,6 +43,14 @@ async def test_our_server_answers():
     assert await answer("Echo") is None
 
 
+async def test_another_server_gets_the_call_if_the_first_does_not_accept():
+    async with running_server() as server:
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            given = *unused.getsockname(), "/test.Service/Echo", b"1", 20.0, ("127.0.0.1", server.port)
+            assert await asyncio.to_thread(call, *given) == b"1"
+
+
 SETTING = frame(SETTINGS, 0, 0)
 BEGIN = frame(HEADERS, END_HEADERS, 1, HEAD)
 MESSAGE = frame(DATA, 0, 1, prefixed(b"answer"))

@@ -1,0 +1,105 @@
+"""What a client knows about its round trips to the servers. Pure: times are seconds on the caller's clock.
+
+The first response on each stream gives a sample at no cost. A client whose server is within ``NEAR_S`` needs no more.
+Other clients survey all servers (survey.py) and move to a much nearer one that works.
+
+The round trip is the least of the recent samples, because a busy client or server can only make a sample longer.
+"""
+
+from collections import defaultdict, deque
+from collections.abc import Sequence
+
+NEAR_S = 0.005
+"""Seconds by which round trips may differ and still count as equal."""
+NEARER_FACTOR = 1.5
+"""Factor by which round trips may differ in addition."""
+SAMPLES_MAX = 8
+SURVEY_S = 300.0
+"""Seconds between two surveys of a server that works."""
+RETRY_S = 1.0
+"""Seconds until a server that did not work is surveyed. Doubles with each failure."""
+RETRY_S_MAX = 10.0
+LEADER_S_MAX = 2.0
+"""Maximum of ``leader_s``. A longer sample includes an election."""
+
+
+def is_much_nearer(one_s: float, other_s: float) -> bool:
+    return one_s * NEARER_FACTOR + NEAR_S < other_s
+
+
+class _Route:
+    """The way to one server."""
+
+    def __init__(self) -> None:
+        self.samples: deque[float] = deque(maxlen=SAMPLES_MAX)
+        self.is_outdated = False
+        """Whether the server has failed since the last sample. It may come back at another place."""
+        self.cluster_id: int | None = None
+        """The server's cluster, if it has passed a survey and has not failed since."""
+        self.survey_at = 0.0
+        self.retry_s = RETRY_S
+
+
+class Distances:
+    """All streams of a client share one instance."""
+
+    def __init__(self) -> None:
+        self._routes: defaultdict[str, _Route] = defaultdict(_Route)
+        self.leader_s = 0.0
+        """Seconds that the latest measured request took which a server had to pass on to its leader."""
+
+    def round_trip_s(self, endpoint: str) -> float | None:
+        """None if the server has never answered."""
+        return min(self._routes[endpoint].samples, default=None)
+
+    def is_far(self, endpoint: str) -> bool:
+        """Whether another server could be much nearer."""
+        return is_much_nearer(0.0, self.round_trip_s(endpoint) or 0.0)
+
+    def measured(self, endpoint: str, round_trip_s: float) -> None:
+        route = self._routes[endpoint]
+        if route.is_outdated:
+            route.samples.clear()
+            route.is_outdated = False
+        route.samples.append(round_trip_s)
+
+    def leader_answered(self, after_s: float) -> None:
+        self.leader_s = min(after_s, LEADER_S_MAX)
+
+    def begin_survey(self, endpoint: str, now: float) -> bool:
+        """Returns whether a survey of the server is due. If so, it is not due for other streams."""
+        route = self._routes[endpoint]
+        if now < route.survey_at:
+            return False
+        route.survey_at = now + RETRY_S_MAX
+        return True
+
+    def passed(self, endpoint: str, cluster_id: int, now: float) -> None:
+        """The server has passed a survey."""
+        route = self._routes[endpoint]
+        if route.cluster_id is not None:
+            route.retry_s = RETRY_S  # it has worked since the previous survey
+        route.cluster_id, route.survey_at = cluster_id, now + SURVEY_S
+
+    def failed(self, endpoint: str, now: float) -> None:
+        """The server has failed a survey, or a stream has left it."""
+        route = self._routes[endpoint]
+        route.cluster_id, route.is_outdated = None, True
+        route.survey_at = now + route.retry_s
+        route.retry_s = min(2 * route.retry_s, RETRY_S_MAX)
+
+    def nearer(self, current: str, endpoints: Sequence[str]) -> str | None:
+        """Returns a working server that is much nearer than ``current``. Of equally near ones, returns the first."""
+        here = self._routes[current]
+        if here.cluster_id is None:
+            return None
+        round_trips = {
+            endpoint: min(route.samples)
+            for endpoint in endpoints
+            if (route := self._routes[endpoint]).cluster_id == here.cluster_id
+        }
+        least_s = min(round_trips.values(), default=0.0)
+        for endpoint, round_trip_s in round_trips.items():
+            if is_much_nearer(round_trip_s, min(here.samples)) and not is_much_nearer(least_s, round_trip_s):
+                return endpoint
+        return None
