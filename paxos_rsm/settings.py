@@ -243,7 +243,7 @@ class Tuning:
         500,
         10,
         50_000,
-        "milliseconds without a heartbeat from the leader before an election",
+        "milliseconds without a heartbeat from the leader before an election; more if it is distant",
         "election-timeout",
     )
     request_bytes_max: int = number(

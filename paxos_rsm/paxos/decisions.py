@@ -81,7 +81,7 @@ class Decisions:
         """Asks one of ``candidates`` (node, its watermark) for missing entries, unless a request is in flight."""
         core = self._core
         if self._asked_at is not None:
-            if core.now - self._asked_at < core.settings.answer_ticks:
+            if core.now - self._asked_at < core.settings.answer_ticks + core.distances.farthest_ticks:
                 return
             self._asked_at = None
         first = core.log.decided_through + 1

@@ -92,6 +92,7 @@ class Node:
         self.ticks: Ticks = core
         self.me = me
         self.settings = settings
+        self.distances = core.distances
         self.log = core.log
         core.restored = restored
         for slot, (ballot, entry) in (votes or {}).items():
@@ -468,7 +469,7 @@ class Node:
 
     def _tick_leading(self, configuration: Configuration) -> None:
         core, proposer, election = self._core, self.proposer, self.election
-        patience = core.settings.election_ticks
+        patience = core.distances.election_ticks
         self.succession.tick()
         if proposer.in_flight and self._is_held_up(configuration, leading=True):
             proposer.decided_at = max(proposer.decided_at, core.now)
@@ -491,7 +492,7 @@ class Node:
 
     def _tick_preparing(self, configuration: Configuration) -> None:
         core, proposer, election = self._core, self.proposer, self.election
-        patience = core.settings.election_ticks
+        patience = core.distances.election_ticks
         if self._is_held_up(configuration, leading=False):
             proposer.advanced_at = max(proposer.advanced_at, core.now)
         # An answer may hold an entry of the maximum size. If none is due, others should soon be able to try.
@@ -632,7 +633,7 @@ class Node:
         self.election.note_round(message.ballot)
         if self.acceptor.prepare(sender, message):
             self._overtaken(message.ballot)
-            self.election.support()
+            self.election.support(sender)
 
     def _promise(self, sender: NodeId, message: m.Promise) -> None:
         if self.proposer.phase is not Phase.PREPARING:

@@ -217,7 +217,7 @@ class Proposer:
         self._promised_by = frozenset(covering)
         self.first = self.next_slot = core.log.decided_through + 1
         # The first decision may take twice as long, because phase 1 has just shown that a quorum answers.
-        self.decided_at = core.now + core.settings.election_ticks
+        self.decided_at = core.now + core.distances.election_ticks
         self._announced = 0
         # At least one entry, because reads and changes of the members wait for one of this ballot.
         for slot in range(self.first, max(highest, self.first) + 1):
@@ -244,7 +244,7 @@ class Proposer:
     def retry_prepare(self) -> None:
         """Asks acceptors again that have not answered for too long (on a tick)."""
         core = self._core
-        latest = core.now - core.settings.retransmit_ticks - core.ticks_for(core.settings.frame_bytes_max)
+        latest = core.now - core.distances.retransmit_ticks - core.ticks_for(core.settings.frame_bytes_max)
         self.ask_again([n for n in core.others if self._asked_at.get(n, core.now) <= latest])
 
     # ---- phase 2 ---------------------------------------------------------------------------------------------
@@ -353,8 +353,8 @@ class Proposer:
         core = self._core
         slot = self.next_slot
         self.next_slot += 1
-        time = core.ticks_for(entry_bytes(entry))
-        self.in_flight[slot] = Proposal(entry, core.now, core.settings.retransmit_ticks + time)
+        time = self._ticks_for(entry)
+        self.in_flight[slot] = Proposal(entry, core.now, core.distances.retransmit_ticks + time)
         if type(entry) is ConfigChange:
             self._changed_in = slot
         self._proposed_at = core.now
@@ -393,9 +393,14 @@ class Proposer:
         for slot, proposal in self.in_flight.items():
             if core.now - proposal.sent_at >= proposal.patience:
                 proposal.sent_at = core.now
-                time = core.ticks_for(entry_bytes(proposal.entry))
-                proposal.patience = 2 * (core.settings.retransmit_ticks + time)
+                time = self._ticks_for(proposal.entry)
+                proposal.patience = 2 * (core.distances.retransmit_ticks + time)
                 self._send_again(slot, proposal, core.others)
+
+    def _ticks_for(self, entry: Entry) -> int:
+        """Returns the extra ticks that disks and distant links may need for an entry."""
+        size_bytes = entry_bytes(entry)
+        return self._core.ticks_for(size_bytes) + self._core.distances.ticks_for(size_bytes)
 
     def resend_to(self, node: NodeId) -> None:
         """Sends a member that is back every proposal that it has not accepted."""
@@ -413,10 +418,11 @@ class Proposer:
     @property
     def is_stalled(self) -> bool:
         """Whether no slot was decided for an election time-out plus the time that entries in flight may take."""
-        settings, waited = self._core.settings, self._core.now - self.decided_at
-        if not self.in_flight or waited <= settings.election_ticks:
+        distances, waited = self._core.distances, self._core.now - self.decided_at
+        if not self.in_flight or waited <= distances.election_ticks:
             return False
-        return waited > settings.election_ticks + self._core.ticks_for(self.in_flight_bytes)
+        travel_ticks = distances.ticks_for(entry_bytes(self.in_flight[min(self.in_flight)].entry))
+        return waited > distances.election_ticks + self._core.ticks_for(self.in_flight_bytes) + travel_ticks
 
     @property
     def in_flight_bytes(self) -> int:

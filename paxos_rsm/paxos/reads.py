@@ -141,7 +141,7 @@ class Reads:
         self.quorum.tick()
         if not self._asked:
             return
-        latest = self._core.now - self._core.settings.election_ticks
+        latest = self._core.now - self._core.distances.election_ticks
         gone = [n for n, a in self._asked.items() if a.route != route or a.asked_at <= latest]
         for number in gone:
             asked = self._asked.pop(number)
@@ -220,7 +220,7 @@ class Reads:
     def repeat(self) -> bool:
         """Whether a poll has waited so long that another heartbeat must be sent for it (on a tick)."""
         core = self._core
-        late = [n for n, r in self._polls.items() if core.now - r.sent_at >= core.settings.retransmit_ticks]
+        late = [n for n, r in self._polls.items() if core.now - r.sent_at >= core.distances.retransmit_ticks]
         for number in late:
             self._polls[number].sent_at = core.now
         if late:

@@ -114,7 +114,7 @@ class Reconfiguration:
 
     def forget(self) -> None:
         """Forgets requests that were relayed too long ago (on a tick)."""
-        latest = self._core.now - 4 * self._core.settings.election_ticks
+        latest = self._core.now - 4 * self._core.distances.election_ticks
         for request_id in [n for n, (_, at) in self._relayed.items() if at < latest]:
             del self._relayed[request_id]
 

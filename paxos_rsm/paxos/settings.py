@@ -15,7 +15,7 @@ class Settings:
     heartbeat_ticks: int = 2
     """Ticks between heartbeats while there is no leader."""
     election_ticks: int = 24
-    """Ticks of silence after which a member counts as absent: the election time-out."""
+    """Ticks of silence after which a member counts as absent: the election time-out. See distances.py."""
     retransmit_ticks: int = 8
     """Ticks without an answer before a message is sent again."""
     window_slots: int = 8

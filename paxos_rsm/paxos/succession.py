@@ -53,7 +53,7 @@ class Succession:
 
     def tick(self) -> None:
         """Aborts the hand-over if the heir has not taken over in time."""
-        if self._heir is not None and self._core.now - self._since > self._core.settings.election_ticks:
+        if self._heir is not None and self._core.now - self._since > self._core.distances.election_ticks:
             self._proposer.paused = False
             self._heir = None
 

@@ -453,6 +453,16 @@ class ReplicaLoop:
             raise outcome
         return outcome
 
+    @property
+    def election_timeout_ms(self) -> int:
+        """The election time-out that allows for the distance to the farthest member."""
+        return self.replica.node.distances.election_ticks * self.replica.settings.tick_ms
+
+    @property
+    def farthest_ms(self) -> int:
+        """The round trip to the farthest member. 0 if all are near."""
+        return self.replica.node.distances.farthest_ticks * self.replica.settings.tick_ms
+
     async def hand_over(self, to: NodeId | None = None) -> NodeId | None:
         """Hands the leadership over to ``to``, or to the most up-to-date voter. Returns the new leader.
 
@@ -463,8 +473,7 @@ class ReplicaLoop:
         if heir is None:
             return None
         self.ask_turn()
-        election_s = node.settings.election_ticks * self._tick_s
-        deadline = self._loop.time() + 2 * election_s
+        deadline = self._loop.time() + 2 * self.election_timeout_ms / 1000
         moved = asyncio.Event()
         self._moved.append(moved)
         try:

@@ -248,7 +248,7 @@ class Replica:
         # Frames in this server's own queue are not lost: they will be proposed, unless the route changes.
         leading, route = self.node.proposer.leading, self.node.route
         mine = leading and route == self._frames_sent_by
-        self.local.tick(self.settings.resend_ticks, mine)
+        self.local.tick(self.resend_ticks, mine)
         lag_ticks = self._backlog.lag_ticks(self.machine.applied_slot)
         expired = self._expiry.tick(leading, self.machine, lag_ticks, self.local)
         run_out: list[bytes] = []
@@ -262,15 +262,20 @@ class Replica:
         if expired or run_out:
             self.node.propose(expired + run_out)
         self.timer_requests.tick()
-        latest = self.ticks.now - self.settings.resend_ticks
+        latest = self.ticks.now - self.resend_ticks
         for read_id in [n for n, (asked_at, _) in self._reads.items() if asked_at <= latest]:
             self._new_reads += self._reads.pop(read_id)[1]
         self._unled_ticks = 0 if route is not None else self._unled_ticks + ticks
-        if self._new_reads and self._unled_ticks >= self.settings.resend_ticks:
+        if self._new_reads and self._unled_ticks >= self.resend_ticks:
             waiting, self._new_reads = self._new_reads, []
             for done in waiting:
                 done(None)
         self._again |= self.node.has_output or bool(expired or run_out or self.released)
+
+    @property
+    def resend_ticks(self) -> int:
+        """Ticks after which a request to the leader is repeated. It travels to the leader, and on to a quorum."""
+        return self.settings.resend_ticks + 2 * self.node.distances.farthest_ticks
 
     def _has_new_form(self) -> bool:
         return self.notices is not None and any(isinstance(each, NewForm) for each in self.notices.make())

@@ -7,6 +7,7 @@ from typing import Protocol
 
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Envelope
+from paxos_rsm.paxos.types import NodeId
 from paxos_rsm.steady_clock import steady_s
 
 
@@ -24,6 +25,9 @@ class Peers(Protocol):
 
     def all_know(self, message: type) -> bool:
         """Whether every connected server knows this message."""
+
+    def distances_ms(self) -> Mapping[NodeId, int]:
+        """Returns the time to allow for a round trip to each connected peer that is not near."""
 
     def least_level(self) -> int:
         """Returns the lowest protocol level of the members; 0 while one of them is not up."""

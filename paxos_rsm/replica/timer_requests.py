@@ -76,7 +76,7 @@ class TimerRequests:
         """Gives up requests that a former leader got, or that are too old."""
         if self._asked:
             node = self._replica.node
-            leader, latest = node.leader, node.ticks.now - self._replica.settings.resend_ticks
+            leader, latest = node.leader, node.ticks.now - self._replica.resend_ticks
             ballot = None if leader is None else leader[1]
             for number in [n for n, a in self._asked.items() if a.ballot != ballot or a.asked_at <= latest]:
                 self._asked.pop(number).told(None)

@@ -143,6 +143,10 @@ class Turns:
         ticks, self.passed_ticks = self.passed_ticks, 0
         self.ticked_at += ticks * self.clock.tick
         replica = self.replica
+        distances, distances_ms = replica.node.distances, self.peers.distances_ms()
+        if distances_ms or distances.farthest_ticks:
+            tick_ms = replica.settings.tick_ms
+            distances.update({node: math.ceil(ms / tick_ms) for node, ms in distances_ms.items()})
         replica.tick(ticks)
         if replica.node.removed:
             raise RefusedByCluster(

@@ -450,7 +450,7 @@ class Server:
 
     async def _hand_over(self, replica: ReplicaLoop) -> None:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(self.config.tuning.election_timeout_ms / 1000):
+            async with asyncio.timeout(replica.election_timeout_ms / 1000):
                 if heir := await replica.hand_over():
                     extra = {"leader": f"{heir:x}", "ballot": replica.ballot}
                     log.info("handed the leadership over", extra=extra)

@@ -27,11 +27,17 @@ class Leadership:
     ) -> None:
         """Calls ``given_up`` when there has been no leader for ``patience_ms``."""
         self.has_leader = False
-        self.patience_ms = PATIENCE_ELECTIONS * tuning.election_timeout_ms
+        self._replica = replica
+        self._least_ms = tuning.election_timeout_ms
         self._known = asyncio.Event()
         self._given_up = given_up
         self._timer: asyncio.TimerHandle | None = None
         replica.watch_leader(self._changed)
+
+    @property
+    def patience_ms(self) -> int:
+        """Milliseconds for which requests wait for a leader. Each round trip of an election adds to what is set."""
+        return PATIENCE_ELECTIONS * (self._least_ms + self._replica.farthest_ms)
 
     def _changed(self, has_leader: bool) -> None:
         self.has_leader = has_leader

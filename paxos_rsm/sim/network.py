@@ -11,6 +11,7 @@ from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Accepted, Envelope, Forward, Message
 from paxos_rsm.paxos.types import Batch, Entry, NodeId
 from paxos_rsm.sim.failure import Broken
+from paxos_rsm.sim.geography import Geography
 from paxos_rsm.sim.server import SimServer, entries_of, number_of
 from paxos_rsm.sim.stage import Stage
 from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS, World
@@ -33,6 +34,7 @@ class Network:
         self.stage = stage
         self.world = world
         self._random = stage.chance("network")
+        self.geography = Geography(stage, world)
         self.peers: dict[int, SimServer] = {}
         self._by_node: dict[NodeId, SimServer] = {}
         self.cut: set[tuple[int, int]] = set()
@@ -71,6 +73,15 @@ class Network:
         """Whether all servers to which this one is connected know a message."""
         links = [link for link in self._levels if link[0] == number and _pair(*link) in self._streams]
         return all(self._levels[link] >= LEVEL_OF[message] for link in links)
+
+    def distances_ms(self, number: int) -> dict[NodeId, int]:
+        """Returns the distances that a server has measured to its connected peers, unless they are near."""
+        return {
+            peer.node: distance_ms
+            for other, peer in self.peers.items()
+            if _pair(number, other) in self._streams
+            and (distance_ms := self.geography.distance_ms(number, other))
+        }
 
     def tell_alive(self, busy: SimServer) -> None:
         """Tells the reachable peers of a busy server that it is alive."""
@@ -129,6 +140,7 @@ class Network:
             one.seen[theirs.member.incarnation].boot_count = theirs.boot_count
         self._opened += 1
         self._streams[pair] = self._opened
+        self.geography.connect(links)
         for link in links:
             self._levels[link] = min(hello_a.level, hello_b.level)
         for one, other, theirs in ((a, b, hello_b), (b, a, hello_a)):
@@ -230,7 +242,7 @@ class Network:
     def _post(self, letter: Letter, delay: int) -> None:
         stage = self.stage
         link = letter[2:4]
-        arrival = stage.now + delay
+        arrival = stage.now + delay + self.geography.one_way_units(*link)
         last = self._last_arrival.get(link, 0)
         if arrival <= last:
             if self.world.fifo:

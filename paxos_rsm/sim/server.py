@@ -118,6 +118,8 @@ class Connections(Protocol):
 
     def all_know(self, number: int, message: type) -> bool: ...
 
+    def distances_ms(self, number: int) -> Mapping[NodeId, int]: ...
+
 
 class SimServer:
     """A simulated server. ``lost`` is the reason if it can never start again, otherwise empty."""
@@ -818,6 +820,9 @@ class SimServer:
 
     def all_know(self, message: type) -> bool:
         return self._network.all_know(self.number, message)
+
+    def distances_ms(self) -> Mapping[NodeId, int]:
+        return {} if self.is_old else self._network.distances_ms(self.number)
 
     def least_level(self) -> int:
         return LEVEL if self._all_are_new else 0

@@ -31,7 +31,7 @@ from paxos_rsm.sim.workload import Asked, KvWorkload, Workload
 from paxos_rsm.sim.world import ELECTION_TICKS, ENTRY_BYTES, SPARES, TICK_UNITS, World
 
 HEAL_ELECTIONS = 40
-"""Maximum number of election time-outs for the recovery."""
+"""Maximum number of election time-outs for the recovery, as they are set. Distances remain during it."""
 HEALING_EVENTS = 350
 """Number of events reserved for the recovery. If it needs fewer, the cluster continues without faults."""
 IDLE_TICKS_MAX = 200_000
@@ -60,7 +60,7 @@ class Simulation:
     ) -> None:
         self.stage = stage = Stage(seed, traced)
         world = World.draw(stage.chance("world")).with_reads(stage.chance("reads"))
-        world = world.with_users(stage.chance("users"))
+        world = world.with_users(stage.chance("users")).with_distances(stage.chance("distances"))
         if workload is None:
             world = world.with_unary_clients(stage.chance("unary clients"))
         else:

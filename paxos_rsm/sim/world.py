@@ -170,6 +170,9 @@ class World:
     rules: Share = 0.0
     """Share of the unary calls by which a server sets the rules of the store: quota, reserve, retention."""
 
+    distance_units: Annotated[int, 0, 4 * TICK_UNITS] = 0
+    """Maximum time that the distance between two servers adds to each message (geography.py)."""
+
     @classmethod
     def draw(cls, rnd: Random) -> "World":
         servers = rnd.choice((1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7))
@@ -285,6 +288,10 @@ class World:
         """Returns this world with or without clients that make unary calls, drawn from ``rnd``."""
         clients = rnd.choice((0, 0, 0, 1, 2))
         return replace(self, unary_clients=clients, rules=rnd.choice((0.0, 0.0, 0.1)) if clients else 0.0)
+
+    def with_distances(self, rnd: Random) -> "World":
+        """Returns this world in one rack, in one region or on several continents, drawn from ``rnd``."""
+        return replace(self, distance_units=rnd.choice((4, 4, 16, 16, 200, 1500)))
 
     def settings_at_start(self, rnd: Random) -> Settings:
         """Returns the settings for a start of a server."""

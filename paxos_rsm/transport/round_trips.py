@@ -1,4 +1,4 @@
-"""Tells the distance to a peer from the latest round trips of one connection."""
+"""Tells the distance to a peer from the latest round trips of one connection (ADR 24)."""
 
 import math
 from collections import deque

@@ -141,9 +141,9 @@ PROMISES = (
         also=(
             Edit(
                 "paxos.proposer:Proposer._propose",
-                "core.settings.retransmit_ticks + time)",
+                "core.distances.retransmit_ticks + time)",
                 """
-            core.settings.retransmit_ticks + time)
+            core.distances.retransmit_ticks + time)
             self.in_flight[slot].acks |= self.__dict__.get("_had", {}).get((slot, entry), set())
         """,
             ),

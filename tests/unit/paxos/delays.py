@@ -21,7 +21,9 @@ T = SETTINGS.election_ticks
 class DelayedCluster:
     """A cluster that has decided slot 1 everywhere. It has no leader, and no messages were sent."""
 
-    def __init__(self, count: int, seed: int, delay_max: int = T, phase2: int = 0) -> None:
+    def __init__(
+        self, count: int, seed: int, delay_max: int = T, phase2: int = 0, settings: Settings = SETTINGS
+    ) -> None:
         self.random = rnd = random.Random(seed)
         self.delay_max = delay_max
         self.now = 0
@@ -34,7 +36,7 @@ class DelayedCluster:
         self._arriving: defaultdict[int, list[tuple[int, int, Message]]] = defaultdict(list)
         genesis = ConfigChange(members(count, phase2))
         self.nodes = {
-            n: Node(n, SETTINGS, rnd, votes={1: (None, genesis)}, decided_through=1)
+            n: Node(n, settings, rnd, votes={1: (None, genesis)}, decided_through=1)
             for n in range(1, count + 1)
         }
         self.quorum = count // 2 + 1
@@ -86,8 +88,11 @@ class DelayedCluster:
     def _post(self, sender: int, envelopes: list[Envelope]) -> None:
         for envelope in envelopes:
             if envelope.to != sender:
-                due = self.now + max(1, self.random.randint(0, self.delay_max))
-                self._arriving[due].append((sender, envelope.to, envelope.message))
+                self._arriving[self.due(sender, envelope.to)].append((sender, envelope.to, envelope.message))
+
+    def due(self, sender: int, to: int) -> int:
+        """Returns the tick at which a message arrives that is sent now."""
+        return self.now + max(1, self.random.randint(0, self.delay_max))
 
     def leader(self) -> int:
         """Returns the leader if it has decided an entry of its own ballot and all nodes that it reaches follow it,

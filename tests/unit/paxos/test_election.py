@@ -208,7 +208,7 @@ def test_a_lost_leader_starts_one_random_wait():
 def test_a_promise_gives_the_candidate_time():
     mine = election()
     mine._core.now = 100
-    mine.support()
+    mine.support(2)
     assert mine.supports
     assert mine.start_at == 100 + 2 * T
     mine._core.now += T
@@ -220,7 +220,7 @@ def test_who_supports_a_candidate_does_not_stand_though_its_leader_goes_missing_
     mine._core.random = Always(largest=False)
     mine.note_leader()
     mine._core.now = 100
-    mine.support()
+    mine.support(2)
     mine.note_no_leader()
     mine._core.now = 102
     for peer in (2, 3):

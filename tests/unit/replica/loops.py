@@ -83,6 +83,9 @@ class Wire:
     def form(self, configuration):
         self.configuration = configuration
 
+    def distances_ms(self):
+        return {}
+
     def least_level(self):
         return 1
 

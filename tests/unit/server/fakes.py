@@ -101,6 +101,7 @@ class FakeReplica:
         self.has_leader = leader
         self.holding = False
         self.leader_age_ms = 0
+        self.farthest_ms = 0
         self.configuration = None
         self.role = "leader"
         self.leader = 1

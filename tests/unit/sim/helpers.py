@@ -39,6 +39,7 @@ def quiet(servers=3, **changes):
         "segment_bytes": 16 << 10,
         "tick_units": (TICK_UNITS,) * servers,
         "delay_units": 20,
+        "distance_units": 0,
         "sync_units": 10,
         "restart_ticks": 2,
         "client_units": 150,

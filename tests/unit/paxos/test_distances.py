@@ -1,0 +1,163 @@
+"""Clusters with the settings of a server and ticks of 25 ms, whose members are far apart."""
+
+from collections import Counter
+from itertools import combinations
+
+import pytest
+
+from paxos_rsm.paxos.distances import Distances
+from paxos_rsm.paxos.messages import Accept
+from paxos_rsm.paxos.settings import Settings
+from tests.unit.paxos.delays import DelayedCluster
+
+SETTINGS = Settings(heartbeat_ticks=2, election_ticks=20, retransmit_ticks=8, pipeline_bytes=1)
+T = SETTINGS.election_ticks
+SATELLITE = 26
+"""Ticks of a round trip of 640 ms."""
+
+
+class Continents(DelayedCluster):
+    """Member 1 leads. Messages keep their order, as in TCP. The members in ``old`` measure nothing."""
+
+    def __init__(self, round_trips, count=3, seed=0, old=()):
+        super().__init__(count, seed, settings=SETTINGS)
+        self.old = old
+        self.stalled_until = Counter()
+        self.accepts = 0
+        self.round_trips = {}
+        self.introduce()
+        self.place(round_trips)
+        self.nodes[1].start_election()
+        self.until_led(10 * T)
+        self.run(2 * T)
+
+    def place(self, round_trips):
+        """Sets the round trips by pair of members, or one for all pairs."""
+        if isinstance(round_trips, int):
+            round_trips = dict.fromkeys(combinations(self.nodes, 2), round_trips)
+        self.round_trips = round_trips | {(b, a): ticks for (a, b), ticks in round_trips.items()}
+        for number in self.nodes.keys() - self.old:
+            far = {
+                b: ticks for (a, b), ticks in self.round_trips.items() if a == number and b not in self.down
+            }
+            self.nodes[number].distances.update(far)
+
+    def due(self, sender, to):
+        due = max(
+            self.now + max(1, self.round_trips.get((sender, to), 0) // 2), self.stalled_until[sender, to]
+        )
+        self.stalled_until[sender, to] = due
+        return due
+
+    def _post(self, sender, envelopes):
+        self.accepts += sum(type(each.message) is Accept for each in envelopes)
+        super()._post(sender, envelopes)
+
+    def stall(self, sender, ticks):
+        """Delays all streams of a member."""
+        for to in self.nodes:
+            self.stalled_until[sender, to] = self.due(sender, to) + ticks
+
+    def run(self, ticks, writes=False):
+        for _ in range(ticks):
+            if writes:
+                self.nodes[1].propose([b"write"])
+            self.tick()
+
+    def kill(self, number):
+        """Ends a process. Its peers notice that after its last messages."""
+        self.down.add(number)
+        self.run(max(self.due(number, to) for to in self.nodes) - self.now + 1)
+        self.place(self.round_trips)
+        for node in self.nodes.values():
+            node.peer_down(number)
+
+
+def test_time_outs_are_never_below_what_is_set_and_return_to_it():
+    distances = Distances(Settings(election_ticks=100))
+    for round_trips, expected in ({2: 3}, (100, 11)), ({2: 3, 3: 26}, (136, 34)), ({}, (100, 8)):
+        distances.update(round_trips)
+        assert (distances.election_ticks, distances.retransmit_ticks) == expected
+        assert distances.silence_ticks(2) == 100
+
+
+@pytest.mark.parametrize("round_trip", [1, 4, 9, SATELLITE])
+def test_a_packet_that_is_lost_twice_does_not_depose_a_busy_leader(round_trip):
+    cluster = Continents(round_trip)
+    for sender in 1, 2:
+        cluster.stall(sender, 3 * (round_trip + 8))
+        cluster.run(6 * (round_trip + 8), writes=True)
+    assert len(cluster.ballots) == 1
+    assert cluster.leader() == 1
+
+
+def test_a_proposal_is_not_repeated_while_its_answer_is_on_the_way():
+    cluster = Continents(SATELLITE)
+    cluster.accepts = 0
+    cluster.nodes[1].propose([b"write"])
+    cluster.run(2 * SATELLITE)
+    assert cluster.accepts == 2
+
+
+def test_a_large_entry_may_take_many_round_trips():
+    cluster = Continents(9)
+    decided = cluster.nodes[1].decided_through
+    cluster.nodes[1].propose([bytes(320 << 10)])
+    for _ in range(20 * 9):
+        for arriving in cluster._arriving.values():
+            arriving[:] = [each for each in arriving if type(each[2]) is not Accept]
+        cluster.tick()
+    assert cluster.leader() == 1
+    assert cluster.nodes[1].decided_through == decided
+
+
+@pytest.mark.parametrize("count", [3, 5])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_killed_leader_is_replaced_after_the_wait_of_one_rack_and_a_few_round_trips(count, seed):
+    cluster = Continents(SATELLITE, count, seed)
+    cluster.kill(1)
+    cluster.until_led(T + 3 * SATELLITE)
+
+
+def test_distant_members_do_not_slow_the_failover_of_a_near_quorum():
+    cluster = Continents({(near, 5): SATELLITE for near in range(1, 5)}, count=5)
+    cluster.down.add(1)  # its power fails
+    cluster.run(2 * T + 5)
+    assert len(cluster.led) == 2
+
+
+def test_a_leader_goes_on_with_the_distant_member_if_the_near_one_falls_silent():
+    cluster = Continents({(1, 3): SATELLITE, (2, 3): SATELLITE})
+    cluster.down.add(2)
+    decided = cluster.nodes[1].decided_through
+    cluster.run(4 * T, writes=True)
+    assert len(cluster.ballots) == 1
+    assert cluster.nodes[1].decided_through > decided
+
+
+def test_a_member_with_fixed_time_outs_gets_enough_heartbeats_and_cannot_depose_the_leader_alone():
+    cluster = Continents(9, old={3})
+    for _ in range(2 * T):
+        cluster.tick()
+        assert cluster.leader() == 1
+    cluster.stall(1, 2 * T)
+    cluster.run(6 * T, writes=True)
+    assert len(cluster.ballots) == 1
+
+
+def test_a_leader_stays_while_its_links_degrade():
+    cluster = Continents(0)
+    for round_trip in range(2, 2 * SATELLITE, 8):
+        cluster.place(round_trip)
+        cluster.run(T, writes=True)
+    assert len(cluster.ballots) == 1
+    assert cluster.leader() == 1
+
+
+def test_the_leadership_is_handed_over_to_another_continent():
+    cluster = Continents(SATELLITE)
+    cluster.run(T, writes=True)
+    assert cluster.nodes[1].hand_over(3) == 3
+    cluster.run(5 * SATELLITE)
+    assert cluster.leader() == 3
+    assert len(cluster.ballots) == 2

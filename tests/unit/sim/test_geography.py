@@ -1,0 +1,28 @@
+"""Distances between simulated servers."""
+
+from paxos_rsm.sim.geography import CHANGE_UNITS_MAX, Geography
+from paxos_rsm.sim.stage import Stage
+from paxos_rsm.sim.world import TICK_UNITS
+from tests.unit.sim.helpers import world
+
+
+def history(distance_units):
+    """Returns the distance between two servers at each tick, and what one of them has measured."""
+    stage = Stage(1, False)
+    geography = Geography(stage, world(distance_units=distance_units))
+    geography.connect([(1, 2)])
+    seen = []
+    for stage.now in range(0, 10 * CHANGE_UNITS_MAX, TICK_UNITS):
+        seen.append((geography.one_way_units(2, 1), geography.distance_ms(1, 2)))
+    return seen
+
+
+def test_distances_change_and_a_server_learns_of_that_later():
+    seen = history(1500)
+    assert len({units for units, _ in seen}) > 3
+    assert any(0 < ms < units // 2 for units, ms in seen)
+    assert any(ms >= units // 2 > 0 for units, ms in seen)
+
+
+def test_servers_in_one_rack_measure_no_distance_even_if_some_answers_are_late():
+    assert not any(ms for _, ms in history(4)[10:])
