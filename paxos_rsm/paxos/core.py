@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from paxos_rsm.paxos.distances import Distances
+from paxos_rsm.paxos.distances import PeerDistances
 from paxos_rsm.paxos.log import SlotLog
 from paxos_rsm.paxos.membership import Configuration, ConfigurationHistory
 from paxos_rsm.paxos.messages import Accepted, Envelope, Message
@@ -94,7 +94,7 @@ class Core(Ticks):
         super().__init__()
         self.me = me
         self.settings = settings
-        self.distances = Distances(settings)
+        self.distances = PeerDistances(settings)
         self.random = random
         self.log = SlotLog()
         self.out = Outbox()

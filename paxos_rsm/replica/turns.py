@@ -2,7 +2,7 @@
 
 import logging
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Protocol
 
 from paxos_rsm.errors import MachineFailed, RefusedByCluster
@@ -143,10 +143,9 @@ class Turns:
         ticks, self.passed_ticks = self.passed_ticks, 0
         self.ticked_at += ticks * self.clock.tick
         replica = self.replica
-        distances, distances_ms = replica.node.distances, self.peers.distances_ms()
-        if distances_ms or distances.farthest_ticks:
-            tick_ms = replica.settings.tick_ms
-            distances.update({node: math.ceil(ms / tick_ms) for node, ms in distances_ms.items()})
+        distances_ms = self.peers.distances_ms()
+        if distances_ms or replica.node.distances.farthest_ticks:
+            self._fit_time_outs(distances_ms)
         replica.tick(ticks)
         if replica.node.removed:
             raise RefusedByCluster(
@@ -158,6 +157,17 @@ class Turns:
         for member in self.peers.arrived():
             replica.node.reconfiguration.joined(member)
         self.snapshots.tick()
+
+    def _fit_time_outs(self, distances_ms: Mapping[NodeId, int]) -> None:
+        node, tick_ms = self.replica.node, self.replica.settings.tick_ms
+        before = node.distances.election_ticks
+        node.distances.update({peer: math.ceil(ms / tick_ms) for peer, ms in distances_ms.items()})
+        if before == node.settings.election_ticks < node.distances.election_ticks:
+            log.info(
+                "round trips to a member take up to %d ms, so its election time-out is %d ms, above --election-timeout",
+                max(distances_ms.values()),
+                node.distances.election_ticks * tick_ms,
+            )
 
     def wake(self) -> None:
         """The timer has fired. It is set again by the next turn, even if the clock is slightly behind the timer."""

@@ -120,7 +120,7 @@ class Overview:
             leader_changes=samples.leader_changes,
             oldest_write_ms=int(self._replica.replica.local.oldest_wait_s() * 1000),
             revision=0 if store is None else store.revision,
-            election_timeout_ms=self._tuning.election_timeout_ms,
+            election_timeout_ms=self._replica.election_timeout_ms,
             request_timeout_ms=self._tuning.request_timeout_ms,
             read_lease_ms=self._tuning.read_lease_ms,
             refused=self._refused(),

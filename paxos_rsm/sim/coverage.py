@@ -49,6 +49,7 @@ REQUIRED = (
     *(f"clone refused: {reason}" for reason in ("IN_USE", "ROLLED_BACK")),
     "cut",
     "damage found",
+    "distance",
     "duplicate",
     "encoded",
     "founded on a backup",

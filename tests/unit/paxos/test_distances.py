@@ -5,7 +5,7 @@ from itertools import combinations
 
 import pytest
 
-from paxos_rsm.paxos.distances import Distances
+from paxos_rsm.paxos.distances import PeerDistances
 from paxos_rsm.paxos.messages import Accept
 from paxos_rsm.paxos.settings import Settings
 from tests.unit.paxos.delays import DelayedCluster
@@ -74,7 +74,7 @@ class Continents(DelayedCluster):
 
 
 def test_time_outs_are_never_below_what_is_set_and_return_to_it():
-    distances = Distances(Settings(election_ticks=100))
+    distances = PeerDistances(Settings(election_ticks=100))
     for round_trips, expected in ({2: 3}, (100, 11)), ({2: 3, 3: 26}, (136, 34)), ({}, (100, 8)):
         distances.update(round_trips)
         assert (distances.election_ticks, distances.retransmit_ticks) == expected

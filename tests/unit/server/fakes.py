@@ -102,6 +102,7 @@ class FakeReplica:
         self.holding = False
         self.leader_age_ms = 0
         self.farthest_ms = 0
+        self.election_timeout_ms = 500
         self.configuration = None
         self.role = "leader"
         self.leader = 1
