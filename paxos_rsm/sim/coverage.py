@@ -13,6 +13,7 @@ MODULES = (
     "paxos_rsm.paxos.core",
     "paxos_rsm.paxos.election",
     "paxos_rsm.paxos.decisions",
+    "paxos_rsm.paxos.distances",
     "paxos_rsm.paxos.read_leases",
     "paxos_rsm.paxos.log",
     "paxos_rsm.paxos.membership",

@@ -31,7 +31,7 @@ from paxos_rsm.sim.workload import Asked, KvWorkload, Workload
 from paxos_rsm.sim.world import ELECTION_TICKS, ENTRY_BYTES, SPARES, TICK_UNITS, World
 
 HEAL_ELECTIONS = 40
-"""Maximum number of election time-outs for the recovery, as they are set. Distances remain during it."""
+"""Maximum number of election time-outs for the recovery. Distances remain, and add a round trip to each."""
 HEALING_EVENTS = 350
 """Number of events reserved for the recovery. If it needs fewer, the cluster continues without faults."""
 IDLE_TICKS_MAX = 200_000
@@ -215,7 +215,8 @@ class Simulation:
 
     def _wait_until_whole(self, probes: list[SimClient]) -> None:
         stage = self.stage
-        deadline = stage.now + HEAL_ELECTIONS * ELECTION_TICKS * TICK_UNITS
+        round_trip_units = 2 * self.world.distance_units
+        deadline = stage.now + HEAL_ELECTIONS * (ELECTION_TICKS * TICK_UNITS + round_trip_units)
         next_look = stage.now
         while not self._is_whole(probes):
             if stage.now > deadline and self.weather.stranded():
@@ -227,7 +228,9 @@ class Simulation:
                 raise Broken("liveness", self._story(probes))
             if any(self._is_wrong(server) for server in self._members()):
                 self.weather.nudge()  # states are only compared at some slots, so the log must grow
-            next_look += LOOK_UNITS
+            next_look += (
+                LOOK_UNITS + round_trip_units
+            )  # a chosen entry takes that long to be known everywhere
             if self.oracle.configuration is not None:
                 self.weather.start_added(self.oracle.configuration)
             while stage.now < next_look:
