@@ -107,6 +107,19 @@ def test_a_read_needs_one_turn_of_the_leader_and_none_of_its_followers(servers):
     assert served == [replica.machine.applied_slot]
 
 
+def test_a_read_over_long_distances_waits_for_its_answer_beyond_the_time_that_is_set():
+    servers = Servers(3, resend_ticks=2)
+    leader = servers.elect()
+    replica = servers[servers.others[0]]
+    replica.node.distances.update({leader: 5})
+    replica.read(lambda _: None)
+    asked = []
+    for _ in range(10):
+        asked += [e for e in replica.turn().messages if type(e.message) is m.ReadRequest]
+        replica.tick()
+    assert len(asked) == 1
+
+
 def test_reads_that_arrived_meanwhile_need_another_turn(servers):
     servers.run(SETTINGS.led_heartbeat_ticks)
     servers.deliver_all()

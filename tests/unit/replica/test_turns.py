@@ -8,10 +8,13 @@ import pytest
 from paxos_rsm.errors import RefusedByCluster
 from paxos_rsm.machines.base import Timer
 from paxos_rsm.paxos.core import Ticks
+from paxos_rsm.paxos.distances import PeerDistances
 from paxos_rsm.paxos.membership import Member
+from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.paxos.types import Ballot
 from paxos_rsm.replica.forming import InitialCluster
 from paxos_rsm.replica.replica import Effects
+from paxos_rsm.replica.replica_settings import ReplicaSettings
 from paxos_rsm.replica.timers import Timers
 from paxos_rsm.replica.turns import Turns
 from tests.unit.replica.harness import pass_ticks
@@ -27,14 +30,17 @@ class Stage:
         self.now = self.due = 0.0
         self.done = []
         self.effects = Effects()
-        settings = SimpleNamespace(election_ticks=election_ticks)
+        settings = Settings(election_ticks=election_ticks)
         self.node = SimpleNamespace(settings=settings, configuration=None, removed=False)
         self.node.reconfiguration = SimpleNamespace(joined=self.done.append)
+        self.node.distances = PeerDistances(settings)
+        self.distances_ms = {}
         self.node.reads = SimpleNamespace(unconfirmed=0)
         self.node.pass_ticks = lambda ticks: None
         self.node.poll_all = lambda: self.done.append("all are asked")
         replica = SimpleNamespace(
             node=self.node,
+            settings=ReplicaSettings(),
             differences=[],
             tick=tick,
             idle_ticks=idle_ticks,
@@ -51,6 +57,7 @@ class Stage:
             apply=lambda effects: self.done.append("applied"),
             wake_at=self.wake_at,
             arrived=lambda: ["joined"],
+            distances_ms=lambda: self.distances_ms,
             perform=lambda tasks: self.done.append("snapshots"),
             saving=0,
             tick=lambda: None,
@@ -232,3 +239,13 @@ def test_ticks_that_pass_after_a_pause_miss_nobody():
         for late in range(100):
             stage.wake(late * TICK_S)
         assert max(ticks) < election_ticks
+
+
+def test_time_outs_follow_the_measured_distances_and_the_log_says_so_once(caplog):
+    caplog.set_level("INFO", "paxos_rsm.replica.turns")
+    stage = Stage(lambda ticks: None)
+    for stage.distances_ms, election_ticks in ({2: 225}, 68), ({2: 226}, 72), ({}, 10):
+        stage.wake(0)
+        assert stage.node.distances.election_ticks == election_ticks
+    [message] = caplog.messages
+    assert "up to 225 ms, so its election time-out is 1700 ms" in message
