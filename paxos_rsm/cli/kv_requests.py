@@ -47,9 +47,18 @@ def work(settings: Settings, do: "Callable[[AsyncClient], Awaitable[Message]]") 
     """Calls ``do`` with a client. Returns its answer, with a complete header if that will be printed."""
 
     async def whole() -> "Message":
+        from paxos_rsm._proto import kv_pb2 as pb
+
+        told = pb.ResponseHeader()
+        asking = asyncio.create_task(complete_header(settings, told))  # meanwhile, to save round trips
         async with connected(settings) as client:
             answer = await do(client)
-        await complete_header(settings, answer.header)  # type: ignore[attr-defined]
+        await asking
+        header: pb.ResponseHeader = answer.header  # type: ignore[attr-defined]
+        if told.raft_term and not header.member_id:
+            header.MergeFrom(told)
+        else:
+            await complete_header(settings, header)  # the server may have been starting
         return answer
 
     return asyncio.run(whole())

@@ -9,7 +9,7 @@ import os
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
 ENDPOINTS = "PAXOS_RSM_ENDPOINTS"
 TIMEOUT_S = 0.5
-"""Seconds after which the full command line takes over, with its own time limits."""
+"""Seconds of silence after which the full command line takes over, with its own time limits."""
 
 RANGE = "/paxos_rsm.v1.KV/Range"
 # Numbers of fields in kv.proto.

@@ -30,6 +30,8 @@ HEAD_START_S = 0.005
 """Seconds that an address has to accept the connection before the next one is tried, too."""
 CONNECT_S = 1.0
 """Maximum seconds to connect."""
+ALIVE_FACTOR = 3
+"""Multiple of the time-out for a server that has sent something. It may be waiting for a distant leader."""
 
 
 def call(
@@ -48,7 +50,10 @@ def call(
         now = time.monotonic()
         connection.settimeout(timeout_s)
         connection.sendall(_opening(attempts[connection], method, request))
-        return _response(connection, now + (now - began) + timeout_s)
+        due = now + (now - began)
+        if not select.select([connection], [], [], due + timeout_s - now)[0]:
+            return None
+        return _response(connection, due + ALIVE_FACTOR * timeout_s)
     except (OSError, UnicodeError):
         return None
     finally:

@@ -6,7 +6,10 @@ from collections import Counter
 
 import pytest
 
+from paxos_rsm._proto.admin_pb2 import StatusRequest, StatusResponse
 from paxos_rsm.client import survey
+from paxos_rsm.client.calls import ask_one
+from paxos_rsm.client.credentials import STATUS
 from paxos_rsm.config import Tuning
 from paxos_rsm.testing.world.played_loop import here
 from tests.forms import long_only
@@ -132,11 +135,17 @@ def test_a_distant_client_stays_and_wastes_no_round_trip(moves, tls):
     async def story(world):
         cluster = await world.cluster(tls=tls)
         place(world, here().machine, dict.fromkeys(cluster, 0.64))
+
+        async def sessions():
+            return (await ask_one(cluster.endpoints[0], STATUS, StatusRequest(), StatusResponse, 5)).sessions
+
+        before = await sessions()
         began = world.now
         async with cluster.client() as kv:
             await kv.put("k")
         assert world.now - began < (3 + tls) * 0.64 + 0.1, "TCP, TLS, the session, the command"
         assert not moves()
+        assert await sessions() == before, "the session has ended, although the client did not wait for that"
 
     play(story)
 

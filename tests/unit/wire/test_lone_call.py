@@ -67,9 +67,9 @@ def answer_to(*pieces):
             with connection:
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 connection.recv(65_536)
-                for piece in pieces:
-                    connection.sendall(piece)
                 with suppress(OSError):  # the client may have closed the connection
+                    for piece in pieces:
+                        connection.sendall(piece)
                     connection.shutdown(socket.SHUT_WR)
                     connection.recv(1)
 
