@@ -84,7 +84,7 @@ def doctor(
     could be reached; 3 DIR is no data directory.
     """
     from paxos_rsm.cli.machine_check import check_certificate, check_directory, check_machine
-    from paxos_rsm.server.distances import Distances
+    from paxos_rsm.server.distances import ReportedDistances
     from paxos_rsm.server.problems import REMEDIES
 
     if logs and bundle is None:
@@ -116,7 +116,7 @@ def doctor(
         versions = [
             (each.status.name, each.status.version) for each in report.overview.servers if not each.error
         ]
-        round_trips = list(Distances(report.overview.servers).pairs())
+        round_trips = list(ReportedDistances(report.overview.servers).pairs())
         is_reached = bool(names)
         checked += [f"the cluster with {', '.join(names)}"] if names else []
     urgency = {alert: number for number, alert in enumerate(REMEDIES)}

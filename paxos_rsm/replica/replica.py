@@ -124,6 +124,7 @@ class Replica:
             settings.resend_ticks,
             settings.snapshot_part_bytes,
             node.election.fresh,
+            node.distances.ticks_to,
         )
         self.comparison = Comparison(node.me)
         self.differences: list[Difference] = []

@@ -30,6 +30,8 @@ QUESTIONS_MAX = WINDOW_PARTS_MAX + WINDOW_PARTS
 TRIES_MAX = 5
 SILENT_TRIES_MAX = 2
 """Tries with a peer that has not sent a part yet. Nothing is lost by trying another one."""
+PART_ROUND_TRIPS = 6
+"""Round trips to allow for a part. TCP needs five after a pause, in which its window has shrunk (RFC 5681, 4.1)."""
 PATIENCE_FACTOR_MAX = 10
 """Maximum factor by which a long or slow link lengthens the wait for a part."""
 SNAPSHOT_BYTES_MAX = 1 << 40
@@ -100,12 +102,14 @@ class Transfer:
         patience_ticks: int,
         part_bytes: int = PART_BYTES,
         is_alive: Callable[[NodeId], bool] = lambda node: True,
+        round_trip_ticks: Callable[[NodeId], int] = lambda node: 0,
     ) -> None:
         self.ticks = ticks
         self._rate = rate_bytes_per_tick
         self._part = part_bytes
         self._patience = patience_ticks
         self._is_alive = is_alive
+        self._round_trip_ticks = round_trip_ticks
         self._ticked_at = ticks.now
         # receiving
         self._fetch: _Fetch | None = None
@@ -215,7 +219,9 @@ class Transfer:
 
     def _patience_with(self, fetch: _Fetch) -> int:
         """Returns the ticks without progress after which requests are first repeated."""
-        link_ticks = 2 * (fetch.window.round_trip_ticks or 0)
+        link_ticks = max(
+            2 * (fetch.window.round_trip_ticks or 0), PART_ROUND_TRIPS * self._round_trip_ticks(fetch.peer)
+        )
         return min(self._patience + link_ticks, PATIENCE_FACTOR_MAX * self._patience)
 
     def chunk(self, sender: NodeId, message: SnapshotChunk) -> None:

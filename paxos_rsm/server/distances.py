@@ -17,7 +17,7 @@ FAR_LEADER_MS = 50
 """Milliseconds that another leader must save for each write before it is advised."""
 
 
-class Distances:
+class ReportedDistances:
     """The round trips that the servers report, in milliseconds."""
 
     def __init__(self, servers: Iterable[pb.ServerOverview]) -> None:
@@ -114,7 +114,8 @@ def _of_read_lease(leader: pb.ServerOverview, majority_ms: float) -> Iterator[pb
             member=leader.status.name,
             text=f"the read lease of {leader.read_lease_ms:,} ms saves nothing, because the leader "
             f"{leader.status.name} needs {majority_ms:,.0f} ms to have it confirmed",
-            remedy=f"Restart the servers with `--read-lease-ms {_rounded_up(3 * majority_ms)}`, or with 0",
+            remedy=f"Restart the servers with `--read-lease-ms {_rounded_up(3 * majority_ms)}` and an "
+            "`--election-timeout-ms` that exceeds it by the permitted drift, or switch leases off",
         )
 
 

@@ -11,7 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import describe_versions, source_of
-from paxos_rsm.server.distances import Distances
+from paxos_rsm.server.distances import ReportedDistances
 from paxos_rsm.storage.files import SMALL_DISK
 from paxos_rsm.units import human_bytes
 
@@ -161,7 +161,7 @@ def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
                     remedy=f"Check the network and the firewalls between them, and whether {member.peer_url} is "
                     f"the right address of {member.name}",
                 )
-    yield from Distances(answering).problems()
+    yield from ReportedDistances(answering).problems()
 
 
 def _problem(alert: str, member: str, text: str, remedy: str = "") -> pb.Problem:

@@ -88,6 +88,15 @@ def test_parts_that_take_longer_than_the_usual_wait_are_not_sent_twice():
     assert (link.written, link.sent) == (link.size, 20 + 1), "only the first one, before the link is known"
 
 
+def test_a_distant_peer_is_not_left_or_asked_again_while_tcp_starts_slowly():
+    receiver = Transfer(Ticks(), RATE, PATIENCE, PART, round_trip_ticks={1: 26}.__getitem__)
+    receiver.want(1, 7)
+    for _ in range(5 * 26):
+        pass_ticks(receiver)
+    assert receiver.fetching
+    assert len(receiver.take()[0]) == 1
+
+
 def test_a_stall_repeats_no_more_than_the_smallest_window():
     link = Link(13)
     link.run(250)

@@ -1,7 +1,7 @@
 """What the overview says about members that are far apart."""
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.server.distances import Distances
+from paxos_rsm.server.distances import ReportedDistances
 from paxos_rsm.server.problems import differences
 
 CONTINENTS = {(1, 2): 80, (1, 3): 150, (2, 3): 225}
@@ -38,7 +38,11 @@ def test_three_continents_are_no_problem_wherever_the_leader_is():
 
 def test_the_shorter_measurement_of_a_link_counts():
     servers = cluster(CONTINENTS | {(2, 1): 900, (3, 1): 140})
-    assert list(Distances(servers).pairs()) == [("n1", "n2", 80), ("n1", "n3", 140), ("n2", "n3", 225)]
+    assert list(ReportedDistances(servers).pairs()) == [
+        ("n1", "n2", 80),
+        ("n1", "n3", 140),
+        ("n2", "n3", 225),
+    ]
 
 
 def test_an_election_timeout_that_is_too_short_is_named_with_the_farthest_voter():
@@ -75,7 +79,8 @@ def test_a_read_lease_must_outlast_its_confirmation():
     assert told(cluster(CONTINENTS, read_lease_ms=100)) == []
     assert told(cluster(CONTINENTS, leader=3, read_lease_ms=100)) == [
         "the read lease of 100 ms saves nothing, because the leader n3 needs 150 ms to have it confirmed. "
-        "Restart the servers with `--read-lease-ms 500`, or with 0"
+        "Restart the servers with `--read-lease-ms 500` and an `--election-timeout-ms` that exceeds it by the "
+        "permitted drift, or switch leases off"
     ]
 
 
