@@ -28,6 +28,9 @@ class Decisions:
         self._asked_at: int | None = None
         self._asked_from: NodeId | None = None
         self._asked_first: Slot = 0
+        self._backoff_ticks = 0
+        """Extra wait for an answer over a distance. It lasts until the catch-up ends, because a chunk that was
+        requested twice delays the next one, which would be requested even more often."""
 
     def learn(self, slot: Slot, entry: Entry) -> None:
         """Stores a decided entry, which came in a promise or by catching up."""
@@ -81,8 +84,10 @@ class Decisions:
         """Asks one of ``candidates`` (node, its watermark) for missing entries, unless a request is in flight."""
         core = self._core
         if self._asked_at is not None:
-            if core.now - self._asked_at < core.settings.answer_ticks + core.distances.farthest_ticks:
+            extra_ticks = core.distances.farthest_ticks + self._backoff_ticks
+            if core.now - self._asked_at < core.settings.answer_ticks + extra_ticks:
                 return
+            self._back_off(core.settings.answer_ticks + extra_ticks)
             self._asked_at = None
         first = core.log.decided_through + 1
         able = [(node, through) for node, through in candidates if through >= first]
@@ -93,10 +98,17 @@ class Decisions:
         self._asked_at, self._asked_from, self._asked_first = core.now, node, first
         core.out.send(node, CatchUp(first, through))
 
+    def _back_off(self, waited_ticks: int) -> None:
+        """Waits longer for the next answer, unless the peer that has not answered is near or not connected."""
+        distances = self._core.distances
+        is_distant = self._asked_from is not None and distances.ticks_to(self._asked_from) > 0
+        ticks_max = distances.ticks_for(self._core.settings.chunk_bytes_max) if is_distant else 0
+        self._backoff_ticks = min(2 * waited_ticks, ticks_max)
+
     def lost(self, node: NodeId) -> None:
         """Lets the next request be sent, because ``node`` will not answer."""
         if node == self._asked_from:
-            self._asked_at = None
+            self._asked_at, self._backoff_ticks = None, 0
 
     def answer(self, sender: NodeId, message: CatchUp, promised: Ballot) -> None:
         """Answers a request with a chunk of decided entries."""
@@ -128,6 +140,8 @@ class Decisions:
         self._asked_at = self._asked_from = None
         if message.entries:
             self.ask([(sender, message.decided_through)])
+        if self._asked_at is None:
+            self._backoff_ticks = 0
 
     def compacted(self, sender: NodeId, through: Slot) -> None:
         """Fetches a peer's snapshot if this server lacks a slot that the peer has compacted."""

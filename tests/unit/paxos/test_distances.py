@@ -6,7 +6,7 @@ from itertools import combinations
 import pytest
 
 from paxos_rsm.paxos.distances import PeerDistances
-from paxos_rsm.paxos.messages import Accept
+from paxos_rsm.paxos.messages import Accept, CatchUpReply
 from paxos_rsm.paxos.settings import Settings
 from tests.unit.paxos.delays import DelayedCluster
 
@@ -161,3 +161,68 @@ def test_the_leadership_is_handed_over_to_another_continent():
     cluster.run(5 * SATELLITE)
     assert cluster.leader() == 3
     assert len(cluster.ballots) == 2
+
+
+class NarrowLinks(Continents):
+    """Each chunk of a catch-up occupies its link for ``chunk_ticks``. Small messages pass it."""
+
+    def __init__(self, round_trip, chunk_ticks):
+        self.chunk_ticks = chunk_ticks
+        self.chunks = self.free_at = 0
+        super().__init__(round_trip)
+
+    def _post(self, sender, envelopes):
+        for each in envelopes:
+            if type(each.message) is CatchUpReply:
+                self.chunks += 1
+                self.free_at = max(self.free_at, self.due(sender, each.to)) + self.chunk_ticks
+                self._arriving[self.free_at].append((sender, each.to, each.message))
+            else:
+                super()._post(sender, [each])
+
+    def leave_behind(self, chunks):
+        """Decides entries of the size of a chunk without member 3."""
+        self.only((1, 2))
+        entry = bytes(SETTINGS.chunk_bytes_max)
+        for _ in range(chunks):
+            self.nodes[1].propose([entry])
+            self.run(2 * self.round_trips[1, 2])
+        self.run(T)
+        self.cut.clear()
+        self.chunks = 0
+
+    def catch_up(self, limit):
+        for _ in range(limit):
+            self.tick()
+            if self.nodes[3].decided_through == self.nodes[1].decided_through:
+                return
+        raise AssertionError(f"member 3 is still behind after {self.chunks} chunks")
+
+
+@pytest.mark.parametrize("chunk_ticks", [20, 60])
+def test_a_member_that_catches_up_over_a_slow_link_gets_few_chunks_twice(chunk_ticks):
+    cluster = NarrowLinks(9, chunk_ticks)
+    cluster.leave_behind(10)
+    cluster.catch_up(30 * chunk_ticks)
+    assert 10 <= cluster.chunks <= 14
+
+
+def test_a_lost_request_is_repeated_soon_after_an_earlier_slow_catch_up():
+    cluster = NarrowLinks(9, 60)
+    cluster.leave_behind(3)
+    cluster.catch_up(30 * 60)
+    cluster.chunk_ticks = 0
+    cluster.leave_behind(1)
+    cluster.cut = {(3, 1)}
+    cluster.run(T)
+    cluster.cut.clear()
+    cluster.catch_up(4 * T)
+
+
+def test_requests_to_a_near_leader_do_not_back_off_because_another_member_is_distant():
+    cluster = NarrowLinks({(1, 2): 9, (2, 3): 9}, 0)
+    cluster.leave_behind(1)
+    cluster.cut = {(3, 1)}
+    cluster.run(15 * T)
+    cluster.cut.clear()
+    cluster.catch_up(2 * T)
