@@ -39,7 +39,9 @@ if TYPE_CHECKING:
     from paxos_rsm.server.metrics import Metrics
 
 READ_TIMEOUT_S = 1.0
-"""Seconds after which a linearizable read counts as failed."""
+"""Seconds after which a linearizable read counts as failed, if all members are near."""
+READ_ROUND_TRIPS = 4
+"""Round trips to the farthest member that a read may add: two through the leader, and two for an earlier read."""
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -137,8 +139,9 @@ class Monitoring:
 
     async def _unreadable(self) -> str:
         """Returns why no linearizable read works; empty if one does."""
+        timeout_s = READ_TIMEOUT_S + READ_ROUND_TRIPS * self._maintenance.farthest_ms / 1000
         try:
-            async with asyncio.timeout(READ_TIMEOUT_S):
+            async with asyncio.timeout(timeout_s):
                 await self._maintenance.read_index(ASKER)
         except TimeoutError:
             return "context deadline exceeded"

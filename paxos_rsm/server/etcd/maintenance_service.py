@@ -165,6 +165,11 @@ class MaintenanceService:
         )
 
     @property
+    def farthest_ms(self) -> int:
+        """The round trip to the farthest member. 0 if all are near."""
+        return self._replica.farthest_ms
+
+    @property
     def cluster_version(self) -> str:
         """The version of the API that all members have, as far as this server knows."""
         return MIXED_VERSION if self._replica.network.has_seen_below(API_LEVEL) else MINOR_VERSION

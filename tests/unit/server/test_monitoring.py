@@ -1,5 +1,6 @@
 """Health, versions and metrics, as in etcd."""
 
+import asyncio
 import json
 
 from paxos_rsm._version import __version__
@@ -66,6 +67,19 @@ async def test_a_read_that_takes_too_long_has_failed(monkeypatch):
     replica.hold()
     reason = "RANGE ERROR:context deadline exceeded"
     assert await answer(monitoring, "/health") == (503, f'{{"health":"false","reason":"{reason}"}}')
+
+
+async def test_a_read_may_take_longer_if_members_are_distant(monkeypatch):
+    monkeypatch.setattr("paxos_rsm.server.monitoring.READ_TIMEOUT_S", 0)
+    (near, near_monitoring), (distant, distant_monitoring) = monitored(), monitored()
+    distant.farthest_ms = 2_000
+    near.hold()
+    distant.hold()
+    waiting = asyncio.create_task(answer(distant_monitoring, "/readyz"))
+    for _ in range(2):
+        assert (await answer(near_monitoring, "/readyz"))[0] == 503
+    distant.release()
+    assert await waiting == (200, "ok\n")
 
 
 async def test_an_alarm_is_bad_health_unless_it_is_excluded():
