@@ -497,13 +497,14 @@ class Node:
             proposer.advanced_at = max(proposer.advanced_at, core.now)
         # An answer may hold an entry of the maximum size. If none is due, others should soon be able to try.
         awaited_bytes = core.settings.frame_bytes_max if proposer.awaits(election.links()) else 0
+        awaited_ticks = core.ticks_for(awaited_bytes) + core.distances.ticks_for(awaited_bytes)
         if (
             election.outranked(proposer.ballot)
             or election.has_lost_links(configuration, False)
             or (proposer.refused_by and core.now - proposer.refused_at > patience)
         ):
             self._step_down()
-        elif core.now - proposer.advanced_at > 2 * patience + core.ticks_for(awaited_bytes):
+        elif core.now - proposer.advanced_at > 2 * patience + awaited_ticks:
             core.took_longer(awaited_bytes)
             self._step_down()
         else:

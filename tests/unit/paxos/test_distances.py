@@ -1,12 +1,13 @@
 """Clusters with the settings of a server and ticks of 25 ms, whose members are far apart."""
 
 from collections import Counter
+from dataclasses import replace
 from itertools import combinations
 
 import pytest
 
 from paxos_rsm.paxos.distances import PeerDistances
-from paxos_rsm.paxos.messages import Accept, CatchUpReply
+from paxos_rsm.paxos.messages import Accept, CatchUpReply, Promise
 from paxos_rsm.paxos.settings import Settings
 from tests.unit.paxos.delays import DelayedCluster
 
@@ -19,8 +20,8 @@ SATELLITE = 26
 class Continents(DelayedCluster):
     """Member 1 leads. Messages keep their order, as in TCP. The members in ``old`` measure nothing."""
 
-    def __init__(self, round_trips, count=3, seed=0, old=()):
-        super().__init__(count, seed, settings=SETTINGS)
+    def __init__(self, round_trips, count=3, seed=0, old=(), settings=SETTINGS):
+        super().__init__(count, seed, settings=settings)
         self.old = old
         self.stalled_until = Counter()
         self.accepts = 0
@@ -164,16 +165,17 @@ def test_the_leadership_is_handed_over_to_another_continent():
 
 
 class NarrowLinks(Continents):
-    """Each chunk of a catch-up occupies its link for ``chunk_ticks``. Small messages pass it."""
+    """Each chunk of a catch-up or a promise occupies its link for ``chunk_ticks``. Small messages pass it."""
 
     def __init__(self, round_trip, chunk_ticks):
         self.chunk_ticks = chunk_ticks
         self.chunks = self.free_at = 0
-        super().__init__(round_trip)
+        super().__init__(round_trip, settings=replace(SETTINGS, frame_bytes_max=1 << 20))
 
     def _post(self, sender, envelopes):
         for each in envelopes:
-            if type(each.message) is CatchUpReply:
+            kind = type(each.message)
+            if kind is CatchUpReply or (kind is Promise and each.message.accepted):
                 self.chunks += 1
                 self.free_at = max(self.free_at, self.due(sender, each.to)) + self.chunk_ticks
                 self._arriving[self.free_at].append((sender, each.to, each.message))
@@ -226,3 +228,11 @@ def test_requests_to_a_near_leader_do_not_back_off_because_another_member_is_dis
     cluster.run(15 * T)
     cluster.cut.clear()
     cluster.catch_up(2 * T)
+
+
+def test_a_candidate_waits_for_a_promise_that_carries_a_large_entry_over_a_slow_link():
+    cluster = NarrowLinks(9, 200)
+    cluster.nodes[1].propose([bytes(1 << 20)])
+    cluster.tick()
+    cluster.kill(1)
+    cluster.until_led(2 * 200 + 4 * T)
