@@ -9,6 +9,10 @@ import select
 import socket
 import time
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
 DATA, HEADERS, RST_STREAM, SETTINGS, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 7, 8
 END_STREAM = 1
 END_HEADERS = 4
@@ -31,7 +35,7 @@ HEAD_START_S = 0.005
 CONNECT_S = 1.0
 """Maximum seconds to connect."""
 ALIVE_FACTOR = 3
-"""Multiple of the time-out for a server that has sent something. It may be waiting for a distant leader."""
+"""Multiple of the time-out for a live server with no other one near. It may be waiting for a distant leader."""
 
 
 def call(
@@ -44,16 +48,27 @@ def call(
     if len(request) > REQUEST_BYTES_MAX:
         return None
     began = time.monotonic()
-    attempts: dict[socket.socket, str] = {}
+    servers = [(host, port), *others]
+    attempts: dict[socket.socket, tuple[str, int]] = {}
+
+    def arriving() -> "Iterator[bytes]":
+        due = began + 2 * connect_s
+        is_alive = False
+        for chunk in _chunks(connection, due + timeout_s):
+            is_alive = True
+            yield chunk
+        rest = [each for each in servers if each != attempts[connection]]
+        if is_alive and _first_connection(rest, attempts, connect_s) is None:
+            yield from _chunks(connection, due + ALIVE_FACTOR * timeout_s)
+
     try:
-        connection = _first_connection([(host, port), *others], attempts)
-        now = time.monotonic()
-        connection.settimeout(timeout_s)
-        connection.sendall(_opening(attempts[connection], method, request))
-        due = now + (now - began)
-        if not select.select([connection], [], [], due + timeout_s - now)[0]:
+        first = _first_connection(servers, attempts, CONNECT_S)
+        if first is None:
             return None
-        return _response(connection, due + ALIVE_FACTOR * timeout_s)
+        connection, connect_s = first, time.monotonic() - began
+        connection.settimeout(timeout_s)
+        connection.sendall(_opening(*attempts[connection], method, request))
+        return _response(arriving())
     except (OSError, UnicodeError):
         return None
     finally:
@@ -61,8 +76,10 @@ def call(
             each.close()
 
 
-def _first_connection(servers: list[tuple[str, int]], attempts: dict[socket.socket, str]) -> socket.socket:
-    """Returns the first connection that succeeds. Adds all sockets to ``attempts``, each with its server."""
+def _first_connection(
+    servers: list[tuple[str, int]], attempts: dict[socket.socket, tuple[str, int]], timeout_s: float
+) -> socket.socket | None:
+    """Returns the first connection that succeeds in time. Adds all sockets to ``attempts``, each with its server."""
     pending: list[socket.socket] = []
 
     def connected(wait_s: float) -> socket.socket | None:
@@ -84,21 +101,19 @@ def _first_connection(servers: list[tuple[str, int]], attempts: dict[socket.sock
                 attempt = socket.socket(family, kind)
             except OSError:
                 continue  # the machine has no IPv6
-            attempts[attempt] = f"{host}:{port}"
+            attempts[attempt] = host, port
             attempt.setblocking(False)
             attempt.connect_ex(address)
             pending.append(attempt)
             if connection := connected(HEAD_START_S):
                 return connection
-    if connection := connected(CONNECT_S):
-        return connection
-    raise ConnectionError
+    return connected(timeout_s)
 
 
-def _opening(authority: str, method: str, request: bytes) -> bytes:
+def _opening(host: str, port: int, method: str, request: bytes) -> bytes:
     fields = {
         ":path": method,
-        ":authority": authority,
+        ":authority": f"{host}:{port}",
         "te": "trailers",
         "content-type": "application/grpc",
     }
@@ -132,16 +147,18 @@ def _field(name: str, value: str) -> bytes:
 STATUS_OK = _field("grpc-status", "0")
 
 
-def _response(connection: socket.socket, deadline: float) -> bytes | None:
+def _chunks(connection: socket.socket, deadline: float) -> "Iterator[bytes]":
+    """Yields what arrives before the deadline. An empty chunk means that the server has closed the connection."""
+    while (left_s := deadline - time.monotonic()) > 0 and select.select([connection], [], [], left_s)[0]:
+        yield connection.recv(1 << 18)
+
+
+def _response(chunks: "Iterator[bytes]") -> bytes | None:
     received, message = bytearray(), bytearray()
     while True:
         size = HEAD_BYTES + int.from_bytes(received[:3], "big")
         if len(received) < max(size, HEAD_BYTES):
-            left_s = deadline - time.monotonic()
-            if left_s <= 0:
-                return None
-            connection.settimeout(left_s)
-            more = connection.recv(1 << 18)
+            more = next(chunks, b"")
             if not more:
                 return None
             received += more

@@ -5,7 +5,6 @@ next one begins. ``tests/unit/wire/test_beside_h2.py`` has connections that are 
 """
 
 import asyncio
-import math
 from dataclasses import replace
 
 from hpack import Decoder, Encoder, HPACKError
@@ -203,17 +202,8 @@ def _hear(data, step):
     return b"".join(said), [list(map(str, events)) for events in heard]
 
 
-class _Socket:
-    """Receives these bytes in pieces."""
-
-    def __init__(self, data, step):
-        self._pieces = iter([data[at : at + step] for at in range(0, len(data), step)])
-
-    def settimeout(self, timeout_s):
-        pass
-
-    def recv(self, _size):
-        return next(self._pieces, b"")
+def _chunks(data, step):
+    return (data[at : at + step] for at in range(0, len(data), step))
 
 
 # ---- both ----------------------------------------------------------------------------------------------------
@@ -300,7 +290,7 @@ TARGETS = (
         "http2-lone-client",
         ("wire.lone_call:_response",),
         _make_answers,
-        _however_cut(lambda data, step: _response(_Socket(data, step), math.inf)),
+        _however_cut(lambda data, step: _response(_chunks(data, step))),
         (ValueError,),
         is_joined=True,
         blows_up=False,

@@ -81,6 +81,23 @@ def answer_to(*pieces):
             server.join()
 
 
+def test_a_live_server_gets_no_more_time_if_another_one_is_as_near(monkeypatch):
+    monkeypatch.setattr("paxos_rsm.wire.lone_call.ALIVE_FACTOR", 1_000_000)
+    monkeypatch.setattr("paxos_rsm.wire.lone_call.HEAD_START_S", 20)
+    with socket.create_server(("127.0.0.1", 0)) as cut_off, socket.create_server(("127.0.0.1", 0)) as other:
+
+        def serve():
+            with cut_off.accept()[0] as connection, suppress(OSError):
+                connection.sendall(SETTING)
+                while connection.recv(65_536):
+                    pass
+
+        server = threading.Thread(target=serve, daemon=True)
+        server.start()
+        assert call(*cut_off.getsockname(), "/test.Service/Echo", b"", 0.05, other.getsockname()) is None
+        server.join()
+
+
 def test_a_response_may_come_in_any_pieces():
     data = prefixed(b"answer")
     parts = SETTING + BEGIN + frame(DATA, 0, 1, data[:7]) + frame(PING, 0, 0, bytes(8))
