@@ -19,6 +19,7 @@ SURVEY_S = 300.0
 RETRY_S = 1.0
 """Seconds until a server that did not work is surveyed. Doubles with each failure."""
 RETRY_S_MAX = 10.0
+LEADER_SAMPLES_MAX = 2
 LEADER_S_MAX = 2.0
 """Maximum of ``leader_s``. A longer sample includes an election."""
 
@@ -45,8 +46,9 @@ class Distances:
 
     def __init__(self) -> None:
         self._routes: defaultdict[str, _Route] = defaultdict(_Route)
+        self._leader_samples: deque[float] = deque(maxlen=LEADER_SAMPLES_MAX)
         self.leader_s = 0.0
-        """Seconds that the latest measured request took which a server had to pass on to its leader."""
+        """Seconds that a request takes if the server passes it on to its leader. One slow request does not count."""
 
     def round_trip_s(self, endpoint: str) -> float | None:
         """None if the server has never answered."""
@@ -56,6 +58,10 @@ class Distances:
         """Whether another server could be much nearer."""
         return is_much_nearer(0.0, self.round_trip_s(endpoint) or 0.0)
 
+    def has_failed(self, endpoint: str) -> bool:
+        """Whether the server has failed since it last answered."""
+        return self._routes[endpoint].is_outdated
+
     def measured(self, endpoint: str, round_trip_s: float) -> None:
         route = self._routes[endpoint]
         if route.is_outdated:
@@ -64,7 +70,8 @@ class Distances:
         route.samples.append(round_trip_s)
 
     def leader_answered(self, after_s: float) -> None:
-        self.leader_s = min(after_s, LEADER_S_MAX)
+        self._leader_samples.append(after_s)
+        self.leader_s = min(*self._leader_samples, LEADER_S_MAX)
 
     def begin_survey(self, endpoint: str, now: float) -> bool:
         """Returns whether a survey of the server is due. If so, it is not due for other streams."""

@@ -79,6 +79,10 @@ class Lookout:
         self._heard_at = self._progress_at = now
         self._connected = True
 
+    def lost_race(self) -> None:
+        """Another server has answered before the overdue one. This counts as reaching ``connect_s``."""
+        self._reached["connect_s"] = self._reached.get("connect_s", 0) + 1
+
     def opened(self) -> None:
         """The server has opened the session. This is progress, but no result."""
         self._progress_at = self._heard_at
@@ -97,7 +101,7 @@ class Lookout:
         quiet_s, idle_s = now - self._heard_at, now - self._progress_at
         self.is_quiet = self._connected and quiet_s >= self._patience.probe_s
         ping_leader_s = leader_s if self._patience.pings_need_leader else 0.0
-        is_late = quiet_s >= self._patience.connect_s + allowance_s(0.0, ping_leader_s)
+        is_late = quiet_s >= self._limit_s("connect_s") + allowance_s(0.0, ping_leader_s)
         self.is_overdue = is_late and round_trip_s is None and not self._connected
         if round_trip_s is None:
             round_trip_s = ROUND_TRIP_S_MAX
@@ -111,10 +115,12 @@ class Lookout:
             return f"it has answered pings but no request for {idle_s:.1f} s"
         return ""
 
-    def _has_reached(self, limit: str, elapsed_s: float) -> bool:
-        times = self._reached.get(limit, 0)
+    def _limit_s(self, limit: str) -> float:
         limit_s: float = getattr(self._patience, limit)
-        if elapsed_s < limit_s * 2.0 ** min(times, DOUBLINGS_MAX):
+        return limit_s * 2.0 ** min(self._reached.get(limit, 0), DOUBLINGS_MAX)
+
+    def _has_reached(self, limit: str, elapsed_s: float) -> bool:
+        if elapsed_s < self._limit_s(limit):
             return False
-        self._reached[limit] = times + 1
+        self._reached[limit] = self._reached.get(limit, 0) + 1
         return True

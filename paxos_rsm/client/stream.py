@@ -79,8 +79,10 @@ class ServerStream(abc.ABC, Generic[M]):
         self._next_look: asyncio.TimerHandle | None = None
         self._probe_sent = False
         """Whether the last ping is not answered yet."""
-        self._connected_at: float | None = None
-        """When the stream was connected. None before that, and after the first response."""
+        self._has_sent = False
+        """Whether a message was sent. A stream for keep-alives may be idle at first."""
+        self._first_sent_at: float | None = None
+        """When the first message was sent. None before that, and after the first response."""
         self._leader_asked_at: float | None = None
         self._scout: asyncio.Task[None] | None = None
         self._move_by: float | None = None
@@ -261,10 +263,11 @@ class ServerStream(abc.ABC, Generic[M]):
 
         first = await first_to_answer(self.ring.rivals, self.ring.distances)
         self.ring.put_next(first)
+        self._lookout.lost_race()
         self._drop(f"it could not be reached before {first} answered")
 
     def _first_response(self, round_trip_s: float) -> None:
-        self._connected_at = None
+        self._first_sent_at = None
         self._stop_scout()
         self.ring.distances.measured(self.ring.current, round_trip_s)
         if self.ring.distances.is_far(self.ring.current) and self.ring.choices:
@@ -358,7 +361,7 @@ class ServerStream(abc.ABC, Generic[M]):
         lost: asyncio.Future[str | RpcError] = loop.create_future()
         self._lost = lost
         self._channel = channel
-        self._probe_sent = False
+        self._probe_sent = self._has_sent = False
         self._lookout.connecting()
         self._start_looking()
         self._begin()
@@ -367,7 +370,7 @@ class ServerStream(abc.ABC, Generic[M]):
                 self.METHOD, metadata=self.METADATA, on_message=self._receive, on_end=self._ended
             )
             if not lost.done():
-                self._call, self._connected_at = call, loop.time()
+                self._call = call
                 call.on_drained = self._write
                 self._write()
             await asyncio.wait([lost])
@@ -376,7 +379,7 @@ class ServerStream(abc.ABC, Generic[M]):
             return lost.result() if lost.done() else error
         finally:
             scout = self._scout
-            self._call = self._lost = self._connected_at = self._leader_asked_at = None
+            self._call = self._lost = self._first_sent_at = self._leader_asked_at = None
             self._stop_looking()
             self._stop_scout()
             self._stream_lost()
@@ -399,6 +402,8 @@ class ServerStream(abc.ABC, Generic[M]):
                     if last is not None:
                         call.write_nowait(last, end=True)
                     break
+                if not self._has_sent:
+                    self._has_sent, self._first_sent_at = True, asyncio.get_running_loop().time()
                 call.write_nowait(message)
         except Exception as error:
             log.exception("bug in the client: could not write a message")
@@ -420,8 +425,8 @@ class ServerStream(abc.ABC, Generic[M]):
         now = asyncio.get_running_loop().time()
         self._lookout.heard(now)
         try:
-            if self._connected_at is not None:
-                self._first_response(now - self._connected_at)
+            if self._first_sent_at is not None:
+                self._first_response(now - self._first_sent_at)
             self._take(self._decoded(data))
             if self._move_by is not None:
                 self._move_if_due(now)

@@ -23,6 +23,8 @@ HEALTH_METHOD = "/grpc.health.v1.Health/Check"
 PINGS = 4
 PAUSE_S = 0.25
 """Seconds between two pings, so that one busy moment does not delay all of them."""
+READY_PAUSE_S = 0.05
+"""Seconds between two health checks of a server that is not ready."""
 TIMEOUT_S = 10.0
 """Maximum seconds for the survey of one server."""
 
@@ -37,20 +39,26 @@ async def survey(endpoint: str, distances: Distances) -> None:
             for _ in range(PINGS - 1):
                 await asyncio.sleep(PAUSE_S)
                 await _ping(call, endpoint, distances)
-            health = opened(await channel.unary(HEALTH_METHOD, b""), health_pb2.HealthCheckResponse)
-            if health.status == health.SERVING:
+            if await _is_ready(channel):
                 distances.passed(endpoint, cluster_id, loop.time())
                 return
     distances.failed(endpoint, loop.time())
 
 
 async def first_to_answer(endpoints: Iterable[str], distances: Distances) -> str:
-    """Pings all ``endpoints`` until one of them answers. Returns that one."""
+    """Pings all ``endpoints`` until one of them answers. Returns that one.
+
+    A server that has failed must be ready first. Otherwise a near server without a leader would win every time.
+    """
 
     async def reach(endpoint: str) -> str:
         while True:
             with suppress(RpcError):
                 async with _channel_to(endpoint) as channel:
+                    while distances.has_failed(endpoint):
+                        if await _is_ready(channel):
+                            break
+                        await asyncio.sleep(READY_PAUSE_S)
                     await _ping(await channel.stream(SESSION_METHOD), endpoint, distances)
                     return endpoint
             await asyncio.sleep(PAUSE_S)
@@ -74,6 +82,11 @@ async def _channel_to(endpoint: str) -> AsyncIterator[Channel]:
         raise
     finally:
         await channel.close()
+
+
+async def _is_ready(channel: Channel) -> bool:
+    health = opened(await channel.unary(HEALTH_METHOD, b""), health_pb2.HealthCheckResponse)
+    return health.status == health.SERVING
 
 
 async def _ping(call: Call, endpoint: str, distances: Distances) -> int:

@@ -45,3 +45,11 @@ def test_a_server_that_failed_is_surveyed_with_back_off_and_may_come_back_elsewh
     distances.passed("b", 7, now)
     assert distances.round_trip_s("b") == 0.2
     assert not distances.begin_survey("b", now + SURVEY_S - 1)
+
+
+def test_one_election_does_not_make_the_leader_distant():
+    distances, seen = Distances(), []
+    for after_s in (0.002, 1.3, 0.002, 0.6, 0.6):
+        distances.leader_answered(after_s)
+        seen.append(distances.leader_s)
+    assert seen == [0.002, 0.002, 0.002, 0.002, 0.6]

@@ -131,3 +131,11 @@ def test_a_server_at_an_unknown_distance_is_overdue_before_it_is_left():
     lookout.start(0)
     seen = [(lookout.look(now, None), lookout.is_overdue) for now in range(1, 7)]
     assert seen == 2 * [("", False)] + 3 * [("", True)] + [(UNREACHED.format(6), True)]
+
+
+def test_a_server_is_overdue_later_after_another_one_has_lost_a_race():
+    lookout = Lookout(PATIENCE)
+    lookout.lost_race()
+    lookout.start(0)
+    seen = [(lookout.look(now, None), lookout.is_overdue) for now in range(1, 7)]
+    assert seen == 5 * [("", False)] + [("", True)]

@@ -185,3 +185,34 @@ def test_in_a_rack_a_stopped_server_costs_as_little_as_its_limits():
             await kv.close()
 
     play(story)
+
+
+def test_a_near_server_without_a_leader_does_not_keep_a_client_from_the_distant_ones(moves):
+    async def story(world):
+        cluster = await world.cluster()
+        near, *far = cluster
+        place(world, here().machine, dict.fromkeys(far, 0.4))
+        clients = (cluster.client(timeout_s=30) for _ in range(99))
+        async with next(kv for kv in clients if server_of(cluster, kv._session) is near) as kv:
+            await kv.put("k")
+            cuts = {(near.machine, each.machine) for each in far}
+            world.network.cuts |= cuts | {(b, a) for a, b in cuts}
+            await kv.put("k")
+            assert len(moves()) == 1
+
+    play(story)
+
+
+def test_the_wait_for_the_next_keep_alive_is_no_distance():
+    async def story(world):
+        cluster = await world.cluster()
+        async with cluster.client() as kv, kv.lease(6):
+            await world.sleep(2.5)
+            stream = kv._core.keep_alives
+            stream._drop("the connection was reset")
+            await world.sleep(0.1)
+            stream.ring.distances.failed(stream.ring.current, world.now)  # the next sample stands alone
+            await until(world, lambda: not stream.ring.failures, 3)
+            assert not stream.ring.distances.is_far(stream.ring.current)
+
+    play(story)
