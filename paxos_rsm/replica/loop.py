@@ -590,7 +590,7 @@ class ReplicaLoop:
             applied_slot=replica.machine.applied_slot,
             compacted_slot=node.compacted_through,
             snapshot_slot=replica.transfer.newest,
-            leader_age_ms=self._leader_age_ms(),
+            leader_age_ms=self.leader_age_ms,
             log_bytes=self._log.bytes_on_disk,
             sessions=replica.machine.session_count,
             configuration=node.configuration,
@@ -607,8 +607,14 @@ class ReplicaLoop:
         """Same as ``status().ballot``, but cheap enough for every response."""
         return self._route.ballot if self._route else self.replica.node.acceptor.promised
 
-    def _leader_age_ms(self) -> int:
-        """Returns the milliseconds since the leader's last message, including a recent pause of this process.
+    @property
+    def applied_slot(self) -> int:
+        """Same as ``status().applied_slot``, but cheap enough for every read."""
+        return self.replica.machine.applied_slot
+
+    @property
+    def leader_age_ms(self) -> int:
+        """The milliseconds since the leader's last message, including a recent pause of this process.
 
         The first messages that a process reads after a pause are old, and may come from a former leader.
         """

@@ -88,7 +88,7 @@ class EmbeddedCalls:
     ) -> tuple[bytes, int]:
         """Answers a query, and says how long ago this server heard from a leader."""
         answer = await self.query(request, serializable=serializable, timeout_s=timeout_s)
-        return answer, self._replica.status().leader_age_ms
+        return answer, self._replica.leader_age_ms
 
     async def _query_in_time(self, request: bytes) -> bytes:
         """Answers a query that may read the present time."""

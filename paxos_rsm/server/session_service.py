@@ -215,7 +215,7 @@ class SessionService:
         """Keeps a large result that a state machine has made in one piece, for equal queries that are due now."""
         if not self.recent:
             asyncio.get_running_loop().call_soon(self.recent.clear)
-        self.recent[request] = self.replica.status().applied_slot, result, was_old
+        self.recent[request] = self.replica.applied_slot, result, was_old
 
     def remind(self) -> None:
         """Tells clients regularly that their frames wait, as long as some do and others are executed."""
@@ -689,7 +689,12 @@ class _Stream:
         Yields empty bytes if a query has read an old time, unless ``has_time``. With ``may_wait``, does so also if the
         only query of a Read that waits has an empty result.
         """
-        status, begin_query = self._replica.status(), self._replica.begin_query
+        replica = self._replica
+        applied_slot, leader_age_ms, begin_query = (
+            replica.applied_slot,
+            replica.leader_age_ms,
+            replica.begin_query,
+        )
         identities, was_old = self._service.identities, self._service.waiting.time.was_old
         recent = self._service.recent
         results: list[Any] = []
@@ -711,7 +716,7 @@ class _Stream:
                             )
                         if result := identities.query_refusal(self._login.caller, request):
                             break
-                    if request in recent and recent[request][0] == self._replica.status().applied_slot:
+                    if request in recent and recent[request][0] == self._replica.applied_slot:
                         _, result, is_old = recent[request]
                     else:
                         result, is_old = begin_query(request), was_old()
@@ -736,8 +741,8 @@ class _Stream:
                 yield from self._room_for(size_bytes)
             answer = pb.ReadResults(
                 id=message.id,
-                applied_slot=status.applied_slot,
-                leader_age_ms=min(status.leader_age_ms, 2**32 - 1),
+                applied_slot=applied_slot,
+                leader_age_ms=min(leader_age_ms, 2**32 - 1),
                 cluster_id=self._service.cluster_id,
             )
             if not is_large:
@@ -771,7 +776,7 @@ class _Stream:
             self.write()
 
         # A Read that has room must not wait for another reader, which may be waiting for that room.
-        reading = None if self._has_room else Reading(request, self._replica.status().applied_slot, resume)
+        reading = None if self._has_room else Reading(request, self._replica.applied_slot, resume)
         self._service.large.encode(parts, Recipient(self._call, resume, resume), reading)
         del parts  # if another reader's parts are used, these must not keep a view of the store
         while not outcomes:

@@ -314,8 +314,12 @@ class FakeReplica:
     def ballot(self):
         return self.status().ballot
 
+    @property
+    def applied_slot(self):
+        return self.machine.applied_slot
+
     def status(self):
-        applied = self.machine.applied_slot
+        applied = self.applied_slot
         return ReplicaStatus(
             role=self.role,
             leader=self.leader if self.has_leader else 0,
