@@ -60,9 +60,11 @@ class Simulation:
     ) -> None:
         self.stage = stage = Stage(seed, traced)
         world = World.draw(stage.chance("world")).with_reads(stage.chance("reads"))
-        world = world.with_users(stage.chance("users")).with_distances(stage.chance("distances"))
+        world = world.with_users(stage.chance("users"))
         if workload is None:
             world = world.with_unary_clients(stage.chance("unary clients"))
+            # Not for the machine of a user, which would get fewer commands in the same number of events.
+            world = world.with_distances(stage.chance("distances"))
         else:
             world = replace(world, users=0.0)
             # A user's commands may have any size, but only our own fit into the small entries of some worlds.
@@ -228,9 +230,8 @@ class Simulation:
                 raise Broken("liveness", self._story(probes))
             if any(self._is_wrong(server) for server in self._members()):
                 self.weather.nudge()  # states are only compared at some slots, so the log must grow
-            next_look += (
-                LOOK_UNITS + round_trip_units
-            )  # a chosen entry takes that long to be known everywhere
+            # A chosen entry needs a round trip to be known everywhere.
+            next_look += LOOK_UNITS + round_trip_units
             if self.oracle.configuration is not None:
                 self.weather.start_added(self.oracle.configuration)
             while stage.now < next_look:
