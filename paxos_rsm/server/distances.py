@@ -70,7 +70,7 @@ class ReportedDistances:
         if (server.election_timeout_ms or EARLIER_ELECTION_MS) >= ELECTION_ROUND_TRIPS * round_trip_ms:
             return
         distance = f"the round trip of {round_trip_ms:,.0f} ms to {farthest.status.name}"
-        flag = f"`--election-timeout-ms {_rounded_up(ADVISED_ROUND_TRIPS * round_trip_ms)}`"
+        flag = f"`--election-timeout {_rounded_up(ADVISED_ROUND_TRIPS * round_trip_ms)}`"
         if server.election_timeout_ms:
             timeout = f"an election time-out of {server.election_timeout_ms:,} ms"
             text = f"{name} has {timeout}, too short for {distance}"
@@ -115,7 +115,7 @@ def _of_read_lease(leader: pb.ServerOverview, majority_ms: float) -> Iterator[pb
             text=f"the read lease of {leader.read_lease_ms:,} ms saves nothing, because the leader "
             f"{leader.status.name} needs {majority_ms:,.0f} ms to have it confirmed",
             remedy=f"Restart the servers with `--read-lease-ms {_rounded_up(3 * majority_ms)}` and an "
-            "`--election-timeout-ms` that exceeds it by the permitted drift, or switch leases off",
+            "`--election-timeout` that exceeds it by the permitted drift, or switch leases off",
         )
 
 

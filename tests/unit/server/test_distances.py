@@ -50,7 +50,7 @@ def test_an_election_timeout_that_is_too_short_is_named_with_the_farthest_voter(
     servers[1].election_timeout_ms = 600
     assert told(servers) == [
         "n2 has an election time-out of 600 ms, too short for the round trip of 225 ms to n3. Check the network "
-        "between them. If it is that slow, restart the servers with `--election-timeout-ms 2300`"
+        "between them. If it is that slow, restart the servers with `--election-timeout 2300`"
     ]
 
 
@@ -59,7 +59,7 @@ def test_an_earlier_release_is_judged_by_what_the_others_measure():
     servers[2].election_timeout_ms = servers[2].request_timeout_ms = 0
     assert told(servers) == [
         "n3 runs an earlier release, whose election time-out does not follow the round trip of 225 ms to n2. "
-        "Upgrade it. Until then, run it with `--election-timeout-ms 2300`"
+        "Upgrade it. Until then, run it with `--election-timeout 2300`"
     ]
 
 
@@ -79,7 +79,7 @@ def test_a_read_lease_must_outlast_its_confirmation():
     assert told(cluster(CONTINENTS, read_lease_ms=100)) == []
     assert told(cluster(CONTINENTS, leader=3, read_lease_ms=100)) == [
         "the read lease of 100 ms saves nothing, because the leader n3 needs 150 ms to have it confirmed. "
-        "Restart the servers with `--read-lease-ms 500` and an `--election-timeout-ms` that exceeds it by the "
+        "Restart the servers with `--read-lease-ms 500` and an `--election-timeout` that exceeds it by the "
         "permitted drift, or switch leases off"
     ]
 
