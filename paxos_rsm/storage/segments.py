@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from itertools import count
-from typing import TypeVar
+from typing import NoReturn, TypeVar
 
 from paxos_rsm.errors import InvariantViolation, LogDamaged, LogIOError, StorageError
 from paxos_rsm.paxos.ready import (
@@ -78,6 +78,8 @@ _REWRITE_BYTES = 1 << 20
 """Bytes that are written at a time when the log is written anew."""
 _QUICK_TRIES = 3
 """Tries to write lost files before the log waits. A program that deletes a directory may still be at work."""
+_WITH_BALLOT = WriteAccepted | WritePromise
+_WITH_ENTRY = WriteAccepted | WriteDecided
 
 T = TypeVar("T")
 
@@ -99,6 +101,7 @@ class SegmentLog:
         self._contents = tail.contents
         self._left_over = tail.left_over
         self._header = tail.header
+        self._open_path = self._path(tail.header.sequence)
         self._format = RecordFormat(tail.header.salt)
         self._next_number = tail.next_number
         self._previous_crc = tail.previous_crc
@@ -176,27 +179,27 @@ class SegmentLog:
         """
         self._check()
         rows = self._encode(writes)
-        with self._io("writing"):
+        try:  # not _io(): a context manager is too slow for the path of every write
             self._kept.add(writes)
             # A lone watermark is no vote, and follows most commands. It needs no check.
             is_watermark = len(writes) == 1 and type(writes[0]) is WriteDecidedThrough
-            if (
-                is_watermark
-                or self._files.exists(self._path(self._header.sequence))
-                or self._is_open_in_place()
-            ):
+            if is_watermark or self._files.exists(self._open_path) or self._is_open_in_place():
                 try:
                     self._append_group(writes, rows)
                     return
                 except FileNotFoundError:
                     self._lost.append(self._directory)
             self.on_lost()
+        except BaseException as error:
+            self._fail("writing", error)
 
     def sync(self) -> None:
         """Makes all appended writes durable. Raises LogIOError and DiskFull."""
         self._check()
-        with self._io("syncing"):
+        try:
             self._sync()
+        except BaseException as error:
+            self._fail("syncing", error)
 
     def close(self) -> None:
         """Appends a mark that proves the last group, syncs, and closes the file. After an error, it only closes."""
@@ -225,7 +228,7 @@ class SegmentLog:
         promised = self._promised
         rows: list[Row] = []
         for write in writes:
-            if isinstance(write, WriteAccepted | WritePromise):
+            if isinstance(write, _WITH_BALLOT):
                 if write.ballot < promised:
                     raise InvariantViolation(
                         f"the log got a write of ballot {write.ballot} after a promise of {promised} (rule 3)"
@@ -265,9 +268,9 @@ class SegmentLog:
             )
             self._next_number += 1
             end += size
-            if isinstance(write, WriteAccepted | WritePromise):
+            if isinstance(write, _WITH_BALLOT):
                 self._promised = write.ballot
-            if isinstance(write, WriteAccepted | WriteDecided):
+            if isinstance(write, _WITH_ENTRY):
                 content = self._contents[-1]
                 content.newest_slot = max(content.newest_slot, write.slot)
         if parts:
@@ -339,7 +342,7 @@ class SegmentLog:
             self._with_space(partial(_seal, full, header.sequence))
         self._contents[-1].end = self._end
         self._contents.append(SegmentContent(header.sequence, self._promised))
-        self._header = header
+        self._header, self._open_path = header, self._path(header.sequence)
         self._end = self._zeros_end = RECORDS_START
 
     def _make_segment(self, header: SegmentHeader) -> File:
@@ -420,9 +423,8 @@ class SegmentLog:
         self.obstacle = ""
 
     def _is_open_in_place(self) -> bool:
-        path = self._path(self._header.sequence)
-        if is_lost(self._open_file().is_at, path, self._header.capacity):
-            self._lost.append(path)
+        if is_lost(self._open_file().is_at, self._open_path, self._header.capacity):
+            self._lost.append(self._open_path)
         return not self._lost
 
     def _has_start(self) -> bool:
@@ -480,6 +482,7 @@ class SegmentLog:
             self._file = file
             _seal(replaced, sequence)
         self._header, self._start, self._contents, self._left_over = header, start, [content], old
+        self._open_path = path
         self._promised = self._kept.promised
         self._next_number, self._previous_crc, self._ends_in_mark = next_number, crc, False
         self._durable_through = self.durable_record = next_number - 1
@@ -496,7 +499,7 @@ class SegmentLog:
             crc = self._format.encode(parts, row, number, number - 1, crc)
             if not is_readable:
                 parts[-1] = b"\xff" * len(parts[-1])  # its checksum and its end
-            if isinstance(write, WriteAccepted | WriteDecided):
+            if isinstance(write, _WITH_ENTRY):
                 content.newest_slot = max(content.newest_slot, write.slot)
             number += 1
             content.end += record_bytes(len(row.payload))
@@ -522,15 +525,19 @@ class SegmentLog:
 
     @contextmanager
     def _io(self, doing: str) -> Iterator[None]:
-        what = f"{doing} the log in {self._directory}"
         try:
             yield
-        except OSError as error:
+        except BaseException as error:
+            self._fail(doing, error)
+
+    def _fail(self, doing: str, error: BaseException) -> NoReturn:
+        """Refuses all further writes, and raises the error. An OSError becomes a StorageError."""
+        what = f"{doing} the log in {self._directory}"
+        if isinstance(error, OSError):
             self._failure = storage_error(error, what)
             raise self._failure from error
-        except BaseException as error:
-            self._failure = LogIOError(f"{what} was cut short: {error!r}")
-            raise
+        self._failure = LogIOError(f"{what} was cut short: {error!r}")
+        raise error
 
 
 def _discard(files: FileSystem, path: str) -> None:
