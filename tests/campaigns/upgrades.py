@@ -131,8 +131,10 @@ async def upgrades(world, work_s):
         jobs = connection.object(good[-1], PLACES[upgrade.place])
         for client, work in enumerate(works):
             stored = await jobs.call(good[-1].numbers, client)
-            assert stored == sorted(set(stored)), stored
-            assert set(stored) >= set(work.acknowledged), (client, set(work.acknowledged) - set(stored))
+            assert len(stored) == len(set(stored)), stored
+            # A command that was in flight when its client was killed may run after those of the next session.
+            acknowledged = set(work.acknowledged)
+            assert [number for number in stored if number in acknowledged] == work.acknowledged, client
         async with asyncio.timeout(60):
             while await jobs.call(good[-1].missing_rings):
                 await world.sleep(1)
