@@ -315,7 +315,7 @@ class Tuning:
         "size of the log in bytes at which a snapshot is taken; at least the size of the last snapshot",
     )
     snapshot_rate_bytes_per_s: int = number(
-        32 * MIB,
+        128 * MIB,
         64 * KIB,
         64 * GIB,
         "maximum rate at which a snapshot is sent to another server, in bytes a second",

@@ -11,6 +11,7 @@ servers as if slot 1 were compacted.
 from collections.abc import Iterable
 
 from paxos_rsm.errors import InvariantViolation
+from paxos_rsm.paxos.chunk_requests import ChunkRequests, SlotRange
 from paxos_rsm.paxos.core import Core
 from paxos_rsm.paxos.messages import CatchUp, CatchUpReply
 from paxos_rsm.paxos.ready import WriteCompacted, WriteDecided, WriteDecidedThrough
@@ -25,9 +26,12 @@ class Decisions:
         core.log.marked_through = marked_through
         self._watermark_ballot = NO_BALLOT
         self._watermark: Slot = 0
-        self._asked_at: int | None = None
-        self._asked_from: NodeId | None = None
-        self._asked_first: Slot = 0
+        self._requests: ChunkRequests | None = None
+        """The catch-up in progress."""
+        self._progress_at = 0
+        """The tick at which it began, or its last chunk arrived."""
+        self._silent_peer: NodeId | None = None
+        """The peer that has not answered the last request."""
         self._backoff_ticks = 0
         """Extra wait for an answer over a distance. It lasts until the catch-up ends, because a chunk that was
         requested twice delays the next one, which would be requested even more often."""
@@ -83,32 +87,39 @@ class Decisions:
     def ask(self, candidates: Iterable[tuple[NodeId, Slot]]) -> None:
         """Asks one of ``candidates`` (node, its watermark) for missing entries, unless a request is in flight."""
         core = self._core
-        if self._asked_at is not None:
+        if self._requests is not None:
             extra_ticks = core.distances.farthest_ticks + self._backoff_ticks
-            if core.now - self._asked_at < core.settings.answer_ticks + extra_ticks:
+            if core.now - self._progress_at < core.settings.answer_ticks + extra_ticks:
                 return
-            self._back_off(core.settings.answer_ticks + extra_ticks)
-            self._asked_at = None
+            self._back_off(self._requests.peer, core.settings.answer_ticks + extra_ticks)
+            self._silent_peer, self._requests = self._requests.peer, None
         first = core.log.decided_through + 1
         able = [(node, through) for node, through in candidates if through >= first]
         if not able:
             return
-        # Prefers another node than the one that did not answer the last request.
-        node, through = next((c for c in able if c[0] != self._asked_from), able[0])
-        self._asked_at, self._asked_from, self._asked_first = core.now, node, first
-        core.out.send(node, CatchUp(first, through))
+        node, through = next((c for c in able if c[0] != self._silent_peer), able[0])
+        self._requests = ChunkRequests(
+            node, SlotRange(first, through), core.distances.ticks_to(node), core.settings.chunk_bytes_max
+        )
+        self._progress_at = core.now
+        self._request_more(self._requests)
 
-    def _back_off(self, waited_ticks: int) -> None:
+    def _request_more(self, requests: ChunkRequests) -> None:
+        core = self._core
+        for first, last in requests.next_requests(core.log.decided_through, core.now):
+            core.out.send(requests.peer, CatchUp(first, last))
+
+    def _back_off(self, peer: NodeId, waited_ticks: int) -> None:
         """Waits longer for the next answer, unless the peer that has not answered is near or not connected."""
         distances = self._core.distances
-        is_distant = self._asked_from is not None and distances.ticks_to(self._asked_from) > 0
+        is_distant = distances.ticks_to(peer) > 0
         ticks_max = distances.ticks_for(self._core.settings.chunk_bytes_max) if is_distant else 0
         self._backoff_ticks = min(2 * waited_ticks, ticks_max)
 
     def lost(self, node: NodeId) -> None:
         """Lets the next request be sent, because ``node`` will not answer."""
-        if node == self._asked_from:
-            self._asked_at, self._backoff_ticks = None, 0
+        if self._requests is not None and node == self._requests.peer:
+            self._silent_peer, self._requests, self._backoff_ticks = node, None, 0
 
     def answer(self, sender: NodeId, message: CatchUp, promised: Ballot) -> None:
         """Answers a request with a chunk of decided entries."""
@@ -135,12 +146,21 @@ class Decisions:
         for slot, entry in message.entries:
             self.learn(slot, entry)
         self.compacted(sender, message.compacted_through)
-        if sender != self._asked_from or (message.entries and message.entries[0][0] != self._asked_first):
+        core, requests = self._core, self._requests
+        if requests is None or sender != requests.peer:
             return
-        self._asked_at = self._asked_from = None
+        self._progress_at = core.now  # also after a duplicate, behind which the requested chunks have waited
+        if message.entries and not requests.arrived(message.entries, core.now):
+            return
+        # A near peer gets one request at a time.
+        if message.entries and core.distances.ticks_to(sender):
+            self._request_more(requests)
+            if not requests.is_complete:
+                return
+        self._silent_peer = self._requests = None
         if message.entries:
             self.ask([(sender, message.decided_through)])
-        if self._asked_at is None:
+        if self._requests is None:
             self._backoff_ticks = 0
 
     def compacted(self, sender: NodeId, through: Slot) -> None:
@@ -152,7 +172,7 @@ class Decisions:
         """Continues after a snapshot of ``slot``, which is now the state."""
         self._core.out.write(WriteCompacted(slot))
         self._core.log.marked_through = max(self._core.log.marked_through, slot)
-        self._asked_at = self._asked_from = None
+        self._silent_peer = self._requests = None
         self.advance()
 
     def check(self) -> None:

@@ -19,7 +19,7 @@ class ReplicaSettings:
     session_timeout_ms: int = 60_000
     snapshot_log_bytes: int = 64 << 20
     """Size of applied entries after which a snapshot is due, or the size of the last snapshot if that is larger."""
-    snapshot_rate_bytes_per_s: int = 32 << 20
+    snapshot_rate_bytes_per_s: int = 128 << 20
     """Maximum rate at which snapshots are sent to peers."""
     compare_ticks: int = 40
     """Ticks between two comparisons with the states of the other servers."""

@@ -1,7 +1,7 @@
 """Transfers snapshots between servers.
 
 A server that needs slots which its peers have compacted fetches a snapshot from one of them. It gets the file
-unchanged, in parts: it requests each part by its offset, as many ahead as the link needs (``fetch_window.py``). So an
+unchanged, in parts: it requests each part by its offset, as many ahead as the link needs (``FetchWindow``). So an
 interrupted fetch can continue, with the same peer or after a restart. The peer answers at a limited rate that leaves
 capacity for its clients. If it shows no sign of life, the fetch ends after the first wait without progress, so that
 another peer can be asked.
@@ -19,9 +19,9 @@ from dataclasses import field
 from typing import TypeAlias
 
 from paxos_rsm.paxos.core import Ticks
+from paxos_rsm.paxos.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX, FetchWindow
 from paxos_rsm.paxos.messages import Envelope, FetchSnapshot, SnapshotChunk
 from paxos_rsm.paxos.types import NodeId, Slot
-from paxos_rsm.replica.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX, FetchWindow
 from paxos_rsm.structs import frozen, mutable
 
 PART_BYTES = 256 << 10

@@ -10,6 +10,7 @@ from paxos_rsm.sim.world import FAULTS
 
 MODULES = (
     "paxos_rsm.paxos.acceptor",
+    "paxos_rsm.paxos.chunk_requests",
     "paxos_rsm.paxos.core",
     "paxos_rsm.paxos.election",
     "paxos_rsm.paxos.decisions",
@@ -17,6 +18,7 @@ MODULES = (
     "paxos_rsm.paxos.read_leases",
     "paxos_rsm.paxos.log",
     "paxos_rsm.paxos.membership",
+    "paxos_rsm.paxos.fetch_window",
     "paxos_rsm.paxos.node",
     "paxos_rsm.paxos.proposer",
     "paxos_rsm.paxos.quorum",
@@ -33,7 +35,6 @@ MODULES = (
     "paxos_rsm.replica.replica",
     "paxos_rsm.replica.snapshot_keeper",
     "paxos_rsm.replica.timers",
-    "paxos_rsm.replica.fetch_window",
     "paxos_rsm.replica.transfer",
     "paxos_rsm.replica.turns",
     "paxos_rsm.storage.base",

@@ -105,7 +105,7 @@ LEARNING = (
     Mutant(
         name="catch-up-asked-once",
         at="paxos.decisions:Decisions.ask",
-        old="core.now - self._asked_at < core.settings.answer_ticks",
+        old="core.now - self._progress_at < core.settings.answer_ticks",
         new="True",
         rule="all converge once the faults are over",
         why="a server whose CatchUp, or the answer to it, was lost never asks again",

@@ -236,3 +236,18 @@ def test_a_candidate_waits_for_a_promise_that_carries_a_large_entry_over_a_slow_
     cluster.tick()
     cluster.kill(1)
     cluster.until_led(2 * 200 + 4 * T)
+
+
+def test_a_distant_member_gets_many_chunks_in_a_round_trip_and_none_twice():
+    cluster = NarrowLinks(9, 0)
+    cluster.leave_behind(60)
+    cluster.catch_up(T + 12 * 9)
+    assert cluster.chunks == 60
+
+
+def test_a_slow_link_has_only_two_chunks_ahead_of_a_new_proposal():
+    cluster = NarrowLinks(9, 12)
+    cluster.leave_behind(20)
+    while cluster.nodes[3].decided_through < cluster.nodes[1].decided_through:
+        cluster.tick()
+        assert cluster.free_at - cluster.now <= 2 * 12 + 9

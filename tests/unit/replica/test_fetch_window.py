@@ -5,8 +5,8 @@ from collections import deque
 import pytest
 
 from paxos_rsm.paxos.core import Ticks
+from paxos_rsm.paxos.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX
 from paxos_rsm.replica import transfer
-from paxos_rsm.replica.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX
 from paxos_rsm.replica.transfer import PART_BYTES, QUESTIONS_MAX, ReadPart, Transfer, WritePart
 from paxos_rsm.transport.options import TransportOptions, wire_limits
 from tests.unit.replica.harness import pass_ticks

@@ -6,8 +6,8 @@ from functools import cache
 import pytest
 
 from paxos_rsm.paxos.core import Ticks
+from paxos_rsm.paxos.fetch_window import WINDOW_PARTS
 from paxos_rsm.paxos.messages import Envelope, FetchSnapshot, SnapshotChunk
-from paxos_rsm.replica.fetch_window import WINDOW_PARTS
 from paxos_rsm.replica.transfer import (
     PART_BYTES,
     QUESTIONS_MAX,

@@ -1,4 +1,4 @@
-"""Decides how many parts of a snapshot are requested ahead.
+"""Decides how many parts of a snapshot, or chunks of the log, are requested ahead.
 
 A link is full when the parts in flight are those that it carries in one round trip. More parts only wait in queues. The
 window is that number and half as many again, so it grows in each round trip until the link, the sender's rate or the
@@ -13,9 +13,9 @@ from paxos_rsm.paxos.types import NodeId
 from paxos_rsm.structs import frozen, mutable
 
 WINDOW_PARTS = 4
-"""Parts in the smallest window, which is that of a short or slow link."""
+"""Parts of a snapshot in the smallest window, which is that of a short or slow link."""
 WINDOW_PARTS_MAX = 96
-"""Parts in the largest window: 32 MiB/s over 750 ms. They must fit into ``TransportOptions.background_bytes_max``."""
+"""Parts of a snapshot in the largest window. They must fit into ``TransportOptions.background_bytes_max``."""
 
 
 @frozen
@@ -32,7 +32,8 @@ class FetchWindow:
     peer: NodeId
     round_trip_ticks: int | None = None
     """The shortest time from a request to its part. None until a part has arrived."""
-    _parts_max: int = WINDOW_PARTS_MAX
+    parts_min: int = WINDOW_PARTS
+    parts_max: int = WINDOW_PARTS_MAX
     _requested_at: dict[int, int] = field(default_factory=dict)
     """The time of the first request for each missing part, by offset. A part may answer any of the requests for it."""
     _arrivals: deque[_Arrival] = field(default_factory=deque)
@@ -44,7 +45,7 @@ class FetchWindow:
         """Maximum number of parts that are requested and not written yet."""
         # The recent maximum, because a short pause between two parts says nothing about the link.
         carried = max((each.carried_parts for each in self._arrivals), default=0)
-        return max(WINDOW_PARTS, min(carried * 3 // 2 + 1, self._parts_max))
+        return max(self.parts_min, min(carried * 3 // 2 + 1, self.parts_max))
 
     def requested(self, offset: int, now: int) -> None:
         """Records a request."""
@@ -72,6 +73,6 @@ class FetchWindow:
         A gap shows that the peer's queues have overflowed. Those of earlier releases are short, so the window then
         stays at half the size that it had.
         """
-        if self._has_gap and self.parts > WINDOW_PARTS:  # not simulated: rare
-            self._parts_max = self.parts // 2
+        if self._has_gap and self.parts > self.parts_min:  # not simulated: rare
+            self.parts_max = self.parts // 2
         self._arrivals.clear()
