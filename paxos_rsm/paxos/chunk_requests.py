@@ -12,8 +12,8 @@ from paxos_rsm.paxos.fetch_window import FetchWindow
 from paxos_rsm.paxos.log import entry_bytes
 from paxos_rsm.paxos.types import Entry, NodeId, Slot
 
-CHUNKS_MAX = 16
-"""Maximum chunks in flight. They must fit into ``TransportOptions.queue_bytes_max``, beside the leader's proposals."""
+CHUNKS_MAX = 12
+"""Maximum data in flight, in chunks. It must fit into the smallest ``TransportOptions.queue_bytes_max``."""
 
 
 class SlotRange(NamedTuple):
@@ -21,6 +21,12 @@ class SlotRange(NamedTuple):
 
     first: Slot
     last: Slot
+
+
+class _InFlight(NamedTuple):
+    number: int
+    """Requests are numbered in the order in which they are sent."""
+    slots: SlotRange
 
 
 class ChunkRequests:
@@ -32,37 +38,48 @@ class ChunkRequests:
         self._chunk_slots = missed.last - missed.first + 1
         self._unrequested = [missed]
         """A heap."""
-        self._in_flight: dict[Slot, SlotRange] = {}
+        self._in_flight: dict[Slot, _InFlight] = {}
         """By first slot."""
-        self._window = FetchWindow(peer, round_trip_ticks, parts_min=1, parts_max=CHUNKS_MAX)
+        self._sent = 0
+        """Number of requests so far."""
+        self._round_trip_ticks = round_trip_ticks
+        """Not measured here, because a chunk may answer a request of an earlier catch-up."""
+        self._window = FetchWindow(peer, parts_min=1)
 
     @property
     def is_complete(self) -> bool:
         """Whether all slots have arrived."""
         return not (self._in_flight or self._unrequested)
 
-    def next_requests(self, decided_through: Slot, now: int) -> Iterator[SlotRange]:
+    def next_requests(self, decided_through: Slot) -> Iterator[SlotRange]:
         """Yields the ranges to request now, lowest first. Omits the slots up to ``decided_through``."""
         while self._unrequested and len(self._in_flight) < self._window.parts:
             first, last = heapq.heappop(self._unrequested)
             if first <= decided_through:
                 self._put_back(SlotRange(decided_through + 1, last))
                 continue
-            request = self._in_flight[first] = SlotRange(first, min(last, first + self._chunk_slots - 1))
+            request = SlotRange(first, min(last, first + self._chunk_slots - 1))
+            self._sent += 1
+            self._in_flight[first] = _InFlight(self._sent, request)
             self._put_back(SlotRange(request.last + 1, last))
-            self._window.requested(first, now)
             yield request
 
     def arrived(self, entries: Sequence[tuple[Slot, Entry]], now: int) -> bool:
         """Records a chunk, which is not empty. Returns False if it answers no request in flight."""
         (first, _), (last, _) = entries[0], entries[-1]
-        request = self._in_flight.pop(first, None)
-        if request is None:
+        answered = self._in_flight.pop(first, None)
+        if answered is None:
             return False
-        self._window.arrived(first, now)
-        self._put_back(SlotRange(last + 1, request.last))
+        self._put_back(SlotRange(last + 1, answered.slots.last))
+        # A request that a whole window has overtaken is lost. A duplicate answer overtakes fewer.
+        for lost in [each for each in self._in_flight.values() if each.number < answered.number - CHUNKS_MAX]:
+            del self._in_flight[lost.slots.first]
+            self._put_back(lost.slots)
         size = sum([entry_bytes(entry) for _, entry in entries])
         self._chunk_slots = max(1, len(entries) * self._chunk_bytes // size)
+        # One entry may be larger than a chunk.
+        self._window.parts_max = CHUNKS_MAX * self._chunk_bytes // max(size, self._chunk_bytes)
+        self._window.count_arrival(now, self._round_trip_ticks)
         return True
 
     def _put_back(self, slots: SlotRange) -> None:

@@ -106,7 +106,7 @@ class Decisions:
 
     def _request_more(self, requests: ChunkRequests) -> None:
         core = self._core
-        for first, last in requests.next_requests(core.log.decided_through, core.now):
+        for first, last in requests.next_requests(core.log.decided_through):
             core.out.send(requests.peer, CatchUp(first, last))
 
     def _back_off(self, peer: NodeId, waited_ticks: int) -> None:

@@ -59,7 +59,11 @@ class FetchWindow:
         waited = now - self._requested_at.pop(offset)
         if self.round_trip_ticks is None or waited < self.round_trip_ticks:
             self.round_trip_ticks = waited
-        while self._arrivals and self._arrivals[0].at <= now - self.round_trip_ticks:
+        self.count_arrival(now, self.round_trip_ticks)
+
+    def count_arrival(self, now: int, round_trip_ticks: int) -> None:
+        """Records an arrival on a link whose round trip is known."""
+        while self._arrivals and self._arrivals[0].at <= now - round_trip_ticks:
             self._arrivals.popleft()
         self._arrivals.append(_Arrival(now, len(self._arrivals) + 1))
 

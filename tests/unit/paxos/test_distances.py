@@ -251,3 +251,11 @@ def test_a_slow_link_has_only_two_chunks_ahead_of_a_new_proposal():
     while cluster.nodes[3].decided_through < cluster.nodes[1].decided_through:
         cluster.tick()
         assert cluster.free_at - cluster.now <= 2 * 12 + 9
+
+
+def test_a_catch_up_is_quick_again_after_a_stall_that_was_longer_than_its_time_out():
+    cluster = NarrowLinks(9, 0)
+    cluster.leave_behind(100)
+    cluster.run(T)
+    cluster.free_at = cluster.now + 2 * T
+    cluster.catch_up(2 * T + 16 * 9)
