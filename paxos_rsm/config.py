@@ -2,7 +2,7 @@
 
     defaults  <  etcd's variables (ETCD_*)  <  file (--config-file)  <  environment (PAXOS_RSM_*)  <  flags
 
-``paxos_rsm.settings`` defines the settings. Programs import them from here.
+``paxos_rsm.settings.definitions`` defines the settings. Programs import them from here.
 """
 
 import logging
@@ -12,26 +12,22 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxos_rsm.errors import ConfigError, PaxosRsmError
-from paxos_rsm.etcd_flags import EtcdFlag, Refusal
-from paxos_rsm.setting_sources import ETCD_FILE_VARIABLE, Given, Sources, read_sources
-from paxos_rsm.setting_values import checked
-from paxos_rsm.settings import (
+from paxos_rsm.ground.text_files import unquoted
+from paxos_rsm.ground.units import SWITCHES
+from paxos_rsm.settings.checks import Port, auth_token_options, parse_initial_cluster, ports_of, url_address
+from paxos_rsm.settings.definitions import (
     ENVIRONMENT_PREFIX,
     FRAME_OVERHEAD_BYTES,
     IDENTITY,
     OPTIONS,
     Option,
-    Port,
     ServerConfig,
     Tuning,
-    auth_token_options,
     member_id_of,
-    parse_initial_cluster,
-    ports_of,
-    url_address,
 )
-from paxos_rsm.text_files import unquoted
-from paxos_rsm.units import SWITCHES
+from paxos_rsm.settings.etcd_flags import EtcdFlag, Refusal
+from paxos_rsm.settings.sources import ETCD_FILE_VARIABLE, Given, Sources, read_sources
+from paxos_rsm.settings.values import checked
 
 if TYPE_CHECKING:
     from paxos_rsm.storage.identity import Identity

@@ -15,7 +15,7 @@ PACKAGE = "paxos_rsm"
 WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/grpcio.py": "tests/integration/test_stubs_example.py uses it",
     "paxos_rsm/_pyinstaller/hook-paxos_rsm.py": "only PyInstaller can run it",
-    "paxos_rsm/_pyinstaller/rthooks/run_paxos_rsm.py": "tests/unit/test_interpreter.py runs it",
+    "paxos_rsm/_pyinstaller/rthooks/run_paxos_rsm.py": "tests/unit/ground/test_interpreter.py runs it",
     "paxos_rsm/_version.py": "one constant",
     "paxos_rsm/paxos/messages.py": "dataclasses only; their codec has tests/unit/codec/test_messages.py",
     "paxos_rsm/paxos/ready.py": "dataclasses only",
@@ -28,6 +28,7 @@ WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/replica/blueprint.py": "tests/unit/replica/loops.py builds all servers with it",
     "paxos_rsm/replica/replica_settings.py": "a dataclass",
     "paxos_rsm/replica/surroundings.py": "protocols, and the clocks of the system",
+    "paxos_rsm/settings/checks.py": "tests/unit/settings/test_definitions.py and test_config.py try each setting",
     "paxos_rsm/sim/kv_reference.py": "tests/model compares it with the store",
     "paxos_rsm/testing/world/scene.py": "the base of World, which all tests beside it use",
     "paxos_rsm/wire/http2_frames.py": "a format; all tests of HTTP/2 use it",

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from paxos_rsm.config import OPTIONS, Option
-from paxos_rsm.etcd_flags import summary
+from paxos_rsm.settings.etcd_flags import summary
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "CONFIGURATION.md"
 BEGIN, END = "<!-- made by tools/configuration.py -->", "<!-- end -->"

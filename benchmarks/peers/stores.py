@@ -13,7 +13,7 @@ import grpc
 
 from benchmarks.peers.table import Samples
 from paxos_rsm._proto import maintenance_pb2
-from paxos_rsm.certificates import AUTHORITY
+from paxos_rsm.ground.certificates import AUTHORITY
 from paxos_rsm.local.cluster import LocalCluster
 from tests.etcd.real_etcd import RealEtcd, etcd_path
 

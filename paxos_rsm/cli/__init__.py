@@ -21,7 +21,7 @@ def main() -> None:
         sys.exit()
     # Objects created by imports stay alive, so garbage collections during the imports would free nothing.
     gc.set_threshold(IMPORTED_OBJECTS_MAX)
-    from paxos_rsm.process import (
+    from paxos_rsm.ground.process import (
         open_standard_streams,  # only now, because the quick answer keeps no file open
     )
 
@@ -31,7 +31,7 @@ def main() -> None:
         import click  # noqa: F401
         import rich  # noqa: F401
     except ImportError as error:
-        from paxos_rsm.missing_packages import remedy
+        from paxos_rsm.ground.missing_packages import remedy
 
         missing = error.name or "a module"
         print(

@@ -12,7 +12,7 @@ from paxos_rsm.cli.options import Parsed, Settings, command_group, option, subco
 from paxos_rsm.cli.output import print_lines
 from paxos_rsm.cli.stdin import text_lines
 from paxos_rsm.errors import ClientError, InvalidArgument
-from paxos_rsm.key_ranges import ALL_FROM, prefix_end
+from paxos_rsm.ground.key_ranges import ALL_FROM, prefix_end
 
 if TYPE_CHECKING:
     from paxos_rsm._proto import access_pb2

@@ -11,13 +11,13 @@ from typing import Any, NoReturn
 
 import click
 
-from paxos_rsm import system
 from paxos_rsm.cli.failures import EXIT_INTERRUPTED, Failure, describe, exit_code_of
 from paxos_rsm.cli.options import ENVIRONMENT_PREFIX, HelpfulGroup, SectionCommand, global_options
 from paxos_rsm.cli.quick import version_line
 from paxos_rsm.cli.variables import without_effect
 from paxos_rsm.errors import PaxosRsmError
-from paxos_rsm.text_files import unquoted
+from paxos_rsm.ground import system
+from paxos_rsm.ground.text_files import unquoted
 
 COMMANDS = {
     "Keys and values": {
@@ -121,7 +121,7 @@ class Root(HelpfulGroup):
             click.echo("Error: interrupted", err=True)
             return EXIT_INTERRUPTED
         except Exception as error:
-            from paxos_rsm.units import SWITCHES  # imports fractions, which few commands need
+            from paxos_rsm.ground.units import SWITCHES  # imports fractions, which few commands need
 
             variable = unquoted(os.environ.get(f"{ENVIRONMENT_PREFIX}_DEBUG", "")).lower()
             _report(error, debug="--debug" in args or bool(SWITCHES.get(variable, variable)))

@@ -24,7 +24,7 @@ from paxos_rsm.cli.service import as_owner
 from paxos_rsm.cli.snapshot import restore_to, save_backup
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import PaxosRsmError
-from paxos_rsm.units import human_bytes
+from paxos_rsm.ground.units import human_bytes
 
 NAME = re.compile(r"paxos-(\d{8}T\d{6}Z)-r\d+\.db")
 TIME = "%Y%m%dT%H%M%SZ"

@@ -24,7 +24,7 @@ from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, BadConnection, Failure
 from paxos_rsm.cli.load import Job
 from paxos_rsm.cli.options import DURATION, Settings, WholeRange, option, subcommand
 from paxos_rsm.cli.output import print_table
-from paxos_rsm.interpreter import module_command
+from paxos_rsm.ground.interpreter import module_command
 
 LINE_BYTES_MAX = 64 * 1024 * 1024
 """Maximum length of a line from a load process. The last one has all its latencies."""

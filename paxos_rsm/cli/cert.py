@@ -4,9 +4,9 @@ from pathlib import Path
 
 import click
 
-from paxos_rsm.certificates import AUTHORITY, check_names, issue, make_authority
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import UserPath, WholeRange, option, subcommand
+from paxos_rsm.ground.certificates import AUTHORITY, check_names, issue, make_authority
 
 
 @subcommand("cert", connects=False)

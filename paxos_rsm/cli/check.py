@@ -19,7 +19,7 @@ from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.perf import perf
 from paxos_rsm.cli.stdin import text_lines
 from paxos_rsm.errors import HistoryError
-from paxos_rsm.special_files import STDIN, is_stream
+from paxos_rsm.ground.special_files import STDIN, is_stream
 
 if TYPE_CHECKING:
     from paxos_rsm.checker import Model, Operation, Result

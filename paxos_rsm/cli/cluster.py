@@ -22,9 +22,9 @@ from paxos_rsm.cli.options import UserPath, WholeRange, option, subcommand
 from paxos_rsm.cli.output import print_table
 from paxos_rsm.cli.server import server_options
 from paxos_rsm.config import OPTIONS
+from paxos_rsm.ground.process import on_sigterm
 from paxos_rsm.local.cluster import LocalCluster, LocalServer
 from paxos_rsm.local.errors import LocalClusterError
-from paxos_rsm.process import on_sigterm
 from paxos_rsm.server.machine_code import accept_new_code
 from paxos_rsm.server.outputs import spooled_streams
 from paxos_rsm.storage.files import RealFiles

@@ -14,10 +14,10 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, TypeVar, cast
 
-from paxos_rsm.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
 from paxos_rsm.cli.options import Settings
 from paxos_rsm.errors import ClientError, DeadlineExceeded, Unavailable, UnknownOutcome
+from paxos_rsm.ground.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.wire.unix_sockets import short_path
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from paxos_rsm.cli.files import InputPath, OutputPath
 from paxos_rsm.cli.options import Settings, UserPath, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.service_endpoints import has_endpoints, use_service
-from paxos_rsm.printable import printable
+from paxos_rsm.ground.printable import printable
 
 if TYPE_CHECKING:
     from paxos_rsm._proto import admin_pb2 as pb

@@ -1,4 +1,4 @@
-"""Files that commands read and write. Each may be a stream (`paxos_rsm.special_files`), and ``-`` is the standard one.
+"""Files that commands read and write. Each may be a stream (``special_files.py``), and ``-`` is the standard one.
 
 An ordinary file is written as ``FILE.PID.part``, synced, and only then renamed. So an existing FILE is always complete.
 A symbolic link stays, and its target is replaced. A stream is written in place, and messages avoid it.
@@ -17,7 +17,7 @@ import click
 
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import UserPath
-from paxos_rsm.special_files import (
+from paxos_rsm.ground.special_files import (
     STDIN,
     STDOUT,
     descriptor_of,

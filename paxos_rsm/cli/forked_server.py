@@ -12,7 +12,7 @@ import paxos_rsm.cli.app
 import paxos_rsm.cli.server
 import paxos_rsm.server.app  # noqa: F401
 from paxos_rsm.cli import main
-from paxos_rsm.structs import compile_constructors
+from paxos_rsm.ground.structs import compile_constructors
 
 REQUEST_BYTES_MAX = 1 << 16
 

@@ -24,7 +24,7 @@ from paxos_rsm.cli.options import (
 )
 from paxos_rsm.cli.output import Style, text_of
 from paxos_rsm.errors import PaxosRsmError
-from paxos_rsm.key_ranges import ALL_FROM, prefix_end
+from paxos_rsm.ground.key_ranges import ALL_FROM, prefix_end
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem

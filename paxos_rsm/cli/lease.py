@@ -16,7 +16,7 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.kv_requests import ask_store, execute, work
 from paxos_rsm.cli.options import LEASE_ID, Settings, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import Style
-from paxos_rsm.lease_ids import with_lease_id
+from paxos_rsm.ground.lease_ids import with_lease_id
 
 NOT_FOUND = "etcdserver: requested lease not found"
 BEATS = 3

@@ -9,12 +9,12 @@ import tempfile
 import time
 from pathlib import Path
 
-from paxos_rsm import system
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.certificates import end_of
 from paxos_rsm.cli.failures import BadInput, describe
 from paxos_rsm.cli.service import as_owner
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, LogIOError
+from paxos_rsm.ground import system
+from paxos_rsm.ground.certificates import end_of
 from paxos_rsm.server.problems import DISK_FREE_BYTES, REMEDIES, problems_of
 from paxos_rsm.storage.dry_files import DryFiles
 from paxos_rsm.storage.owners import check_owners, chown_command, foreign_files

@@ -16,7 +16,7 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import Parsed, Settings, command_group, option, subcommand
 from paxos_rsm.cli.service_endpoints import use_service
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
-from paxos_rsm.text_files import unquoted
+from paxos_rsm.ground.text_files import unquoted
 
 if TYPE_CHECKING:
     from paxos_rsm._proto import cluster_pb2
@@ -96,7 +96,7 @@ def add(settings: Settings, name: str, peer_urls: str, learner: bool) -> None:
     as it has caught up, or with --learner when you run `member promote`.
     """
     from paxos_rsm.client.members import add_member, list_members
-    from paxos_rsm.settings import check_name
+    from paxos_rsm.settings.checks import check_name
 
     check_name(name)
 

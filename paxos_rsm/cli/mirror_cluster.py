@@ -9,7 +9,7 @@ from paxos_rsm.cli.options import Settings
 from paxos_rsm.client.endpoints import credentials_of, may_repeat, open_channel
 from paxos_rsm.client.failures import MAY_SUCCEED_LATER
 from paxos_rsm.codec.services import message_types
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.wire.channel import Call
 from paxos_rsm.wire.codes import RpcError
 

@@ -18,7 +18,7 @@ from paxos_rsm._proto.watch_pb2 import Event
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror_cluster import TOO_MANY_OPERATIONS, MirroredCluster, is_over_a_limit
 from paxos_rsm.cli.mirror_leases import MirroredLeases
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.validation import TXN_DEPTH_MAX
 from paxos_rsm.wire.codes import RpcError
 

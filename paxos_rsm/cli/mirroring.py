@@ -26,7 +26,7 @@ from paxos_rsm.cli.mirror_leases import MirroredLeases
 from paxos_rsm.cli.mirror_writer import IN_FLIGHT_MAX, RevisionWriter
 from paxos_rsm.cli.options import Settings
 from paxos_rsm.client.failures import COMPACTED
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 PAGE_BYTES = 4 << 20

@@ -21,7 +21,7 @@ from paxos_rsm.cli.service import as_owner, repair_config, warn
 from paxos_rsm.cli.variables import misspelled_for_etcd
 from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
 from paxos_rsm.errors import ConfigError, DirectoryLocked
-from paxos_rsm.settings import IDENTITY
+from paxos_rsm.settings.definitions import IDENTITY
 
 TUNING_SECTION = "Tuning (the same on every member)"
 TLS_SECTION = "TLS"

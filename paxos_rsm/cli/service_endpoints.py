@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from paxos_rsm import system
-from paxos_rsm.addresses import is_secure, socket_path
 from paxos_rsm.cli.options import DEFAULT_ENDPOINT, DEFAULT_PORT, Settings, parse_endpoints
+from paxos_rsm.ground import system
+from paxos_rsm.ground.addresses import is_secure, socket_path
 
 if TYPE_CHECKING:
-    from paxos_rsm.settings import ServerConfig
+    from paxos_rsm.settings.definitions import ServerConfig
 
 
 def has_endpoints() -> bool:
@@ -33,7 +33,7 @@ def use_service(settings: Settings) -> None:
     if not os.access(system.SERVICE_SETTINGS, os.R_OK):
         return
     from paxos_rsm.config import load_config  # other machines do not need it
-    from paxos_rsm.setting_sources import CONFIG_FILE_VARIABLE
+    from paxos_rsm.settings.sources import CONFIG_FILE_VARIABLE
 
     service = load_config({}, {CONFIG_FILE_VARIABLE: system.SERVICE_SETTINGS})
     own = service.client_urls[0]

@@ -15,11 +15,11 @@ from pathlib import Path
 
 import click
 
-from paxos_rsm.certificates import AUTHORITY, check_names
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import UserPath, WholeRange, option, subcommand
 from paxos_rsm.cli.setup_folders import ADMIN_SETTINGS, CERTIFICATES, CLIENTS, Plan, is_address, write_folders
-from paxos_rsm.text_files import listed, open_text
+from paxos_rsm.ground.certificates import AUTHORITY, check_names
+from paxos_rsm.ground.text_files import listed, open_text
 
 PLAN = "setup.json"
 NAME = re.compile(r"[a-z0-9]([a-z0-9_.-]{0,61}[a-z0-9])?", re.IGNORECASE | re.ASCII)

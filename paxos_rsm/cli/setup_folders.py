@@ -13,7 +13,7 @@ from importlib import resources
 from ipaddress import ip_address
 from pathlib import Path
 
-from paxos_rsm.certificates import AUTHORITY, issue, make_authority
+from paxos_rsm.ground.certificates import AUTHORITY, issue, make_authority
 
 CERTIFICATES = "certs"
 """Folder with the authority and all certificates."""

@@ -31,7 +31,7 @@ from paxos_rsm.cli.server import server_options
 from paxos_rsm.cli.service import as_owner, repair_config
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ClientError, Unavailable
-from paxos_rsm.units import human_bytes
+from paxos_rsm.ground.units import human_bytes
 
 if TYPE_CHECKING:
     from paxos_rsm.machines.kv.store_snapshot import Restored

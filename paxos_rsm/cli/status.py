@@ -22,7 +22,7 @@ from paxos_rsm.cli.options import Settings, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.service_endpoints import use_service
 from paxos_rsm.errors import ClientError
-from paxos_rsm.units import human_bytes
+from paxos_rsm.ground.units import human_bytes
 
 if TYPE_CHECKING:
     from paxos_rsm.client import MemberStatus

@@ -24,14 +24,14 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
-from paxos_rsm.addresses import socket_path
 from paxos_rsm.cli.connect import open_streams
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import describe
 from paxos_rsm.cli.files import OutputFile
 from paxos_rsm.client.endpoints import Endpoint, address_of, endpoints_of_members
 from paxos_rsm.errors import ClientError
-from paxos_rsm.special_files import is_stream, open_input
+from paxos_rsm.ground.addresses import socket_path
+from paxos_rsm.ground.special_files import is_stream, open_input
 
 PACKAGES = (
     "grpcio",

@@ -15,7 +15,7 @@ from rich.console import Console, Group, RenderableType
 from rich.text import Text
 
 from paxos_rsm.cli.output import fitting_table, text_of
-from paxos_rsm.units import human_bytes
+from paxos_rsm.ground.units import human_bytes
 
 if TYPE_CHECKING:
     from paxos_rsm.client.overview import (

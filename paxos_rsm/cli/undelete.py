@@ -14,7 +14,7 @@ from paxos_rsm.cli.options import Settings, WholeRange, option, subcommand
 from paxos_rsm.cli.output import escaped, print_json, text_of
 from paxos_rsm.cli.undeletion import Deletion, OldKey, Outcome, Undeletion
 from paxos_rsm.errors import ClientError, Compacted
-from paxos_rsm.structs import frozen
+from paxos_rsm.ground.structs import frozen
 
 if TYPE_CHECKING:
     from paxos_rsm.client import AsyncClient

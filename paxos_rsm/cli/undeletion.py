@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from paxos_rsm.cli.kv_requests import execute
 from paxos_rsm.errors import ClientError, Compacted, InvalidArgument
-from paxos_rsm.structs import frozen, mutable
+from paxos_rsm.ground.structs import frozen, mutable
 
 if TYPE_CHECKING:
     from paxos_rsm._proto import kv_pb2

@@ -12,7 +12,7 @@ import click
 
 from paxos_rsm.cli.go_strings import quote
 from paxos_rsm.cli.options import SectionCommand
-from paxos_rsm.process import on_sigterm
+from paxos_rsm.ground.process import on_sigterm
 
 GRACE_S = 5.0
 """Seconds between SIGTERM and SIGKILL."""

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 
 import click
 
-from paxos_rsm.spelling import nearest
+from paxos_rsm.ground.spelling import nearest
 
 PREFIX = "PAXOS_RSM_"
 LIKENESS = 0.85
@@ -21,8 +21,8 @@ def without_effect(root: click.Group, given: Iterable[str], *, name_all: bool) -
     known = {str(each.envvar).removeprefix(PREFIX) for each in root.params}
     if names <= known:
         return
-    from paxos_rsm.setting_sources import CONFIG_FILE_VARIABLE  # most commands do not need them
-    from paxos_rsm.settings import OPTIONS
+    from paxos_rsm.settings.definitions import OPTIONS
+    from paxos_rsm.settings.sources import CONFIG_FILE_VARIABLE  # most commands do not need them
 
     known |= {name.removeprefix(PREFIX) for name in (CONFIG_FILE_VARIABLE, *(each.env for each in OPTIONS))}
     context = click.Context(root)
@@ -41,8 +41,8 @@ def without_effect(root: click.Group, given: Iterable[str], *, name_all: bool) -
 
 def misspelled_for_etcd(given: Iterable[str]) -> Iterator[str]:
     """Yields a sentence for each variable that resembles one of etcd's server. Clients of etcd have many others."""
-    from paxos_rsm.etcd_flags import VARIABLE_PREFIX  # only servers need them
-    from paxos_rsm.setting_sources import ETCD_VARIABLES
+    from paxos_rsm.settings.etcd_flags import VARIABLE_PREFIX  # only servers need them
+    from paxos_rsm.settings.sources import ETCD_VARIABLES
 
     known = {name.removeprefix(VARIABLE_PREFIX) for name in ETCD_VARIABLES}
     names = {name.removeprefix(VARIABLE_PREFIX) for name in given if name.startswith(VARIABLE_PREFIX)}

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from paxos_rsm.client.txn import Compare, Op, TxnBuilder, TxnResult
     from paxos_rsm.client.types import DeleteResult, GetResult, KeyValue, PutResult, RangeResult
     from paxos_rsm.client.watch import AsyncWatch
-    from paxos_rsm.tls import Tls
+    from paxos_rsm.ground.tls import Tls
 
 __all__ = [
     "AsyncClient",
@@ -86,7 +86,7 @@ def __getattr__(name: str) -> Any:
     try:
         value = globals()[name] = getattr(import_module(f".{home}", __name__), name)
     except ModuleNotFoundError as error:
-        from paxos_rsm.missing_packages import explained
+        from paxos_rsm.ground.missing_packages import explained
 
         raise explained(error) from None
     return value

@@ -64,8 +64,8 @@ if TYPE_CHECKING:  # methods import these when they need them
     from paxos_rsm.client.scan import AsyncScan
     from paxos_rsm.client.txn import Compare, Op, TxnBuilder, TxnResult
     from paxos_rsm.client.watch import AsyncWatch, Leave
+    from paxos_rsm.ground.tls import Tls
     from paxos_rsm.objects.remote import AsyncObject
-    from paxos_rsm.tls import Tls
 
 T = TypeVar("T")
 
@@ -466,7 +466,7 @@ class AsyncClient:
         Raises InvalidArgument if the number ``id`` is taken, and OutOfRange if the time is too long.
         """
         from paxos_rsm.client.leases import GrantResult
-        from paxos_rsm.lease_ids import with_lease_id
+        from paxos_rsm.ground.lease_ids import with_lease_id
 
         done = await with_lease_id(
             lease_id(id),

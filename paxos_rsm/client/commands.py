@@ -22,7 +22,7 @@ from paxos_rsm.client.types import (
     StrOrBytes,
 )
 from paxos_rsm.errors import ClientError, InvalidArgument
-from paxos_rsm.key_ranges import ALL_FROM, prefix_end
+from paxos_rsm.ground.key_ranges import ALL_FROM, prefix_end
 
 SortBy: TypeAlias = Literal["key", "version", "create_revision", "mod_revision", "value"]
 

@@ -18,11 +18,11 @@ from paxos_rsm.client.stream import ServerStream
 from paxos_rsm.errors import ClientError, Unavailable
 
 if TYPE_CHECKING:
-    from paxos_rsm.clean_up import CleanUp
     from paxos_rsm.client.calls import Calls
     from paxos_rsm.client.keep_alive_stream import KeepAliveStream
     from paxos_rsm.client.members import Member
     from paxos_rsm.client.watch_stream import WatchStream
+    from paxos_rsm.ground.clean_up import CleanUp
 
 CLOSE_S = 1.0
 """Seconds that ``close`` waits for commands that clean up."""
@@ -61,7 +61,7 @@ class Core:
 
     @cached_property
     def clean_up(self) -> "CleanUp":
-        from paxos_rsm.clean_up import CleanUp
+        from paxos_rsm.ground.clean_up import CleanUp
 
         return CleanUp()
 

@@ -9,7 +9,7 @@ from paxos_rsm.client.locks import Contender
 from paxos_rsm.client.txn import Compare, Op
 from paxos_rsm.client.types import RangeResult, StrOrBytes
 from paxos_rsm.errors import Compacted, LeaseLost
-from paxos_rsm.places import is_place
+from paxos_rsm.ground.places import is_place
 
 
 @dataclass(frozen=True, slots=True)

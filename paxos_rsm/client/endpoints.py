@@ -19,18 +19,18 @@ from contextlib import suppress
 from functools import cache
 from typing import TYPE_CHECKING
 
-from paxos_rsm.addresses import is_secure, parse_address, secure_url, socket_path
 from paxos_rsm.client.credentials import Credentials, UserChannel
 from paxos_rsm.client.distances import Distances
 from paxos_rsm.client.failures import INVALID_TOKEN, NO_USER, OLD_REVISION
 from paxos_rsm.client.outage import Outage
 from paxos_rsm.errors import ConfigError, InvalidArgument
-from paxos_rsm.text_files import listed
+from paxos_rsm.ground.addresses import is_secure, parse_address, secure_url, socket_path
+from paxos_rsm.ground.text_files import listed
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import PEER_PORT, RpcError, TlsMismatch
 
 if TYPE_CHECKING:
-    from paxos_rsm.tls import Tls
+    from paxos_rsm.ground.tls import Tls
 
 RNG = random.SystemRandom()
 """Shared by all clients. It has no state that a forked process would inherit."""
@@ -223,7 +223,7 @@ def endpoints_of_members(
 
 
 def _context(tls: object) -> ssl.SSLContext:
-    from paxos_rsm.tls import Tls  # few clients need it
+    from paxos_rsm.ground.tls import Tls  # few clients need it
 
     if isinstance(tls, Tls):
         try:
@@ -237,7 +237,7 @@ def _context(tls: object) -> ssl.SSLContext:
 
 @cache
 def _context_of_system() -> ssl.SSLContext:
-    from paxos_rsm.tls import Tls
+    from paxos_rsm.ground.tls import Tls
 
     return _context(Tls())
 

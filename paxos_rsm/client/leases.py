@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Self
 
 from paxos_rsm._proto import lease_pb2
-from paxos_rsm.clean_up import UNDO_S, result_of
 from paxos_rsm.client.calls import Calls
 from paxos_rsm.client.commands import (
     checked_ttl,
@@ -17,9 +16,10 @@ from paxos_rsm.client.commands import (
 )
 from paxos_rsm.client.core import Core
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
-from paxos_rsm.kept_alive import KeptAlive
-from paxos_rsm.lease_ids import with_lease_id
-from paxos_rsm.steady_clock import steady_s
+from paxos_rsm.ground.clean_up import UNDO_S, result_of
+from paxos_rsm.ground.kept_alive import KeptAlive
+from paxos_rsm.ground.lease_ids import with_lease_id
+from paxos_rsm.ground.steady_clock import steady_s
 
 TIME_TO_LIVE = "/paxos_rsm.v1.Lease/LeaseTimeToLive"
 LEASES = "/paxos_rsm.v1.Lease/LeaseLeases"

@@ -24,7 +24,6 @@ from collections.abc import Awaitable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol, Self, TypeVar
 
-from paxos_rsm.clean_up import UNDO_S
 from paxos_rsm.client.commands import open_result, to_bytes
 from paxos_rsm.client.core import Core
 from paxos_rsm.client.leases import AsyncLease
@@ -42,7 +41,8 @@ from paxos_rsm.errors import (
     Unavailable,
     UnknownOutcome,
 )
-from paxos_rsm.places import is_place, place_key
+from paxos_rsm.ground.clean_up import UNDO_S
+from paxos_rsm.ground.places import is_place, place_key
 
 if TYPE_CHECKING:  # an AsyncClient imports these when it needs them
     from paxos_rsm.client.scan import AsyncScan

@@ -13,7 +13,7 @@ Each limit doubles every time it is reached, until a server returns a result: re
 cluster. If the client's own event loop is late, only a part of the time counts.
 """
 
-from paxos_rsm.structs import frozen
+from paxos_rsm.ground.structs import frozen
 
 DOUBLINGS_MAX = 4
 ROUND_TRIPS = 4

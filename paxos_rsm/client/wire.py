@@ -6,7 +6,7 @@ and 2 for bytes with a length.
 
 from collections.abc import Iterable
 
-from paxos_rsm.varint import varint
+from paxos_rsm.ground.varint import varint
 
 SESSION_METHOD = "/paxos_rsm.v1.Session/Stream"
 

@@ -20,7 +20,7 @@ from operator import lt
 from struct import Struct
 from typing import TypeAlias
 
-from paxos_rsm.structs import mutable
+from paxos_rsm.ground.structs import mutable
 
 PAGE_BYTES = 4096
 """Size of the pages that we write."""

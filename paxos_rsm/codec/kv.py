@@ -12,6 +12,7 @@ from google.protobuf.message import DecodeError, Message
 
 from paxos_rsm._proto import access_pb2 as access_pb
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.ground.varint import VARINT_BYTES_MAX, length_delimited, length_prefix, varint
 from paxos_rsm.machines.kv import access_commands as access
 from paxos_rsm.machines.kv import types as t
 from paxos_rsm.machines.kv.large_range import KEY_BYTES, LARGE_BYTES, Large, LargeRange, LargeTxn, is_large
@@ -30,7 +31,6 @@ from paxos_rsm.machines.kv.types import (
     TxnResult,
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
-from paxos_rsm.varint import VARINT_BYTES_MAX, length_delimited, length_prefix, varint
 
 Request: TypeAlias = Message
 """One of etcd's requests."""

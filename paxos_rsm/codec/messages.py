@@ -24,11 +24,11 @@ from paxos_rsm.codec.entries import (
     member_to_pb,
 )
 from paxos_rsm.errors import ConfigError, PaxosRsmError
+from paxos_rsm.ground.varint import length_prefix, varint
 from paxos_rsm.paxos import configuration_changes as c
 from paxos_rsm.paxos import messages as m
 from paxos_rsm.paxos.membership import Member
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Entry, Slot
-from paxos_rsm.varint import length_prefix, varint
 
 M = TypeVar("M", bound=ProtobufMessage)
 

@@ -31,19 +31,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from paxos_rsm._proto import admin_pb2
-from paxos_rsm.certificates import AUTHORITY, issue, make_authority
 from paxos_rsm.client.calls import ask_each
 from paxos_rsm.client.endpoints import Endpoint
-from paxos_rsm.interpreter import module_command
+from paxos_rsm.ground.certificates import AUTHORITY, issue, make_authority
+from paxos_rsm.ground.interpreter import module_command
+from paxos_rsm.ground.process import after_exit_handlers, reserve_standard_descriptors
+from paxos_rsm.ground.system import open_private
+from paxos_rsm.ground.tls import Tls
 from paxos_rsm.local.disks import SmallDisk
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.local.fork_server import CAN_FORK, ForkedProcess, fork_process
 from paxos_rsm.local.links import CLIENTS, Links
 from paxos_rsm.local.ports import PortHolder, port_is_free
 from paxos_rsm.local.shim import ServerFaults, preload_library
-from paxos_rsm.process import after_exit_handlers, reserve_standard_descriptors
-from paxos_rsm.system import open_private
-from paxos_rsm.tls import Tls
 from paxos_rsm.wire.codes import RpcError
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import IO
 
-from paxos_rsm.interpreter import module_command
+from paxos_rsm.ground.interpreter import module_command
 
 CAN_FORK = sys.platform == "linux"
 """Only on Linux: system libraries of other systems may not work after a fork."""

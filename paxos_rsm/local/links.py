@@ -29,7 +29,7 @@ from collections.abc import Collection, Iterable, Mapping
 from itertools import combinations, permutations
 from typing import Any, Literal, NamedTuple
 
-from paxos_rsm.interpreter import module_command, python, runs_modules_itself
+from paxos_rsm.ground.interpreter import module_command, python, runs_modules_itself
 from paxos_rsm.local import proxy
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.local.ports import PortHolder

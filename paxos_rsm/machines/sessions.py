@@ -26,6 +26,7 @@ from weakref import WeakSet
 from zlib import crc32
 
 from paxos_rsm.errors import InvariantViolation, MachineFailed
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines import session_snapshots as stored
 from paxos_rsm.machines.base import (
     BatchStateMachine,
@@ -53,7 +54,6 @@ from paxos_rsm.machines.frames import (
 )
 from paxos_rsm.machines.session_snapshots import Session, SessionsView, packed
 from paxos_rsm.machines.slices import SliceReader, Slices, sealed
-from paxos_rsm.structs import frozen
 
 SESSION_RESULTS_MAX = 65_536
 """Maximum number of results that a session keeps for its client. A constant of the replicated state, because servers

@@ -36,7 +36,7 @@ try:
 except ModuleNotFoundError as error:
     if error.name != "msgspec":
         raise
-    from paxos_rsm.missing_packages import remedy
+    from paxos_rsm.ground.missing_packages import remedy
 
     raise ModuleNotFoundError(
         f"replicated objects need the package `msgspec`: {remedy('objects')}", name=error.name

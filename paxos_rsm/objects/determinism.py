@@ -22,10 +22,10 @@ from importlib import import_module
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, TypeAlias
 
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.outer_variables import outer_variables
 from paxos_rsm.objects.source_code import is_ignored, node_of
-from paxos_rsm.structs import frozen
 
 NOW = "use self.now"
 DRAWN = "use self.random"

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, Protocol, TypeVar, cast
 
-from paxos_rsm.clean_up import CleanUp
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument
+from paxos_rsm.ground.clean_up import CleanUp
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.events import Events
 from paxos_rsm.objects.leasing import END, AsyncObjectLease, Leased, V

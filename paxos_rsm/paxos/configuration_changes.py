@@ -40,9 +40,9 @@ from dataclasses import replace
 from typing import TypeAlias
 
 from paxos_rsm.errors import MembershipRefused
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.quorum import QuorumSizes
-from paxos_rsm.structs import frozen
 
 CHANGES_KEPT = 64
 """Number of requests that the configuration remembers. An older one that is repeated is carried out again."""

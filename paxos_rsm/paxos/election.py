@@ -10,11 +10,11 @@ They cover the three cases of partial connectivity in the OmniPaxos paper (Ng, H
   that leader learns the higher ballot from the members that follow its successor, and steps down.
 """
 
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.core import Core
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.messages import Heartbeat
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId, Slot
-from paxos_rsm.structs import mutable
 
 BACKOFF_DOUBLINGS_MAX = 2
 """Limits the wait after failed attempts to four election time-outs, so that a healed cluster soon has a leader."""

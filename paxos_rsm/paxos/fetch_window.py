@@ -9,8 +9,8 @@ window of TCP in the same way (Cardwell et al., "BBR: Congestion-Based Congestio
 from collections import deque
 from dataclasses import field
 
+from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.structs import frozen, mutable
 
 WINDOW_PARTS = 4
 """Parts of a snapshot in the smallest window, which is that of a short or slow link."""

@@ -3,8 +3,8 @@
 from collections.abc import Iterable, Iterator
 
 from paxos_rsm.errors import InvariantViolation
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch, Entry, Slot
-from paxos_rsm.structs import mutable
 
 
 def entry_bytes(entry: Entry) -> int:

@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from dataclasses import field, replace
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.quorum import QuorumSizes
-from paxos_rsm.structs import frozen
 
 
 @frozen

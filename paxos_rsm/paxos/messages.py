@@ -4,9 +4,9 @@ from dataclasses import fields
 from operator import attrgetter
 from typing import TypeAlias
 
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.configuration_changes import Change
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Entry, NodeId, Slot
-from paxos_rsm.structs import frozen
 
 
 @frozen

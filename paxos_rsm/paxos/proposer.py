@@ -13,6 +13,7 @@ from collections.abc import Sequence, Set
 from dataclasses import field
 
 from paxos_rsm.errors import InvariantViolation
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.acceptor import Acceptor
 from paxos_rsm.paxos.core import Core
 from paxos_rsm.paxos.decisions import Decisions
@@ -30,7 +31,6 @@ from paxos_rsm.paxos.types import (
     Slot,
     join_frames,
 )
-from paxos_rsm.structs import mutable
 
 HOLES_MAX = 1 << 21
 """Maximum number of empty slots that a new leader fills with no-ops. Correct leaders leave fewer below a vote."""

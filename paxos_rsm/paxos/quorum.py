@@ -1,7 +1,7 @@
 """Quorum sizes (Howard, Malkhi, Spiegelman, *Flexible Paxos*, 2016). They are part of the configuration."""
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.structs import frozen
+from paxos_rsm.ground.structs import frozen
 
 
 @frozen

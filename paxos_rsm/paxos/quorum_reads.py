@@ -14,11 +14,11 @@ K, the configuration that governs its slot, had durably accepted it.
    applies.
 """
 
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.core import Core
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.messages import ReadReply, ReadRequest
 from paxos_rsm.paxos.types import NodeId, Slot
-from paxos_rsm.structs import mutable
 
 
 @mutable

@@ -18,13 +18,13 @@ the leader are a quorum, as in a cluster of three, the leader answers without a 
 
 from collections.abc import Callable, Sequence
 
+from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.paxos.core import Core
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.messages import HeartbeatReply, ReadReply, ReadRequest
 from paxos_rsm.paxos.quorum_reads import QuorumReads
 from paxos_rsm.paxos.read_leases import Lease
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId, Slot
-from paxos_rsm.structs import frozen, mutable
 
 NOBODY: NodeId = 0
 """In place of the node that asked: the request comes from this node's own protocol. No node has this id."""

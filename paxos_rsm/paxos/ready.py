@@ -17,9 +17,9 @@ Modelled on etcd-io/raft's ``Ready`` and ``msgsAfterAppend``.
 from dataclasses import field
 from typing import NamedTuple, TypeAlias
 
+from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.paxos.messages import Envelope
 from paxos_rsm.paxos.types import Ballot, Entry, NodeId, Slot
-from paxos_rsm.structs import frozen, mutable
 
 
 @frozen

@@ -8,6 +8,7 @@ The caller then repeats the request *with the same number*, and gets the result 
 from collections import deque
 
 from paxos_rsm.errors import MembershipRefused
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.configuration_changes import (
     Change,
     JoinMember,
@@ -27,7 +28,6 @@ from paxos_rsm.paxos.proposer import Proposer
 from paxos_rsm.paxos.reads import NOBODY, Reads
 from paxos_rsm.paxos.ready import ChangeAnswer
 from paxos_rsm.paxos.types import ConfigChange, NodeId, Slot
-from paxos_rsm.structs import frozen
 
 CHANGES_WAITING_MAX = 256
 """Maximum number of requests that the leader queues."""

@@ -3,7 +3,7 @@
 from dataclasses import fields
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.structs import frozen
+from paxos_rsm.ground.structs import frozen
 
 _MAY_BE_ZERO = frozenset(["read_lease_us", "read_lease_drift_percent", "quorum_reads", "frame_bytes_max"])
 

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator
 from struct import Struct, error
 from typing import NamedTuple, TypeAlias
 
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.membership import Configuration
-from paxos_rsm.structs import frozen
 
 _LENGTH = Struct(">I")
 

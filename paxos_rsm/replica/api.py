@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Any, Protocol
 
 from paxos_rsm.errors import PaxosRsmError
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import Ballot, Slot
-from paxos_rsm.structs import frozen
 
 
 class SessionSink(Protocol):

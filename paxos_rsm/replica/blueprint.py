@@ -1,6 +1,7 @@
 """Puts a member together, in the same way in a server and in the simulator."""
 
 from paxos_rsm.codec.frames import decode_frame
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.paxos.node import Node
@@ -12,7 +13,6 @@ from paxos_rsm.replica.snapshot_keeper import SnapshotKeeper
 from paxos_rsm.replica.surroundings import Clock, Peers
 from paxos_rsm.replica.turns import MemberHost, Turns
 from paxos_rsm.storage.directory import DataDirectory
-from paxos_rsm.structs import frozen
 
 
 @frozen

@@ -22,7 +22,8 @@ from itertools import islice
 
 from paxos_rsm.codec.frames import encode_frame, expire_frame, register_frame
 from paxos_rsm.errors import InvalidArgument, PaxosRsmError, ResourceExhausted, SessionExpired, Unavailable
-from paxos_rsm.histogram import WAIT_SECONDS, Histogram
+from paxos_rsm.ground.histogram import WAIT_SECONDS, Histogram
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.frames import (
     Executed,
@@ -37,7 +38,6 @@ from paxos_rsm.machines.sessions import registration_slot
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.replica.api import SessionSink
 from paxos_rsm.replica.replica_settings import ReplicaSettings
-from paxos_rsm.structs import frozen
 
 MEND_PATIENCE_TICKS = 8
 """Minimum ticks between two resends for the same gap. Doubles with each further one."""

@@ -21,7 +21,7 @@ from paxos_rsm.errors import (
     StorageError,
     Unavailable,
 )
-from paxos_rsm.histogram import WAIT_SECONDS, Histogram
+from paxos_rsm.ground.histogram import WAIT_SECONDS, Histogram
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.paxos.configuration_changes import Change
 from paxos_rsm.paxos.membership import Configuration, Member

@@ -9,11 +9,11 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from paxos_rsm.errors import MembershipRefused
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.configuration_changes import Change, Reason, changed
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.node import Node
 from paxos_rsm.paxos.ready import ChangeAnswer
-from paxos_rsm.structs import mutable
 
 ChangeDone: TypeAlias = Callable[[Configuration | MembershipRefused], None]
 """Called with this server's configuration once it includes the change, or with the leader's refusal."""

@@ -28,7 +28,7 @@ from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, Unavailable, Unkn
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.replica.api import SessionSink
 from paxos_rsm.replica.local_sessions import LocalSession
-from paxos_rsm.settings import Tuning
+from paxos_rsm.settings.definitions import Tuning
 
 SESSION_COUNT = 8
 """Number of sessions. A gap delays the calls of one session only."""

@@ -15,6 +15,7 @@ from dataclasses import field
 
 from paxos_rsm.codec.frames import timeouts_frame
 from paxos_rsm.errors import InvariantViolation, SessionExpired, Unavailable
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.base import Caller, NewForm
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.machines.slices import Slices
@@ -48,7 +49,6 @@ from paxos_rsm.replica.surroundings import Peers
 from paxos_rsm.replica.timer_requests import TimerRequests
 from paxos_rsm.replica.timers import TWINS_LEVEL, Timers
 from paxos_rsm.replica.transfer import SnapshotTask, Transfer
-from paxos_rsm.structs import mutable
 
 ReadDone = Callable[[Slot | None], None]
 """Called with the applied slot that serves a read, or with None if there is no leader."""

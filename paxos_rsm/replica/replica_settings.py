@@ -1,8 +1,8 @@
 """The settings of a replica, which follow from those of its server."""
 
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.sessions import DIGEST_SLOTS
 from paxos_rsm.replica.transfer import PART_BYTES
-from paxos_rsm.structs import frozen
 
 
 @frozen

@@ -5,10 +5,10 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
+from paxos_rsm.ground.steady_clock import steady_s
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Envelope
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.steady_clock import steady_s
 
 
 class Peers(Protocol):

@@ -18,10 +18,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, TypeAlias
 
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.messages import Envelope, TimerReply, TimerRequest
 from paxos_rsm.paxos.types import Ballot, NodeId, Slot
 from paxos_rsm.replica.surroundings import Peers
-from paxos_rsm.structs import frozen
 
 if TYPE_CHECKING:
     from paxos_rsm.replica.replica import Replica

@@ -19,11 +19,11 @@ from dataclasses import field
 from heapq import heappop, heappush
 
 from paxos_rsm.codec.frames import timeouts_frame
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.base import CLOCK, FOR_TWIN, NOT_FOR_TWIN, TWIN, OneShot, Timeout, Timer
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.paxos.types import Ballot
-from paxos_rsm.structs import mutable
 
 TIMEOUTS_MAX = 1_000
 LOOKS_MAX = 4_000

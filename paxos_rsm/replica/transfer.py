@@ -18,11 +18,11 @@ from collections.abc import Callable
 from dataclasses import field
 from typing import TypeAlias
 
+from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.paxos.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX, FetchWindow
 from paxos_rsm.paxos.messages import Envelope, FetchSnapshot, SnapshotChunk
 from paxos_rsm.paxos.types import NodeId, Slot
-from paxos_rsm.structs import frozen, mutable
 
 PART_BYTES = 256 << 10
 QUESTIONS_MAX = WINDOW_PARTS_MAX + WINDOW_PARTS

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Protocol
 
 from paxos_rsm.errors import MachineFailed, RefusedByCluster
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Message
 from paxos_rsm.paxos.ready import Write
@@ -17,7 +18,6 @@ from paxos_rsm.replica.replica import TICKS_AT_ONCE_MAX, Effects, Replica
 from paxos_rsm.replica.snapshot_keeper import SnapshotHost, SnapshotKeeper
 from paxos_rsm.replica.surroundings import Clock, Peers
 from paxos_rsm.storage.directory import DataDirectory
-from paxos_rsm.structs import mutable
 from paxos_rsm.transport.handshake import Hello, how_to_replace
 
 log = logging.getLogger(__name__)

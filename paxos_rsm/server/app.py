@@ -26,14 +26,14 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from paxos_rsm import system
 from paxos_rsm._version import __version__
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError, PaxosRsmError, ResourceExhausted
+from paxos_rsm.ground import system
+from paxos_rsm.ground.printable import printable
+from paxos_rsm.ground.process import on_sigterm, open_standard_streams, reserve_standard_descriptors
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.printable import printable
-from paxos_rsm.process import on_sigterm, open_standard_streams, reserve_standard_descriptors
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.threads import in_thread
 from paxos_rsm.server import admin_service, health, session_service

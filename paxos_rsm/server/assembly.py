@@ -10,6 +10,8 @@ from typing import TypeAlias
 
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.errors import ConfigError, LogDamaged
+from paxos_rsm.ground.steady_clock import HAS_STEADY_CLOCK
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.paxos.membership import Member
@@ -25,13 +27,11 @@ from paxos_rsm.server.etcd.housekeeping import RULES_LEVEL
 from paxos_rsm.server.joining import check_founder, first_members
 from paxos_rsm.server.logging import waiting_for
 from paxos_rsm.server.tls_setup import peer_tls
-from paxos_rsm.steady_clock import HAS_STEADY_CLOCK
 from paxos_rsm.storage.base import LogWriter
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.files import FileSystem, RealFiles
 from paxos_rsm.storage.segments import SegmentLog
 from paxos_rsm.storage.writer import StorageThread
-from paxos_rsm.structs import frozen
 from paxos_rsm.transport.handshake import Hello
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.transport import Transport

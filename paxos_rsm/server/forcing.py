@@ -18,6 +18,7 @@ from typing import Self
 from paxos_rsm.codec.frames import decode_frame, expire_frame
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import DirectoryUnusable, SnapshotDamaged
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.paxos.membership import Configuration, Member
@@ -33,7 +34,6 @@ from paxos_rsm.storage.files import FileSystem, storage_error
 from paxos_rsm.storage.identity import Identity, coming_identity
 from paxos_rsm.storage.replacement import decide_replacement, finish_replacement, stage_snapshot
 from paxos_rsm.storage.snapshot_format import SnapshotMeta
-from paxos_rsm.structs import frozen
 
 _NAMED = 5
 

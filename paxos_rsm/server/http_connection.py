@@ -16,10 +16,10 @@ from typing import Any, TypeAlias, cast
 
 import h11
 
+from paxos_rsm.ground.structs import frozen
+from paxos_rsm.ground.text_files import listed
 from paxos_rsm.server.http_responses import Response
 from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.structs import frozen
-from paxos_rsm.text_files import listed
 from paxos_rsm.wire.account import TOO_SLOW, Account, Holding
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel, OpenChannel

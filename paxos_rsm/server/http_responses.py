@@ -6,7 +6,7 @@ from dataclasses import field
 from http import HTTPStatus
 from typing import Any
 
-from paxos_rsm.structs import frozen
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.wire.codes import StatusCode
 
 HTTP_STATUS: dict[StatusCode, int] = {

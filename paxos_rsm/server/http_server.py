@@ -21,13 +21,13 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from paxos_rsm.config import ports_of
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.http_responses import Response, error_response
 from paxos_rsm.server.listening import cannot_listen, highest_for_clients
 from paxos_rsm.server.monitoring import Monitoring
 from paxos_rsm.server.origins import PRIVATE_PATHS, Origins
 from paxos_rsm.server.rpc import status_of_error
-from paxos_rsm.structs import mutable
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.bind import bind
 from paxos_rsm.wire.inner_channel import OpenChannel

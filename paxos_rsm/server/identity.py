@@ -22,6 +22,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
 from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.ground.tls import common_name
 from paxos_rsm.machines.base import Caller, StateMachine
 from paxos_rsm.machines.kv.access import (
     INVALID_TOKEN,
@@ -42,7 +43,6 @@ from paxos_rsm.machines.kv.types import Command, KvError
 from paxos_rsm.server.audit_log import AuditLog
 from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.server.signed_tokens import SignedTokens, SignedUser
-from paxos_rsm.tls import common_name
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.metadata import Metadata
 from paxos_rsm.wire.server_call import ServerCall

@@ -1,6 +1,6 @@
 """How a joining server finds its identity and its peers.
 
-The ids of initial members follow from their flags (settings.py). A later member gets its ids from the running cluster,
+The ids of initial members follow from their flags (ServerConfig). A later member gets its ids from the running cluster,
 where an operator has added it with its peer URL, and stores them. Until it knows the configuration, it connects to the
 members that others name.
 

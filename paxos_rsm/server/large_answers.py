@@ -20,8 +20,8 @@ from dataclasses import field
 from functools import partial
 from typing import NamedTuple
 
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.server.pace import Pace
-from paxos_rsm.structs import mutable
 from paxos_rsm.wire.account import LOOK_S
 from paxos_rsm.wire.limits import MIB
 from paxos_rsm.wire.server_call import ServerCall

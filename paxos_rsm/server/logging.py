@@ -24,7 +24,7 @@ from typing import Any, TextIO
 
 from paxos_rsm.errors import ConfigError, InvalidArgument
 from paxos_rsm.server.outputs import AppendedFile, spooled_file
-from paxos_rsm.settings import with_home
+from paxos_rsm.settings.definitions import with_home
 
 log = logging.getLogger(__name__)
 

@@ -17,7 +17,7 @@ from prometheus_client.registry import Collector
 
 from paxos_rsm._version import __version__
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.histogram import Histogram
+from paxos_rsm.ground.histogram import Histogram
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.admin_service import spare_voters
 from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION

@@ -8,8 +8,8 @@ import logging
 import os
 from typing import TYPE_CHECKING
 
-from paxos_rsm.addresses import is_loopback
-from paxos_rsm.system import open_private
+from paxos_rsm.ground.addresses import is_loopback
+from paxos_rsm.ground.system import open_private
 
 if TYPE_CHECKING:  # workers import this module, too
     from paxos_rsm.paxos.membership import Configuration

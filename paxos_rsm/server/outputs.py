@@ -15,10 +15,10 @@ from functools import partial
 from pathlib import Path
 from weakref import WeakSet
 
-from paxos_rsm import system
-from paxos_rsm.special_files import STDOUT, descriptor_of
-from paxos_rsm.spool import Spool
-from paxos_rsm.system import open_private
+from paxos_rsm.ground import system
+from paxos_rsm.ground.special_files import STDOUT, descriptor_of
+from paxos_rsm.ground.spool import Spool
+from paxos_rsm.ground.system import open_private
 
 REST_S = 1.0
 """Seconds that a process waits at its end until all queued lines are written."""

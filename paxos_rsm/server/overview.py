@@ -17,10 +17,11 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
-from paxos_rsm import system
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._proto.paxos_pb2 import ReportRequest
-from paxos_rsm.key_ranges import prefix_end
+from paxos_rsm.ground import system
+from paxos_rsm.ground.key_ranges import prefix_end
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.machine import NOBODY
 from paxos_rsm.replica.loop import ReplicaLoop
@@ -31,8 +32,7 @@ from paxos_rsm.server.http_responses import Response, json_response
 from paxos_rsm.server.problems import problems_of
 from paxos_rsm.server.rpc import parse
 from paxos_rsm.server.samples import Samples
-from paxos_rsm.settings import Tuning
-from paxos_rsm.structs import mutable
+from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.transport.handshake import Reason
 from paxos_rsm.transport.transport import TurnedAway
 from paxos_rsm.wire.inner_channel import OpenChannel

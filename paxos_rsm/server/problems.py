@@ -11,9 +11,9 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import describe_versions, source_of
+from paxos_rsm.ground.units import human_bytes
 from paxos_rsm.server.distances import ReportedDistances
 from paxos_rsm.storage.files import SMALL_DISK
-from paxos_rsm.units import human_bytes
 
 REMEDIES = {
     "PaxosNoLeader": "`paxos-rsm status` shows which members answer. Start enough of them for a majority",

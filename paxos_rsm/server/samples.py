@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from paxos_rsm import system
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.histogram import Histogram
+from paxos_rsm.ground import system
+from paxos_rsm.ground.histogram import Histogram
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.threads import in_thread
 from paxos_rsm.wire.account import Account

@@ -52,6 +52,8 @@ from paxos_rsm.errors import (
     SessionExpired,
     Unavailable,
 )
+from paxos_rsm.ground.structs import mutable
+from paxos_rsm.ground.varint import length_delimited, length_prefix
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES
 from paxos_rsm.replica.local_sessions import LocalSession, Pending
@@ -63,8 +65,6 @@ from paxos_rsm.server.leadership import Leadership
 from paxos_rsm.server.rpc import Methods, StatusError, by_path, failure_of, parse, status_of_error
 from paxos_rsm.server.slow_requests import SlowRequests
 from paxos_rsm.server.waiting_queries import WaitingQueries, Wake
-from paxos_rsm.structs import mutable
-from paxos_rsm.varint import length_delimited, length_prefix
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, Holding
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.limits import SMALL_BYTES

@@ -26,9 +26,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from typing import Any
 
-from paxos_rsm.interpreter import is_frozen
-from paxos_rsm.printable import printable
-from paxos_rsm.settings import OPTIONS, ServerConfig, Tuning
+from paxos_rsm.ground.interpreter import is_frozen
+from paxos_rsm.ground.printable import printable
+from paxos_rsm.settings.definitions import OPTIONS, ServerConfig, Tuning
 from paxos_rsm.storage.files import Lock, RealFiles, held_lock
 
 SOCKET_NAME = "workers"

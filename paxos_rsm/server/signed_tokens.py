@@ -13,10 +13,10 @@ from typing import Any, NamedTuple
 
 from paxos_rsm.config import auth_token_options
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground.special_files import open_input
+from paxos_rsm.ground.structs import mutable
+from paxos_rsm.ground.units import parse_duration_ms
 from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.special_files import open_input
-from paxos_rsm.structs import mutable
-from paxos_rsm.units import parse_duration_ms
 from paxos_rsm.wire.codes import StatusCode
 
 DEFAULT_TTL = "5m"

@@ -25,6 +25,7 @@ from typing import Any
 
 from paxos_rsm._proto import admin_pb2, session_pb2
 from paxos_rsm.codec.kv import decode_command
+from paxos_rsm.ground.varint import length_delimited
 from paxos_rsm.machines.kv.types import Command, KvError, Txn
 from paxos_rsm.machines.kv.validation import is_read_only
 from paxos_rsm.replica.entry_times import Parts
@@ -33,7 +34,6 @@ from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.kv_service import METHODS
 from paxos_rsm.server.tracing import Tracing
 from paxos_rsm.transport.log import RepeatLog
-from paxos_rsm.varint import length_delimited
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall, ServerCalls
 

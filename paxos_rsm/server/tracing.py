@@ -19,9 +19,9 @@ import time
 from typing import TYPE_CHECKING
 
 from paxos_rsm._version import __version__
-from paxos_rsm.addresses import is_secure
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground.addresses import is_secure
 from paxos_rsm.replica.entry_times import Parts
 from paxos_rsm.wire.codes import StatusCode
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from random import Random
 from typing import Any
 
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv import access_commands as a
 from paxos_rsm.machines.kv import types as t

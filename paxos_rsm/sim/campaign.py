@@ -10,12 +10,12 @@ from dataclasses import field
 from functools import partial
 from typing import Any
 
-from paxos_rsm.interpreter import python
+from paxos_rsm.ground.interpreter import python
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.sim.branches import BranchCounter
 from paxos_rsm.sim.coverage import MODULES, unreached
 from paxos_rsm.sim.failure import Failure
 from paxos_rsm.sim.simulation import run_seed
-from paxos_rsm.structs import mutable
 
 STRETCH_SEEDS = 20
 

@@ -3,7 +3,7 @@
 from collections import Counter
 from dataclasses import field
 
-from paxos_rsm.structs import frozen, mutable
+from paxos_rsm.ground.structs import frozen, mutable
 
 
 class Broken(Exception):

@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from paxos_rsm._version import __version__
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.sim.failure import Failure, Result
 from paxos_rsm.sim.simulation import HEALING_EVENTS, Simulation, run_seed
 from paxos_rsm.sim.world import FAULTS
-from paxos_rsm.structs import frozen
 
 T = TypeVar("T")
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, Protocol
 
 from paxos_rsm.codec.entries import CHANGED_CONFIG, entry_to_kind
 from paxos_rsm.errors import DiskFull, LogIOError, MachineFailed, RefusedByCluster, StorageError
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Accept, Accepted, CatchUpReply, Envelope, Message, Promise
@@ -29,7 +30,7 @@ from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.replica.replica import Effects
 from paxos_rsm.replica.snapshot_keeper import Done, Work, sound_snapshot
 from paxos_rsm.replica.turns import REBUILDS_MAX
-from paxos_rsm.settings import Tuning
+from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.sim.clock import SimClock
 from paxos_rsm.sim.disk import SimDisk
 from paxos_rsm.sim.executions import Executions, Watched
@@ -47,7 +48,6 @@ from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.memory import CrashMode, MemoryFiles, PowerLost
 from paxos_rsm.storage.restore import restore_directory
 from paxos_rsm.storage.snapshot_files import SnapshotInfo, SnapshotStore, snapshot_slot
-from paxos_rsm.structs import mutable
 from paxos_rsm.transport.handshake import LEVEL, LEVEL_OF, Hello, PeerBook, Reason, Refusal
 
 DIRECTORY = "/data"

@@ -12,12 +12,12 @@ from types import MappingProxyType
 from typing import Annotated, Any, TypeAlias, get_args, get_origin
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.sessions import DIGEST_SLOTS
 from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.replica.replica_settings import ReplicaSettings
 from paxos_rsm.storage.segments import SEGMENT_BYTES_MIN
-from paxos_rsm.structs import frozen
 
 TICK_UNITS = 1000
 UNIT_US = 250

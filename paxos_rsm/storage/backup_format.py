@@ -18,8 +18,8 @@ from dataclasses import asdict, replace
 from typing import Any
 
 from paxos_rsm.errors import IdentityMismatch, SnapshotDamaged
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.storage.files import File
-from paxos_rsm.structs import frozen
 
 HEAD_BYTES = 512
 BLOCK_BYTES = 512

@@ -9,7 +9,8 @@ from dataclasses import field
 from typing import NamedTuple, Protocol, TypeAlias
 
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.histogram import Histogram
+from paxos_rsm.ground.histogram import Histogram
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.ready import (
     Write,
     WriteAccepted,
@@ -19,7 +20,6 @@ from paxos_rsm.paxos.ready import (
     WritePromise,
 )
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Entry, Slot
-from paxos_rsm.structs import mutable
 
 DrawBits = Callable[[int], int]
 """Injected source of randomness: returns an integer of this many random bits. Servers use ``secrets.randbits``."""

@@ -27,6 +27,7 @@ from collections.abc import Callable, Sequence
 
 from paxos_rsm.codec.lives import Life
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, DiskFull, IdentityMismatch, LogDamaged
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.ready import WriteCompacted
 from paxos_rsm.paxos.types import NO_BALLOT
 from paxos_rsm.storage.base import REPLACE_MEMBER, DrawBits, Recovered
@@ -43,7 +44,6 @@ from paxos_rsm.storage.recovery import LOG_NAME, segment_sequences
 from paxos_rsm.storage.replacement import finish_replacement
 from paxos_rsm.storage.segments import SEGMENT_BYTES, SegmentLog
 from paxos_rsm.storage.snapshot_files import SNAPSHOTS_NAME, SnapshotStore
-from paxos_rsm.structs import mutable
 
 _LOCK_NAME = "LOCK"
 

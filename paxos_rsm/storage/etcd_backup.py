@@ -19,6 +19,7 @@ from paxos_rsm.codec.etcd_database import (
     revision_of,
     storage_version,
 )
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.kv.store_snapshot import Restored
 from paxos_rsm.storage.backup_format import (
     BLOCK_BYTES,
@@ -27,7 +28,6 @@ from paxos_rsm.storage.backup_format import (
     damaged_backup,
 )
 from paxos_rsm.storage.files import File
-from paxos_rsm.structs import frozen
 
 
 @frozen

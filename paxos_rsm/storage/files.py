@@ -16,8 +16,8 @@ import os
 from collections.abc import Callable
 from typing import Protocol
 
-from paxos_rsm import system
 from paxos_rsm.errors import DirectoryUnusable, DiskFull, LogIOError, StorageError
+from paxos_rsm.ground import system
 
 SECTOR_BYTES = 512
 """Smallest unit that a disk writes atomically."""

@@ -15,11 +15,11 @@ from google.protobuf.message import DecodeError
 from paxos_rsm._proto import storage_pb2
 from paxos_rsm.codec.lives import LIVES_MAX, Life, lives_from_pb, lives_to_pb
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
-from paxos_rsm.settings import ServerConfig
+from paxos_rsm.ground.structs import frozen
+from paxos_rsm.settings.definitions import ServerConfig
 from paxos_rsm.storage.base import REPLACE_MEMBER, DrawBits
 from paxos_rsm.storage.files import FileSystem
 from paxos_rsm.storage.small_files import payload_of, replace_file
-from paxos_rsm.structs import frozen
 
 FORMAT_VERSION = 2
 """Version of the data directory. Increase it with every change that older versions would misread.

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from paxos_rsm import system
 from paxos_rsm.errors import DirectoryUnusable
+from paxos_rsm.ground import system
 from paxos_rsm.storage.identity import IDENTITY_NAME
 from paxos_rsm.storage.initial import INITIAL_NAME
 from paxos_rsm.storage.recovery import LOG_NAME

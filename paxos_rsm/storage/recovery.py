@@ -24,6 +24,7 @@ import contextlib
 from dataclasses import field
 
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.ready import WriteAccepted, WriteDecided
 from paxos_rsm.paxos.types import Ballot, Slot
 from paxos_rsm.storage.base import REPLACE_MEMBER, Recovered
@@ -41,7 +42,6 @@ from paxos_rsm.storage.headers import (
 from paxos_rsm.storage.log_records import Record, RecordFormat
 from paxos_rsm.storage.payloads import decode_write, left_of
 from paxos_rsm.storage.start import START_NAME, WHOLE, LogStart, decode_start
-from paxos_rsm.structs import mutable
 
 LOG_NAME = "log"
 """Name of the log's directory in a data directory."""

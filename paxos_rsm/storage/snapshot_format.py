@@ -23,10 +23,10 @@ from paxos_rsm._proto import storage_pb2
 from paxos_rsm.codec.entries import configuration_from_pb, configuration_to_pb
 from paxos_rsm.codec.messages import NUMBER_MAX
 from paxos_rsm.errors import ConfigError, SnapshotDamaged
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import Slot
 from paxos_rsm.storage.files import File
-from paxos_rsm.structs import frozen
 
 CHUNK_BYTES_MAX = 256 << 10
 HEADER_BYTES_MAX = 16 << 20

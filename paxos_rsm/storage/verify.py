@@ -13,6 +13,7 @@ from paxos_rsm.errors import (
     SnapshotDamaged,
     UnknownEntry,
 )
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Slot
 from paxos_rsm.storage.base import Recovered
 from paxos_rsm.storage.directory import lock_directory
@@ -27,7 +28,6 @@ from paxos_rsm.storage.recovery import LOG_NAME, read_log, segment_sequences
 from paxos_rsm.storage.snapshot_files import SNAPSHOTS_NAME, snapshot_slot
 from paxos_rsm.storage.snapshot_format import SnapshotScan
 from paxos_rsm.storage.start import START_NAME, WHOLE, LogStart, decode_start
-from paxos_rsm.structs import frozen
 
 
 class Verdict(Enum):

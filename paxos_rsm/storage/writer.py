@@ -18,7 +18,7 @@ from contextlib import suppress
 from queue import SimpleQueue
 
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.histogram import Histogram
+from paxos_rsm.ground.histogram import Histogram
 from paxos_rsm.paxos.log import entry_bytes
 from paxos_rsm.paxos.ready import Write, WriteAccepted, WriteDecided
 from paxos_rsm.storage.base import WriteBatch, as_group

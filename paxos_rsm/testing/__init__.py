@@ -57,7 +57,7 @@ def __getattr__(name: str) -> Any:
             try:
                 return getattr(import_module(module), name)
             except ModuleNotFoundError as error:
-                from paxos_rsm.missing_packages import explained
+                from paxos_rsm.ground.missing_packages import explained
 
                 raise explained(error) from None
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -22,7 +22,7 @@ from hashlib import blake2b
 from typing import IO, Any
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.interpreter import python
+from paxos_rsm.ground.interpreter import python
 from paxos_rsm.machines.base import Position
 from paxos_rsm.server.machine_loading import as_machine
 from paxos_rsm.testing.another_day import OFFSET_S, another_day

@@ -12,9 +12,9 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.entries import configuration_from_pb, configuration_to_pb
 from paxos_rsm.codec.messages import NUMBER_MAX, MalformedMessage, parse
 from paxos_rsm.errors import ConfigError, RefusedByCluster
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.membership import Configuration, Member
-from paxos_rsm.settings import url_address
-from paxos_rsm.structs import frozen
+from paxos_rsm.settings.checks import url_address
 from paxos_rsm.transport.handshake import how_to_add, shown
 from paxos_rsm.transport.options import TransportOptions, channel_options
 from paxos_rsm.wire.channel import Channel

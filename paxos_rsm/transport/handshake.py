@@ -34,12 +34,12 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.entries import ballot_to_pb, member_from_pb, member_to_pb
 from paxos_rsm.codec.lives import Life, lives_from_pb, lives_to_pb
 from paxos_rsm.codec.messages import NUMBER_MAX, MalformedMessage, read_ballot
+from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.machines.base import BeginStrict
 from paxos_rsm.paxos.configuration_changes import ReplaceMember
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Accepted, Message, Promise, StateDigest, TimerReply, TimerRequest
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId
-from paxos_rsm.structs import frozen, mutable
 
 PROTOCOL_VERSIONS = (1,)
 """Versions of the peer protocol that this code supports."""

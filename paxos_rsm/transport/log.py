@@ -10,8 +10,8 @@ from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from paxos_rsm.printable import printable
-from paxos_rsm.structs import mutable
+from paxos_rsm.ground.printable import printable
+from paxos_rsm.ground.structs import mutable
 
 SUBJECTS_MAX = 1_024
 REPEAT_AFTER_S = 300.0

@@ -2,7 +2,7 @@
 
 import ssl
 
-from paxos_rsm.structs import frozen
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.wire.channel import ChannelOptions
 from paxos_rsm.wire.limits import Limits
 

@@ -17,6 +17,7 @@ from paxos_rsm.codec.messages import (
     message_from_pb,
     parse,
 )
+from paxos_rsm.ground.varint import length_prefix
 from paxos_rsm.paxos.messages import Accept, CatchUpReply, Forward, Message, SnapshotChunk
 from paxos_rsm.transport.handshake import (
     Hello,
@@ -26,7 +27,6 @@ from paxos_rsm.transport.handshake import (
     refusal_from_pb,
     refusal_to_pb,
 )
-from paxos_rsm.varint import length_prefix
 
 
 class Lane(IntEnum):

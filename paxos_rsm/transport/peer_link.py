@@ -15,10 +15,10 @@ from dataclasses import field
 from random import Random
 
 from paxos_rsm.codec.messages import MalformedMessage
-from paxos_rsm.histogram import Histogram
+from paxos_rsm.ground.histogram import Histogram
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.settings import url_address
-from paxos_rsm.structs import mutable
+from paxos_rsm.settings.checks import url_address
 from paxos_rsm.transport.handshake import Hello, Reason, Refusal
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.options import TransportOptions, wire_limits

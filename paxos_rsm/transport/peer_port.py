@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from paxos_rsm.codec.messages import MalformedMessage
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.settings import Port, ports_of
+from paxos_rsm.settings.checks import Port, ports_of
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.options import TransportOptions, wire_limits
 from paxos_rsm.transport.peer_frames import decode_hello

@@ -13,9 +13,9 @@ from dataclasses import field
 from typing import Any
 
 from paxos_rsm.codec.messages import MalformedMessage
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.messages import Message
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.structs import frozen
 from paxos_rsm.transport.handshake import Hello, Refusal
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.options import TransportOptions

@@ -11,10 +11,10 @@ from functools import cache
 from typing import Any
 from urllib.parse import urlsplit
 
-from paxos_rsm.addresses import host_and_port, is_secure, socket_path
-from paxos_rsm.settings import url_address
-from paxos_rsm.structs import frozen
-from paxos_rsm.tls import Tls, common_name, covers, names_of
+from paxos_rsm.ground.addresses import host_and_port, is_secure, socket_path
+from paxos_rsm.ground.structs import frozen
+from paxos_rsm.ground.tls import Tls, common_name, covers, names_of
+from paxos_rsm.settings.checks import url_address
 from paxos_rsm.transport.options import TransportOptions, channel_options
 from paxos_rsm.wire.channel import Channel
 

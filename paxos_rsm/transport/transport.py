@@ -29,10 +29,10 @@ from typing import Any
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.messages import MalformedMessage, parse
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Envelope, Message
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.structs import frozen, mutable
 from paxos_rsm.transport.describe import Description, encode_description
 from paxos_rsm.transport.handshake import (
     LEVEL,

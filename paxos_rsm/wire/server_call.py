@@ -23,8 +23,8 @@ from dataclasses import field
 from enum import Enum, auto
 from typing import Any
 
-from paxos_rsm.histogram import Histogram
-from paxos_rsm.structs import frozen, mutable
+from paxos_rsm.ground.histogram import Histogram
+from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, LOOK_S, TOO_SLOW, Account, Holding
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.header_blocks import Field, Head, encode_field, encode_fields

@@ -11,7 +11,7 @@ from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.client.failures import NO_USER
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable, UnknownOutcome
-from paxos_rsm.key_ranges import prefix_end
+from paxos_rsm.ground.key_ranges import prefix_end
 from paxos_rsm.local.cluster import STATUS
 from paxos_rsm.testing.world.servers import PEER_PORT
 from paxos_rsm.wire.codes import RpcError

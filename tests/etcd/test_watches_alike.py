@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from paxos_rsm._proto import kv_pb2 as kv
 from paxos_rsm._proto import watch_pb2 as pb
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.types import Command, Compact, Put
 from paxos_rsm.sim.kv_reference import KvReference, in_range
 from tests.etcd.stores import DIFFERENT_HEADERS, Store

@@ -7,14 +7,15 @@ from os import fsdecode, fsencode
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
-from paxos_rsm import config, setting_sources
-from paxos_rsm.addresses import parse_address
+from paxos_rsm import config
 from paxos_rsm.cli.options import parse_duration_s
 from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.errors import ConfigError, InvalidArgument
+from paxos_rsm.ground.addresses import parse_address
+from paxos_rsm.ground.tls import _lists_in
+from paxos_rsm.ground.units import parse_whole
 from paxos_rsm.machines.kv.autocompaction import AutoCompaction, CompactionMode, parse_retention
-from paxos_rsm.tls import _lists_in
-from paxos_rsm.units import parse_whole
+from paxos_rsm.settings import sources
 from tests.fuzz import values
 from tests.fuzz.target import Target, codec, require
 
@@ -93,8 +94,8 @@ def _make_file(rng):
         "listen-client-urls": ["http://127.0.0.1:1"],
     }
     chosen = {key: value for key, value in rows.items() if rng.random() < 0.8}
-    known = {key: value for key, value in chosen.items() if key in setting_sources._BY_KEY}
-    wanted = {setting_sources._BY_KEY[key].field: v for key, v in known.items()}
+    known = {key: value for key, value in chosen.items() if key in sources._BY_KEY}
+    wanted = {sources._BY_KEY[key].field: v for key, v in known.items()}
     lines = [f"{key} = {value!r}".replace("'", '"') for key, value in known.items()]
     return wanted, "\n".join(lines).encode()
 
@@ -102,7 +103,7 @@ def _make_file(rng):
 def _parse_file(data, file=_file):
     path = Path(file.name)
     path.write_bytes(data)
-    given = setting_sources.read_sources({}, {}, path).given
+    given = sources.read_sources({}, {}, path).given
     with suppress(ConfigError):
         config.load_config({}, {}, path, warn=id)
     return {each.setting.field: each.value for each in given if isinstance(each.setting, config.Option)}
@@ -124,7 +125,7 @@ def _make_environment(rng):
 
 def _parse_environment(data):
     name, _, value = fsdecode(data).partition("=")
-    config.load_config({}, {name: value} if name != setting_sources.CONFIG_FILE_VARIABLE else {})
+    config.load_config({}, {name: value} if name != sources.CONFIG_FILE_VARIABLE else {})
 
 
 _OF_SETTINGS = {"is_proto": False, "repeats_input": True, "blows_up": False}
@@ -133,7 +134,7 @@ _setting = partial(Target, **_OF_SETTINGS)
 TARGETS = (
     codec(
         "setting-initial-cluster",
-        ("settings:parse_initial_cluster", "settings:url_address"),
+        ("settings.checks:parse_initial_cluster", "settings.checks:url_address"),
         _cluster,
         lambda members: fsencode(",".join([f"{name}={url}" for name, url in members.items()])),
         lambda data: config.parse_initial_cluster(fsdecode(data)),
@@ -143,21 +144,21 @@ TARGETS = (
     ),
     _setting(
         "setting-file",
-        ("setting_sources:_from_toml", "setting_sources:_toml_keys"),
+        ("settings.sources:_from_toml", "settings.sources:_toml_keys"),
         _make_file,
         _parse_file,
         (ConfigError,),
     ),
     _setting(
         "setting-yaml",
-        ("setting_sources:_parse_yaml",),
+        ("settings.sources:_parse_yaml",),
         _make_yaml,
         partial(_parse_file, file=_yaml_file),
         (ConfigError,),
     ),
     _setting(
         "setting-environment",
-        ("config:load_config", "units:parse_size", "units:parse_switch"),
+        ("config:load_config", "ground.units:parse_size", "ground.units:parse_switch"),
         _make_environment,
         _parse_environment,
         (ConfigError,),
@@ -180,17 +181,19 @@ TARGETS = (
     ),
     _setting(
         "address",
-        ("addresses:parse_address", "addresses:parse_host_address"),
+        ("ground.addresses:parse_address", "ground.addresses:parse_host_address"),
         _make_address,
         lambda data: parse_address(fsdecode(data)),
         (ValueError,),
         fsencode,
     ),
-    _setting("revocation-lists", ("tls:_lists_in",), _make_lists, _read_lists, (ValueError, ConfigError)),
-    _setting("setting-size", ("units:parse_whole",), _make_size, _parse_size, (ValueError,)),
+    _setting(
+        "revocation-lists", ("ground.tls:_lists_in",), _make_lists, _read_lists, (ValueError, ConfigError)
+    ),
+    _setting("setting-size", ("ground.units:parse_whole",), _make_size, _parse_size, (ValueError,)),
     _setting(
         "cli-duration",
-        ("cli.options:parse_duration_s", "units:parse_duration_ms"),
+        ("cli.options:parse_duration_s", "ground.units:parse_duration_ms"),
         _make_duration,
         _parse_duration,
         (ValueError,),

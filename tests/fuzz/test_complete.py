@@ -43,7 +43,7 @@ LEFT_OUT = {
 NOT_FROM_OUTSIDE = {
     "client.credentials:_token_of": "reads a text from a message; anything else becomes an error",
     "codec.kv:part_from_pb": "makes a transaction of what the decoders of request_from_pb return",
-    "settings:_id_of": "bytes of a hash",
+    "settings.definitions:_id_of": "bytes of a hash",
     "replica.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
     "machines.base:SimpleMachine.restore": "joins slices for the user's own load",
     "machines.base:StateMachine.restore": "a Protocol",

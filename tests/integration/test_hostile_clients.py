@@ -16,7 +16,7 @@ from struct import pack
 import pytest
 
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.settings import Tuning
+from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.header_blocks import encode_field, encode_fields
 from paxos_rsm.wire.http2 import Connection

@@ -62,7 +62,7 @@ def test_a_plain_get_loads_only_a_socket(server):
         assert not loaded & {"asyncio", "click", "google.protobuf", "hpack", "re", "ssl", "typing"}, line
         ours = {name for name in loaded if name.startswith("paxos_rsm.")}
         assert ours <= {
-            *("paxos_rsm.errors", "paxos_rsm.varint"),
+            *("paxos_rsm.errors", "paxos_rsm.ground.varint"),
             *("paxos_rsm.cli", "paxos_rsm.cli.quick", "paxos_rsm.wire", "paxos_rsm.wire.lone_call"),
         }
 
@@ -76,7 +76,13 @@ def test_the_version_is_printed_without_the_command_line(server):
 def test_other_commands_load_only_what_they_need(server):
     unneeded = {
         *("grpc", "rich.console", "json", "pathlib", "fractions", "urllib.parse", "click.shell_completion"),
-        *("hashlib", "paxos_rsm.units", "paxos_rsm.settings", "paxos_rsm.tls", "paxos_rsm.server"),
+        *(
+            "hashlib",
+            "paxos_rsm.ground.units",
+            "paxos_rsm.settings.definitions",
+            "paxos_rsm.ground.tls",
+            "paxos_rsm.server",
+        ),
     }
     for line in (["put", "a", "b"], ["get", "--prefix", "a"], ["del", "a"], ["lease", "grant", "60"]):
         loaded = run(server, *line)[1]

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm.certificates import issue
 from paxos_rsm.config import OPTIONS, load_config
+from paxos_rsm.ground.certificates import issue
 from paxos_rsm.server.service_manager import PINGS
 from paxos_rsm.transport.signs_of_life import BUSY_MAX_S
 from tests.integration.conftest import ROOT

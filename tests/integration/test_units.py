@@ -10,8 +10,9 @@ from contextlib import closing
 
 import pytest
 
-from paxos_rsm import Client, Tls, system
-from paxos_rsm.certificates import issue, make_authority
+from paxos_rsm import Client, Tls
+from paxos_rsm.ground import system
+from paxos_rsm.ground.certificates import issue, make_authority
 from paxos_rsm.testing import PortHolder
 from tests.integration.conftest import ROOT
 from tests.integration.test_container import instructions
@@ -128,7 +129,7 @@ def test_a_server_survives_a_filter_that_kills(host, ports, unit):
 
 
 def test_the_unit_lets_a_server_ask_about_the_clock(host):
-    ask = sys.executable, "-c", "from paxos_rsm import system; print(system.clock_is_synchronised())"
+    ask = sys.executable, "-c", "from paxos_rsm.ground import system; print(system.clock_is_synchronised())"
     assert host.service(SERVER).run(*ask) == f"{system.clock_is_synchronised()}\n"
     assert host.service(KILLING).run(*ask) == "None\n"
 

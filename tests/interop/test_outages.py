@@ -10,7 +10,7 @@ from contextlib import closing
 
 import pytest
 
-from paxos_rsm.certificates import issue
+from paxos_rsm.ground.certificates import issue
 from paxos_rsm.local.errors import FaultUnavailable
 from paxos_rsm.local.shim import ServerFaults, preload_library
 from tests.integration.units import skip_without_units

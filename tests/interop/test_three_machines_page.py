@@ -123,7 +123,7 @@ def test_ten_steps_and_a_bad_night(computers, tell):
     expire = (
         f"for name in {SERVERS}: issue(Path('paxos/certs'), name, [name, {computers.addresses}[name]], 0)"
     )
-    imports = "from pathlib import Path; from paxos_rsm.certificates import issue"
+    imports = "from pathlib import Path; from paxos_rsm.ground.certificates import issue"
     reader.type(f'/opt/paxos-rsm/bin/python -c "{imports}\n{expire}"')
     for name in SERVERS:
         reader.type(f"cp paxos/certs/{name}.* paxos/{name}; sh paxos/{name}/install.sh {name}")

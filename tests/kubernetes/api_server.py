@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import httpx
 
-from paxos_rsm.certificates import issue, make_authority
+from paxos_rsm.ground.certificates import issue, make_authority
 from paxos_rsm.local.ports import PortHolder
 from tests.integration.waiting import eventually
 from tests.kubernetes.programs import program

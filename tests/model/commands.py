@@ -11,7 +11,7 @@ from random import Random
 
 from hypothesis import strategies as st
 
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
     Compact,

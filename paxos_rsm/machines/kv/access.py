@@ -11,7 +11,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from paxos_rsm.key_ranges import ALL_FROM, Span, covers, joined, span
+from paxos_rsm.ground.key_ranges import ALL_FROM, Span, covers, joined, span
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access_commands import (
     AccessCommand,

@@ -14,8 +14,8 @@ from collections import deque
 from enum import Enum
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.settings import RETENTION
-from paxos_rsm.units import parse_duration_ms
+from paxos_rsm.ground.units import parse_duration_ms
+from paxos_rsm.settings.checks import RETENTION
 
 HOUR_MS = 3_600_000
 REVISION_INTERVAL_MS = 300_000

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, TypeAlias, Union
 
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS, LargeRange, LargeTxn
 from paxos_rsm.machines.kv.records import CREATE, LEASE, MOD, VALUE, VERSION, Record
 from paxos_rsm.machines.kv.store import MultiVersionStore

@@ -9,7 +9,7 @@ an end (a ``range_end`` of one zero byte) is not checked here.
 
 from typing import TypeGuard
 
-from paxos_rsm.key_ranges import Span, covers, joined, span
+from paxos_rsm.ground.key_ranges import Span, covers, joined, span
 from paxos_rsm.machines.kv.types import (
     DUPLICATE_KEY,
     EMPTY_KEY,

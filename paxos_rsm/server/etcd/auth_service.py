@@ -22,7 +22,7 @@ from typing import Any
 from paxos_rsm._proto import access_pb2
 from paxos_rsm._proto import auth_pb2 as pb
 from paxos_rsm.codec.kv import command_from_request, encode_command, permission_to_pb
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access import (
     AUTH_FAILED,

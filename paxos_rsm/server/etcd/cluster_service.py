@@ -27,7 +27,7 @@ from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.settings import substitute_id_of
+from paxos_rsm.settings.definitions import substitute_id_of
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
 

@@ -16,10 +16,10 @@ from typing import Any
 
 from paxos_rsm._proto import election_pb2 as pb
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.key_ranges import prefix_end
+from paxos_rsm.ground.key_ranges import prefix_end
+from paxos_rsm.ground.places import is_place
 from paxos_rsm.machines.kv.records import CREATE, KEY, LEASE
 from paxos_rsm.machines.kv.types import DeleteRange, KeyValue, Put, Txn
-from paxos_rsm.places import is_place
 from paxos_rsm.server.etcd.key_queue import KeyQueue, Signal, is_created_at
 from paxos_rsm.server.etcd.local_kv import LocalKv, first_created
 from paxos_rsm.server.etcd.watch_hub import Event, HubWatch, WatchHub

@@ -19,12 +19,12 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.codec.services import message_types, method_of
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.kv.types import TOO_MANY_OPS
 from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.etcd.services import names_of
 from paxos_rsm.server.identity import status_of
 from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.structs import frozen
 from paxos_rsm.wire.codes import StatusCode
 
 ROUTES = {

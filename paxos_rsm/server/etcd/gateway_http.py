@@ -25,8 +25,9 @@ from functools import partial
 from http import HTTPStatus
 from typing import Any
 
+from paxos_rsm.ground.missing_packages import explained
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE
-from paxos_rsm.missing_packages import explained
 from paxos_rsm.server.etcd.gateway_calls import Route, from_json, json_objects, routes
 from paxos_rsm.server.etcd.gateway_lines import JsonLines
 from paxos_rsm.server.etcd.screening import Screen
@@ -40,7 +41,6 @@ from paxos_rsm.server.http_responses import (
     json_line,
 )
 from paxos_rsm.server.rpc import StatusError, status_of_error
-from paxos_rsm.structs import frozen
 from paxos_rsm.wire.channel import Call
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel

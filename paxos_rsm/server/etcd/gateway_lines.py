@@ -13,9 +13,9 @@ from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.ground.varint import VARINT_BYTES_MAX, field_at
 from paxos_rsm.server.etcd.gateway_calls import to_json
 from paxos_rsm.server.http_responses import json_line
-from paxos_rsm.varint import VARINT_BYTES_MAX, field_at
 from paxos_rsm.wire.channel import Call
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.rpc_stream import PREFIX_BYTES

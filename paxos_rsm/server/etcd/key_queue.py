@@ -21,7 +21,9 @@ from weakref import WeakValueDictionary
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.errors import PaxosRsmError
-from paxos_rsm.lease_ids import new_lease_id
+from paxos_rsm.ground.lease_ids import new_lease_id
+from paxos_rsm.ground.places import is_place, place_key
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.types import (
     Compare,
@@ -34,13 +36,11 @@ from paxos_rsm.machines.kv.types import (
     SortOrder,
     Txn,
 )
-from paxos_rsm.places import is_place, place_key
 from paxos_rsm.server.etcd.local_kv import LocalKv, first_created
 from paxos_rsm.server.etcd.service_calls import STOPPED
 from paxos_rsm.server.etcd.watch_hub import Event, HubWatch, WatchHub
 from paxos_rsm.server.identity import Login, status_of
 from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.structs import frozen
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
 

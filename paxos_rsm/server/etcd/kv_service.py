@@ -14,6 +14,7 @@ from typing import cast
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.codec.kv import Request, plain_request, request_from_pb
+from paxos_rsm.ground.varint import length_delimited
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Command, Operation, Range, Txn
 from paxos_rsm.machines.kv.validation import check, is_read_only
@@ -21,7 +22,6 @@ from paxos_rsm.server.etcd.range_stream import begin_stream, stream_refusal
 from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.etcd.service_calls import EtcdCalls, Read
 from paxos_rsm.server.rpc import parse, status_of_error
-from paxos_rsm.varint import length_delimited
 from paxos_rsm.wire.server_call import Method, ServerCall
 
 # Field in KvCommand and request type of each unary method.

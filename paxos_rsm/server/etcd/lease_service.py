@@ -15,7 +15,7 @@ from typing import Any
 
 from paxos_rsm._proto import kv_pb2, lease_pb2
 from paxos_rsm.codec.kv import command_from_request
-from paxos_rsm.lease_ids import new_lease_id
+from paxos_rsm.ground.lease_ids import new_lease_id
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.keep_alives import LATE_SHARE, KeepAlives

@@ -12,7 +12,8 @@ from typing import Any
 
 from paxos_rsm.codec.kv import encode_command, result_to_pb
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.key_ranges import prefix_end
+from paxos_rsm.ground.key_ranges import prefix_end
+from paxos_rsm.ground.places import is_place, place_key
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.selection import selected
@@ -27,7 +28,6 @@ from paxos_rsm.machines.kv.types import (
     SortTarget,
 )
 from paxos_rsm.machines.kv.validation import check
-from paxos_rsm.places import is_place, place_key
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.identity import LOG_IN, Login, status_of

@@ -11,10 +11,10 @@ from heapq import nlargest
 from itertools import islice
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.key_ranges import prefix_end
+from paxos_rsm.ground.key_ranges import prefix_end
+from paxos_rsm.ground.places import place_key
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import KeyValue, Range, RangeResult
-from paxos_rsm.places import place_key
 
 FRESH_S = 2.0
 """Minimum seconds between two searches."""

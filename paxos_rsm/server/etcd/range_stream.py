@@ -11,7 +11,7 @@ from contextlib import closing
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.codec.kv import fill_kv
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.large_range import LargeRange
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import KEY, LEASE, VALUE, Record

@@ -7,9 +7,9 @@ store's newest.
 from collections.abc import Callable
 
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.ground.varint import VARINT_BYTES_MAX, length_prefix, varint
 from paxos_rsm.paxos.types import Ballot
 from paxos_rsm.replica.loop import ReplicaLoop
-from paxos_rsm.varint import VARINT_BYTES_MAX, length_prefix, varint
 
 
 class Headers:

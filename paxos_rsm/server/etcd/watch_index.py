@@ -12,7 +12,7 @@ The whole key space is the empty prefix. Watches of equal ranges form a *group*,
 from collections.abc import Hashable, Iterator, Mapping
 from typing import Any, Generic, TypeAlias, TypeVar
 
-from paxos_rsm.key_ranges import ALL_FROM, prefix_of
+from paxos_rsm.ground.key_ranges import ALL_FROM, prefix_of
 
 W = TypeVar("W", bound=Hashable)
 

@@ -16,10 +16,10 @@ from typing import Any
 
 from paxos_rsm._proto import watch_pb2
 from paxos_rsm.codec.kv import SHARED_VALUE_BYTES, fill_kv, kv_parts
+from paxos_rsm.ground.varint import length_delimited, length_prefix, varint
 from paxos_rsm.machines.kv.records import VALUE, VERSION
 from paxos_rsm.server.etcd.response_headers import Headers
 from paxos_rsm.server.etcd.watch_hub import Event, Events
-from paxos_rsm.varint import length_delimited, length_prefix, varint
 
 EVENTS_FIELD = 11
 KV_FIELD, PREV_KV_FIELD = 2, 3

@@ -42,7 +42,8 @@ from typing import Any
 
 from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.config import Tuning
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.kv.types import COMPACTED, KvError, Range
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.response_headers import Headers
@@ -52,7 +53,6 @@ from paxos_rsm.server.etcd.watch_responses import WatchResponses, encoded
 from paxos_rsm.server.identity import LOG_IN, Client, Identities, Login, claim_of, status_of
 from paxos_rsm.server.leadership import Leadership, requires_leader
 from paxos_rsm.server.rpc import StatusError, parse, status_of_error
-from paxos_rsm.structs import mutable
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.limits import SMALL_BYTES

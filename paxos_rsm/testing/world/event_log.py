@@ -5,10 +5,10 @@ import re
 from collections import deque
 from collections.abc import Sequence
 
+from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.paxos.types import Ballot, NodeId
-from paxos_rsm.structs import frozen
 from paxos_rsm.testing.world.machines import EPOCH_S
 from paxos_rsm.testing.world.network import Network
 from paxos_rsm.testing.world.played_loop import CURRENT

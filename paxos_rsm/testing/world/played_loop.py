@@ -26,7 +26,7 @@ from types import BuiltinMethodType
 from typing import Any, Protocol
 
 import paxos_rsm
-from paxos_rsm.kept_alive import KeptAlive
+from paxos_rsm.ground.kept_alive import KeptAlive
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.testing.world.machines import Machine
 

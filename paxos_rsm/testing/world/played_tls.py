@@ -16,9 +16,9 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
-from paxos_rsm.structs import frozen
+from paxos_rsm.ground.structs import frozen
+from paxos_rsm.ground.tls import Tls, covers
 from paxos_rsm.testing.world.played_loop import NotPlayed, here
-from paxos_rsm.tls import Tls, covers
 
 DAY_S = 86_400
 EXPIRED, UNTRUSTED, OTHER_HOST = 10, 20, 62
@@ -67,7 +67,7 @@ class Certificates:
         return self._files.get(file)
 
     def own_certificate(self, tls: Tls) -> Mapping[str, Any]:
-        """Replaces the function in paxos_rsm/tls.py."""
+        """Replaces the function in paxos_rsm/ground/tls.py."""
         found = self.of(tls)
         return {} if found is None else found.shown
 

@@ -4,10 +4,10 @@ import asyncio
 import random
 from collections.abc import Iterable
 
+from paxos_rsm.ground.tls import Tls
 from paxos_rsm.testing.world.event_log import Timeline
 from paxos_rsm.testing.world.machines import EPOCH_S
 from paxos_rsm.testing.world.sockets import WorldLoop
-from paxos_rsm.tls import Tls
 
 
 class Scene:

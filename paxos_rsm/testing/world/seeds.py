@@ -18,7 +18,7 @@ from dataclasses import asdict, field, replace
 from math import ceil, inf
 
 from paxos_rsm.errors import ConfigError, PaxosRsmError
-from paxos_rsm.structs import frozen
+from paxos_rsm.ground.structs import frozen
 
 TIMEOUT_S = 3_600.0
 

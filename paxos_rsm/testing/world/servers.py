@@ -9,7 +9,7 @@ from paxos_rsm.client.async_client import AsyncClient
 from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.errors import DiskFull, StorageError
-from paxos_rsm.histogram import Histogram
+from paxos_rsm.ground.histogram import Histogram
 from paxos_rsm.local.in_process import Maker
 from paxos_rsm.local.leaders import wait_for_leader
 from paxos_rsm.machines.kv.machine import KeyValueMachine

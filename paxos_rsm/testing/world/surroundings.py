@@ -34,7 +34,7 @@ from inspect import unwrap
 from types import FunctionType, ModuleType
 from typing import Any, NamedTuple, NoReturn
 
-from paxos_rsm import system, tls
+from paxos_rsm.ground import system, tls
 from paxos_rsm.testing.another_day import calendar
 from paxos_rsm.testing.world.machines import EPOCH_S
 from paxos_rsm.testing.world.played_loop import CURRENT, NotPlayed

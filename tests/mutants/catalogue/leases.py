@@ -183,11 +183,11 @@ LEASES = (
     ),
     Mutant(
         name="sleep-does-not-count",
-        at="kept_alive:KeptAlive.alive",
+        at="ground.kept_alive:KeptAlive.alive",
         old="steady_s() < self._deadline",
         new="asyncio.get_running_loop().time() < self._deadline",
         rule="a holder believes in a lease no longer than the cluster",
         why="a machine that has slept believes that it still holds its locks",
-        tests=("tests/unit/test_kept_alive.py::test_a_lease_is_not_alive_after_a_long_sleep",),
+        tests=("tests/unit/ground/test_kept_alive.py::test_a_lease_is_not_alive_after_a_long_sleep",),
     ),
 )

@@ -1,6 +1,6 @@
 from pathlib import Path
 
-from paxos_rsm.tls import Tls, names_of, own_certificate
+from paxos_rsm.ground.tls import Tls, names_of, own_certificate
 from tests.unit.cli.helpers import refused, run
 
 

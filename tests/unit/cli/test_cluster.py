@@ -125,7 +125,7 @@ def test_signals_end_it_and_are_given_back():
 
 
 def test_a_repeated_sigterm_does_not_abort_the_shutdown(monkeypatch):
-    monkeypatch.setattr("paxos_rsm.process.REPEAT_S", 600)
+    monkeypatch.setattr("paxos_rsm.ground.process.REPEAT_S", 600)
     before = signal.getsignal(signal.SIGTERM)
     try:
         with signals_end_it():

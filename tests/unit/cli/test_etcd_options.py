@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.cli.helpers import run
 from tests.unit.cli.test_server import served  # noqa: F401 (a fixture)
-from tests.unit.test_setting_sources import put_data
+from tests.unit.settings.test_sources import put_data
 from tests.unit.transport.helpers import free_ports
 
 

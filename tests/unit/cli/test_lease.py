@@ -3,11 +3,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from paxos_rsm import lease_ids
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm._proto import lease_pb2
 from paxos_rsm.cli import lease as lease_module
 from paxos_rsm.codec.services import message_types
+from paxos_rsm.ground import lease_ids
 from tests.unit.cli.fake_client import FakeClient
 from tests.unit.cli.helpers import refused, run, shown
 

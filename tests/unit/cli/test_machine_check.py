@@ -5,12 +5,12 @@ from collections import namedtuple
 
 import pytest
 
-from paxos_rsm import system
-from paxos_rsm.certificates import end_of
 from paxos_rsm.cli import machine_check
 from paxos_rsm.cli.failures import BadInput
 from paxos_rsm.cli.machine_check import check_certificate, check_directory, check_machine
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground import system
+from paxos_rsm.ground.certificates import end_of
 from tests.certificates import EXPIRED_DAYS, Authority
 from tests.unit.cli.test_verify import damage, directory, opened  # noqa: F401  a fixture
 

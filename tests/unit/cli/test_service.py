@@ -29,7 +29,7 @@ def settings(tmp_path, monkeypatch):
     """The settings of the service."""
     file = tmp_path / "paxos-rsm"
     file.write_bytes(SETTINGS.encode())
-    monkeypatch.setattr("paxos_rsm.system.SERVICE_SETTINGS", str(file))
+    monkeypatch.setattr("paxos_rsm.ground.system.SERVICE_SETTINGS", str(file))
     monkeypatch.chdir(tmp_path)
     return file
 

@@ -19,7 +19,7 @@ def member(tmp_path, monkeypatch):
         file.write_text(
             f"PAXOS_RSM_DATA_DIR={tmp_path}\nPAXOS_RSM_LISTEN_CLIENT_URLS=http://{running.endpoint}\n"
         )
-        monkeypatch.setattr("paxos_rsm.system.SERVICE_SETTINGS", str(file))
+        monkeypatch.setattr("paxos_rsm.ground.system.SERVICE_SETTINGS", str(file))
         monkeypatch.setattr(service_endpoints, "_is_listening", lambda timeout_s: False)
         yield running
 

@@ -17,7 +17,7 @@ from paxos_rsm.client.endpoints import (
     parse_endpoints,
 )
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.tls import Tls
+from paxos_rsm.ground.tls import Tls
 from paxos_rsm.wire.codes import RpcError
 
 

@@ -17,7 +17,7 @@ from paxos_rsm import (
     lease_ids,
 )
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.steady_clock import steady_s
+from paxos_rsm.ground.steady_clock import steady_s
 
 
 def requests(cluster, kind):

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from paxos_rsm import AsyncClient, Client, InvalidArgument, Tls, Unavailable
-from paxos_rsm.certificates import issue
+from paxos_rsm.ground.certificates import issue
 from tests.certificates import EXPIRED_DAYS, HOSTS
 from tests.unit.client.calls import LONG_S
 

@@ -14,6 +14,7 @@ from paxos_rsm.codec.kv import (
     response_from_bytes,
     result_to_pb,
 )
+from paxos_rsm.ground.varint import length_delimited
 from paxos_rsm.machines.kv.access_commands import ChangePassword
 from paxos_rsm.machines.kv.types import (
     BAD_COMMAND,
@@ -40,7 +41,6 @@ from paxos_rsm.machines.kv.types import (
     TxnResult,
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX, check
-from paxos_rsm.varint import length_delimited
 from tests.fuzz import values
 
 

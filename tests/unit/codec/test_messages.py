@@ -6,9 +6,9 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec import messages as codec
 from paxos_rsm.codec.messages import NUMBER_MAX, MalformedMessage, decode_message, encode_message
 from paxos_rsm.errors import UnknownEntry
+from paxos_rsm.ground.varint import length_delimited
 from paxos_rsm.paxos.messages import Accept, Accepted, Heartbeat, ReadRequest
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch
-from paxos_rsm.varint import length_delimited
 from tests.fuzz import values
 from tests.raised import raised
 

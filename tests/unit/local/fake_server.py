@@ -14,7 +14,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from paxos_rsm.varint import length_prefix, varint
+from paxos_rsm.ground.varint import length_prefix, varint
 
 DATA, HEADERS, SETTINGS = 0, 1, 4
 END_STREAM, END_HEADERS = 1, 4

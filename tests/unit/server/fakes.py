@@ -18,7 +18,7 @@ from paxos_rsm.codec.kv import KvCodec, encode_command
 from paxos_rsm.codec.services import message_types
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.errors import SessionExpired, Unavailable
-from paxos_rsm.histogram import WAIT_SECONDS, Histogram
+from paxos_rsm.ground.histogram import WAIT_SECONDS, Histogram
 from paxos_rsm.machines.kv.access_commands import (
     AddRole,
     AddUser,

@@ -5,7 +5,7 @@ from itertools import repeat
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.codec.kv import encode_large_result, encode_result
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.access_commands import Permission, Right
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES, is_large
 from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put, Range, Txn

@@ -9,9 +9,9 @@ import pytest
 from h2.connection import H2Connection
 from h2.events import DataReceived, PingReceived, StreamEnded
 
-from paxos_rsm import system
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground import system
 from paxos_rsm.local.ports import PortHolder
 from paxos_rsm.server import listening
 from paxos_rsm.server.listening import client_server, require_free

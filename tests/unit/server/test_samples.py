@@ -2,7 +2,7 @@
 
 import asyncio
 
-from paxos_rsm import system
+from paxos_rsm.ground import system
 from paxos_rsm.server import samples
 from paxos_rsm.server.samples import Samples
 from paxos_rsm.wire.account import Account, Holding

@@ -5,7 +5,7 @@ import pytest
 from paxos_rsm.checker import Verdict
 from paxos_rsm.codec.frames import commands_frame, register_frame
 from paxos_rsm.codec.kv import encode_command, encode_result
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.types import (
     COMPACTED,

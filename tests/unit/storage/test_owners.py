@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm import system
 from paxos_rsm.errors import DirectoryUnusable
+from paxos_rsm.ground import system
 from paxos_rsm.storage.owners import check_owners
 from tests.unit.cli.helpers import run
 

@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.kv.autocompaction import HOUR_MS, AutoCompaction, CompactionMode, parse_retention
-from paxos_rsm.settings import Tuning
+from paxos_rsm.settings.definitions import Tuning
 from tests.raised import raised
 
 PERIODIC, REVISION = CompactionMode.PERIODIC, CompactionMode.REVISION

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.codec.kv import KvCodec, encode_command
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS, LargeRange, LargeTxn
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import (

@@ -5,7 +5,7 @@ from itertools import pairwise
 
 import pytest
 
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv import sorted_ranges
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS
 from paxos_rsm.machines.kv.selection import selected

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.errors import ConfigError, MachineFailed
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.access_commands import AddUser
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import PACKED, packed

@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.txn import execute_txn
 from paxos_rsm.machines.kv.types import (

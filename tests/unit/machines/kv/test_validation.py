@@ -1,6 +1,6 @@
 """Commands that are refused in any state, with etcd's messages."""
 
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.types import (
     DUPLICATE_KEY,
     EMPTY_KEY,

@@ -7,7 +7,7 @@ import pytest
 
 from paxos_rsm.codec.kv import KvCodec, encode_command
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.store import TIDY_RECORDS, MultiVersionStore

@@ -8,7 +8,7 @@ import asyncio
 import pytest
 
 from paxos_rsm.codec.services import message_types
-from paxos_rsm.key_ranges import prefix_end
+from paxos_rsm.ground.key_ranges import prefix_end
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access_commands import Authenticate, Permission, Right, SwitchAccessControl
 from paxos_rsm.machines.kv.types import Range

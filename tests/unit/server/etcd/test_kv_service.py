@@ -7,10 +7,10 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.errors import LogIOError, ResourceExhausted, SessionExpired, Unavailable, UnknownOutcome
+from paxos_rsm.ground.varint import length_delimited
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import SetRules
 from paxos_rsm.server.identity import SERVER
-from paxos_rsm.varint import length_delimited
 from paxos_rsm.wire.codes import StatusCode as Code
 from tests.unit.server.fakes import CLUSTER, FRAME_BYTES_MAX, MEMBER, until
 from tests.unit.server.recipes import staged

@@ -6,7 +6,7 @@ import gc
 import pytest
 
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.key_ranges import ALL_FROM
+from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS
 from paxos_rsm.machines.kv.types import EMPTY_KEY, Put, Range, RangeResult
 from paxos_rsm.server.rpc import StatusError

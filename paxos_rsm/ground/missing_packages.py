@@ -1,0 +1,26 @@
+"""Says what to do if a package is missing. In a clone, the usual cause is an environment that is not active."""
+
+import os
+import shlex
+import sys
+
+CLONE = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
+"""The folder that contains the package."""
+
+
+def remedy(extra: str = "") -> str:
+    """Returns how to get the packages that paxos_rsm needs, or those of an extra."""
+    is_clone = all(os.path.exists(os.path.join(CLONE, name)) for name in ("Makefile", "pyproject.toml"))
+    if not is_clone or sys.prefix != sys.base_prefix:  # some environment is active
+        return f"pip install 'paxos-rsm[{extra}]'" if extra else "install paxos-rsm with its dependencies"
+    activate = os.path.join(CLONE, ".venv", "bin", "activate")
+    setup = "" if os.path.exists(activate) else f"make -C {shlex.quote(CLONE)} setup && "
+    return f"the environment of this clone is not active. Run: {setup}. {shlex.quote(activate)}"
+
+
+def explained(error: ModuleNotFoundError) -> ModuleNotFoundError:
+    """Returns an error that says what to do, unless ``error`` does so already."""
+    if not str(error).startswith("No module named"):
+        return error
+    name = "protobuf" if (error.name or "").startswith("google") else error.name
+    return ModuleNotFoundError(f"paxos_rsm needs the package `{name}`: {remedy()}", name=error.name)

@@ -1,0 +1,289 @@
+"""Reads the sources of settings: flags, variables, and files with TOML, variables or etcd's YAML.
+
+It finds the setting that each name stands for. `paxos_rsm.config` merges the values and checks them.
+"""
+
+import os
+import re
+import tomllib
+from collections.abc import Iterator, Mapping
+from dataclasses import field
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground import system
+from paxos_rsm.ground.missing_packages import remedy
+from paxos_rsm.ground.spelling import nearest
+from paxos_rsm.ground.structs import mutable
+from paxos_rsm.ground.text_files import listed, open_text, unquoted
+from paxos_rsm.settings.definitions import ENVIRONMENT_PREFIX, OPTIONS, Option, with_home
+from paxos_rsm.settings.etcd_flags import (
+    ETCD_FLAGS,
+    NANOSECONDS_IN_YAML,
+    VARIABLE_PREFIX,
+    YAML_KEYS,
+    ZERO_IS_DEFAULT,
+    EtcdFlag,
+)
+from paxos_rsm.settings.values import is_unset
+
+CONFIG_FILE_VARIABLE = "PAXOS_RSM_CONFIG_FILE"
+ETCD_FILE_VARIABLE = "ETCD_CONFIG_FILE"
+FILE_PREFIX = ENVIRONMENT_PREFIX.lower().replace("_", "-")
+"""Before a key in a file that has the name of the variable."""
+
+SERVICE_VARIABLES = {"PAXOS_RSM_DATA_DIR": "/var/lib/paxos-rsm"}
+"""The variables that the unit for systemd sets before it reads ``system.SERVICE_SETTINGS``."""
+DEBIAN_FLAGS_VARIABLE = "DAEMON_ARGS"
+"""In /etc/default/etcd: flags that Debian's unit adds to the command."""
+ASSIGNMENT = re.compile(r"^[ \t]*(?:export[ \t]+)?([A-Z_][A-Z0-9_]*)[ \t]*=(.*)$", re.MULTILINE)
+HEADING = re.compile(r"^[ \t]*\[(\w+)\]", re.MULTILINE)
+"""A line such as ``[member]`` between variables. systemd ignores it, and TOML reads it as a table."""
+YAML_NUMBER = re.compile(r"[0-9][0-9_]{0,30}(\.[0-9]{1,20})?([eE]\+?[0-9]{1,2})?")
+"""A number as YAML may have it. Helm, for example, writes 8 GiB as 8.589934592e+09."""
+YAML_ENDINGS = (".yaml", ".yml", ".json")
+YAML_LINE = re.compile(r"""^[ \t]*(---|\{|["']?[\w-]+["']?[ \t]*:(\s|$))""", re.MULTILINE)
+
+_BY_FIELD = {option.field: option for option in OPTIONS}
+_BY_KEY = {option.flag: option for option in OPTIONS} | {o.field.replace("_", "-"): o for o in OPTIONS}
+_BY_ETCD_VARIABLE = {flag.variable: flag for flag in ETCD_FLAGS.values()}
+ETCD_VARIABLES = frozenset([*_BY_ETCD_VARIABLE, ETCD_FILE_VARIABLE])
+"""The variables of etcd's server. Others with its prefix belong to clients, or to services in Kubernetes."""
+
+
+class Given(NamedTuple):
+    """A value as a source has it."""
+
+    setting: Option | EtcdFlag
+    """Our setting, or a flag of etcd that stands for none."""
+    value: Any
+    source: str
+    """Its name and place, for messages."""
+    is_etcds: bool = False
+    """Whether it is written for etcd. If such a value loses against another one, a warning says so."""
+
+
+@mutable
+class Sources:
+    """Everything that is given for a server."""
+
+    given: list[Given] = field(default_factory=list)
+    """All values except those of etcd's variables. The first value of a setting wins."""
+    etcd_variables: dict[str, tuple[str, str]] = field(default_factory=dict)
+    """Value and source of each variable of etcd that is set."""
+    warnings: list[str] = field(default_factory=list)
+
+    def from_etcd_variables(self) -> list[Given]:
+        """Returns the values of etcd's variables, after those of the file that they name. Raises ConfigError."""
+        variables, named = dict(self.etcd_variables), Sources(warnings=self.warnings)
+        if file := variables.pop(ETCD_FILE_VARIABLE, None):
+            path = with_home(unquoted(file[0]))
+            named._read_table_file(path, _text_of(path))
+        given = [_of_etcd(_BY_ETCD_VARIABLE[name], *each) for name, each in variables.items()]
+        return [*named.given, *_without_unstarted(given)]
+
+    def read_flags(self, flags: Mapping[str, Any]) -> None:
+        for name, value in sorted(flags.items(), key=lambda each: each[0] not in _BY_FIELD):  # ours first
+            if name in _BY_FIELD:
+                given = Given(_BY_FIELD[name], value, f"--{_BY_FIELD[name].flag}")
+            elif name.startswith("--") and name[2:] in ETCD_FLAGS:
+                given = _of_etcd(ETCD_FLAGS[name[2:]], value, name)
+            else:
+                raise ConfigError(f"there is no setting {name!r}")
+            if not is_unset(given.value):
+                self.given.append(given)
+
+    def read_variables(self, variables: Mapping[str, str], where: str = "") -> None:
+        for option in OPTIONS:
+            if not is_unset(value := variables.get(option.env)):
+                self.given.append(Given(option, value, f"environment variable {option.env}{where}"))
+        for name in sorted(ETCD_VARIABLES.intersection(variables)):
+            if not is_unset(variables[name]):
+                self.etcd_variables.setdefault(name, (variables[name], f"environment variable {name}{where}"))
+
+    def read_file(self, file: Path) -> None:
+        """Reads a file of any kind. Valid TOML is TOML under every name, as in earlier releases."""
+        text = _text_of(file)
+        variables, keys = _variables_of(text), _toml_keys(text)
+        has_ours = any(name.startswith(ENVIRONMENT_PREFIX) for name in variables)
+        has_etcds = any(name.startswith((VARIABLE_PREFIX, DEBIAN_FLAGS_VARIABLE)) for name in variables)
+        if os.path.realpath(file) == os.path.realpath(system.SERVICE_SETTINGS) and (has_ours or not keys):
+            self._read_variables_file(file, SERVICE_VARIABLES | variables)
+        elif (has_ours and not keys) or (has_etcds and keys <= {*variables, *HEADING.findall(text)}):
+            self._read_variables_file(file, variables)
+        else:
+            self._read_table_file(file, text)
+
+    def _read_variables_file(self, file: Path, variables: Mapping[str, str]) -> None:
+        self.read_variables(variables, f" in {file}")
+        if named := variables.get(CONFIG_FILE_VARIABLE):
+            table = with_home(named)
+            self._read_table_file(table, _text_of(table))
+        if variables.get(DEBIAN_FLAGS_VARIABLE):
+            self.warnings.append(
+                f"{DEBIAN_FLAGS_VARIABLE} in {file} counts only if a unit puts these flags on the command line"
+            )
+
+    def _read_table_file(self, file: Path, text: str) -> None:
+        ending = file.suffix.lower()
+        if not _toml_keys(text) and (
+            ending in YAML_ENDINGS or (ending != ".toml" and YAML_LINE.search(text))
+        ):
+            self.given += _without_unstarted(list(self._from_yaml(file, text)))
+        else:
+            self.given += _from_toml(file, text)
+
+    def _from_yaml(self, file: Path, text: str) -> Iterator[Given]:
+        """Yields the values of etcd's file. Like etcd, it accepts unknown keys."""
+        for key, name, value in _flattened(file, _parse_yaml(file, text)):
+            source = f"{key!r} in {file}"
+            if name in ETCD_FLAGS:
+                given = _of_etcd(ETCD_FLAGS[name], _yaml_value(ETCD_FLAGS[name], value), source)
+            elif name in _BY_KEY:
+                given = Given(_BY_KEY[name], value, source)
+            else:
+                hint = f"; did you mean {right!r}?" if (right := nearest(name, ETCD_FLAGS)) else ""
+                self.warnings.append(f"{source} has no effect: there is no such setting{hint}")
+                continue
+            if not is_unset(given.value):
+                yield given
+
+
+def read_sources(flags: Mapping[str, Any], environ: Mapping[str, str], file: Path | None) -> Sources:
+    """Reads the arguments of :func:`paxos_rsm.config.load_config`. Raises ConfigError."""
+    sources = Sources()
+    sources.read_flags(flags)
+    sources.read_variables(environ)
+    if file is None and (named := unquoted(environ.get(CONFIG_FILE_VARIABLE, ""))):
+        file = Path(named)
+    if file is not None:
+        sources.read_file(with_home(file))
+    return sources
+
+
+def variables_in(file: Path) -> dict[str, str]:
+    """Reads lines such as ``NAME=value``. Like systemd, it ignores other lines. Raises ConfigError."""
+    return _variables_of(_text_of(file))
+
+
+def _variables_of(text: str) -> dict[str, str]:
+    return {name: unquoted(value) for name, value in ASSIGNMENT.findall(text.replace("\\\n", ""))}
+
+
+def _text_of(file: Path) -> str:
+    try:
+        with open_text(file) as text:
+            return text.read()
+    except OSError as error:
+        raise ConfigError(f"cannot read the configuration file {file}: {error.strerror}") from None
+    except UnicodeDecodeError as error:
+        kind = "YAML" if file.suffix.lower() in YAML_ENDINGS else "TOML"
+        raise ConfigError(f"{file} is not a {kind} file, which is in UTF-8: {error}") from None
+
+
+# ---- TOML --------------------------------------------------------------------------------------------------
+
+
+def _toml_keys(text: str) -> set[str]:
+    """Returns the keys of a text in TOML, and none for other texts."""
+    try:
+        return set(tomllib.loads(text))
+    except (ValueError, RecursionError):
+        return set()
+
+
+def _from_toml(file: Path, text: str) -> Iterator[Given]:
+    try:
+        table = tomllib.loads(text)
+    except (ValueError, RecursionError) as error:  # bad TOML, a number with thousands of digits
+        raise ConfigError(f'{file} is not a TOML file: {error}. Write settings as name = "n1"') from None
+    seen: set[Option | EtcdFlag] = set()
+    for key, value in table.items():
+        name, source = (
+            key.lower().replace("_", "-").removeprefix(FILE_PREFIX).lstrip("-"),
+            f"{key!r} in {file}",
+        )
+        if name in _BY_KEY:
+            given = Given(_BY_KEY[name], value, source)
+        elif name in ETCD_FLAGS:
+            given = _of_etcd(ETCD_FLAGS[name], value, source)
+        else:
+            right = nearest(name, _BY_KEY)
+            hint = f"did you mean {right!r}?" if right else "`paxos-rsm server --help` lists them"
+            if isinstance(value, dict):
+                hint = f"write the settings without the table [{key}]"
+            raise ConfigError(f"{file}: there is no setting {key!r}; {hint}")
+        if given.setting in seen:
+            raise ConfigError(f"{file}: {key!r} is set twice, under two spellings of its name")
+        if not is_unset(given.value):
+            seen.add(given.setting)
+            yield given
+
+
+# ---- values for etcd ---------------------------------------------------------------------------------------
+
+
+def _of_etcd(flag: EtcdFlag, value: Any, source: str) -> Given:
+    if flag.option is not None and flag.option.field in ZERO_IS_DEFAULT and str(value) in ("0", "0s"):
+        value = flag.option.default
+    return Given(flag.option or flag, value, source, is_etcds=True)
+
+
+def _without_unstarted(given: list[Given]) -> list[Given]:
+    """Drops the members without a name that ``etcdctl member add`` prints if they have not started yet."""
+    state, cluster = _BY_FIELD["initial_cluster_state"], _BY_FIELD["initial_cluster"]
+    if not any(each.setting is state and unquoted(str(each.value)) == "existing" for each in given):
+        return given
+    return [
+        each._replace(value=[part for part in listed(each.value) if not part.startswith("=")])
+        if each.setting is cluster and isinstance(each.value, str)
+        else each
+        for each in given
+    ]
+
+
+def _parse_yaml(file: Path, text: str) -> Any:
+    """Parses YAML, and keeps every value as it is written. YAML itself reads 010 as 8, and ``no`` as false."""
+    try:
+        import yaml
+    except ImportError:
+        raise ConfigError(f"reading {file} needs the package PyYAML: {remedy('cli')}") from None
+
+    class TextLoader(yaml.SafeLoader):  # type: ignore[misc]  # PyYAML ships without types
+        pass
+
+    for tag in ("bool", "int", "float", "timestamp"):
+        TextLoader.add_constructor(f"tag:yaml.org,2002:{tag}", TextLoader.construct_scalar)
+    try:
+        return yaml.load(text, TextLoader) or {}
+    except (yaml.YAMLError, ValueError, RecursionError) as error:
+        raise ConfigError(f"{file} is not a YAML file: {' '.join(str(error).split())}") from None
+
+
+def _flattened(file: Path, table: Any) -> Iterator[tuple[str, str, Any]]:
+    """Yields each key that has a value, also in sections, with the name of its flag and the value."""
+    for key, value in _items(table, str(file)):
+        if key not in YAML_KEYS:
+            yield key, key.replace("catch-up", "catchup"), value
+            continue
+        for inner, inner_value in _items(value, f"{key!r} in {file}"):
+            yield f"{key}.{inner}", YAML_KEYS[key].get(inner, f"{key}.{inner}"), inner_value
+
+
+def _items(table: Any, source: str) -> list[tuple[str, Any]]:
+    if not isinstance(table, dict):
+        raise ConfigError(f"{source} has no settings; write lines such as `cert-file: server.crt`")
+    return [(str(key).lower(), value) for key, value in table.items() if value]
+
+
+def _yaml_value(flag: EtcdFlag, value: Any) -> Any:
+    """Converts a whole number to the unit of its setting. Other values stay as they are."""
+    is_number = isinstance(value, str) and YAML_NUMBER.fullmatch(value)
+    if flag.option is None or flag.option.kind is not int or not is_number:
+        return value
+    number = Decimal(value.replace("_", ""))
+    if number != int(number):
+        return value
+    return -(-int(number) // 1_000_000) if flag.option.field in NANOSECONDS_IN_YAML else int(number)

@@ -1,0 +1,59 @@
+"""Converts the value of a setting from any source to the type of its field, and checks it."""
+
+from pathlib import Path
+from typing import Any
+
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground.text_files import listed, unquoted
+from paxos_rsm.ground.units import parse_switch, parse_whole
+from paxos_rsm.settings.checks import OneOf, check_initial_cluster, check_retention
+from paxos_rsm.settings.definitions import Option
+
+KINDS = {bool: "neither on nor off", int: "not a whole number", str: "not a text"}
+"""What is wrong with a value of another type."""
+
+ETCD_WORDS = {
+    "log_level": {"warn": "warning", "dpanic": "error", "panic": "error", "fatal": "error"},
+    "log_format": {"console": "text"},
+}
+"""Values that only etcd has, by field, with ours."""
+
+
+def is_unset(value: Any) -> bool:
+    """Whether a value means that the setting is not given."""
+    return value is None or value == () or (isinstance(value, str) and not unquoted(value).strip())
+
+
+def checked(option: Option, value: Any, source: str) -> Any:
+    """Converts and checks a value. Raises ConfigError, whose message starts with ``source``."""
+    try:
+        converted = _converted(option, value)
+        option.check(converted)
+    except (ConfigError, ValueError) as error:
+        raise ConfigError(f"{source}: {error}") from None
+    return converted
+
+
+def _converted(option: Option, value: Any) -> Any:
+    """Converts a value from any source. Raises ValueError."""
+    is_list = option.kind is tuple or option.check is check_initial_cluster
+    if is_list and isinstance(value, list | tuple) and all(isinstance(each, str) for each in value):
+        parts = [each.strip() for each in value if each.strip()]
+        return tuple(parts) if option.kind is tuple else ",".join(parts)
+    # TOML has numbers and switches, too. It writes the number 1.10 as 1.1, so that is no text.
+    allowed = {bool: int, int: int | float, str: int}.get(option.kind, str)
+    is_switch = option.kind is bool or option.unit == "switch"
+    if not isinstance(value, str | Path | allowed) or (isinstance(value, bool) and not is_switch):
+        raise ValueError(
+            f"{value!r} is {'neither a text nor a list of texts' if is_list else KINDS[option.kind]}"
+        )
+    text = unquoted(str(value)).strip()
+    if option.kind is tuple:
+        return tuple(dict.fromkeys(listed(text)) if option.field.endswith("_urls") else listed(text))
+    if option.kind is bool:
+        return bool(parse_switch(text))
+    if option.kind is int:
+        return parse_whole(text, option.unit)
+    if isinstance(option.check, OneOf) or option.check is check_retention:
+        text = text.lower()
+    return ETCD_WORDS.get(option.field, {}).get(text, text)
