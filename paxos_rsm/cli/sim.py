@@ -16,7 +16,7 @@ from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.sim.campaign import Campaign, play_campaign
 from paxos_rsm.sim.coverage import REQUIRED
 from paxos_rsm.sim.minimize import Pinned, minimize, pin
-from paxos_rsm.sim.world import ELECTION_TICKS
+from paxos_rsm.sim.scenario import ELECTION_TICKS
 
 COVERAGE_SEEDS_MIN = 2000
 """Minimum number of seeds with which a campaign fails by default if a fault or branch never occurred."""

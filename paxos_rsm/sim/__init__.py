@@ -4,19 +4,19 @@ Links, disks, clocks and clients are simulated. There is no wall clock, socket o
 machine. ``run_seed(n)`` simulates one seed, ``paxos-rsm sim`` many.
 """
 
-from paxos_rsm.sim.failure import Broken, Failure, Result
+from paxos_rsm.sim.failure import Broken, SimFailure, SimResult
+from paxos_rsm.sim.scenario import FAULTS, Scenario
 from paxos_rsm.sim.simulation import Simulation, run_seed
 from paxos_rsm.sim.workload import KvWorkload, Workload
-from paxos_rsm.sim.world import FAULTS, World
 
 __all__ = [
     "FAULTS",
     "Broken",
-    "Failure",
     "KvWorkload",
-    "Result",
+    "Scenario",
+    "SimFailure",
+    "SimResult",
     "Simulation",
     "Workload",
-    "World",
     "run_seed",
 ]

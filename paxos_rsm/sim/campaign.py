@@ -14,7 +14,7 @@ from paxos_rsm.ground.interpreter import python
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.sim.branches import BranchCounter
 from paxos_rsm.sim.coverage import MODULES, unreached
-from paxos_rsm.sim.failure import Failure
+from paxos_rsm.sim.failure import SimFailure
 from paxos_rsm.sim.simulation import run_seed
 
 STRETCH_SEEDS = 20
@@ -32,7 +32,7 @@ class Campaign:
     """Number of seeds by the ticks that they needed to recover after the faults."""
     fired: Counter[str] = field(default_factory=Counter)
     branches: Counter[str] = field(default_factory=Counter)
-    failures: list[tuple[int, Failure]] = field(default_factory=list)
+    failures: list[tuple[int, SimFailure]] = field(default_factory=list)
 
     def add(self, other: "Campaign") -> None:
         self.seeds += other.seeds

@@ -15,9 +15,9 @@ from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.network import Network
 from paxos_rsm.sim.oracle import Oracle
+from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.server import SimServer
 from paxos_rsm.sim.workload import Asked, KvWorkload
-from paxos_rsm.sim.world import TICK_UNITS
 
 SLEEP_TICKS_MAX = 60
 CALLER_BYTES = 32

@@ -6,8 +6,8 @@ servers assume. It depends only on the seed and the time, not on how often it is
 """
 
 from paxos_rsm.replica.surroundings import Clock
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_US, Scenario
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS, UNIT_US, World
 
 BEGINS_MS = 1_800_000_000_000
 """Time of day at which simulations begin, in milliseconds since 1970."""
@@ -18,7 +18,7 @@ SPELL_TICKS = (ELECTION_TICKS // 2, 2 * ELECTION_TICKS, 10 * ELECTION_TICKS)
 
 
 class SimClock(Clock):
-    def __init__(self, stage: Stage, number: int, world: World) -> None:
+    def __init__(self, stage: Stage, number: int, world: Scenario) -> None:
         self.tick = float(world.tick_units[(number - 1) % len(world.tick_units)])
         self.now = lambda: stage.now
         self._stage = stage

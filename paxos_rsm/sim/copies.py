@@ -9,8 +9,8 @@ from dataclasses import replace
 
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.losses import Losses
+from paxos_rsm.sim.scenario import ELECTION_TICKS
 from paxos_rsm.sim.server import Copy, SimServer
-from paxos_rsm.sim.world import ELECTION_TICKS
 
 CLONE_STARTS = 3
 """Times that a service manager starts a refused clone."""

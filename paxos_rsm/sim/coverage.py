@@ -6,7 +6,7 @@ reached, even if all seeds pass.
 
 from collections.abc import Mapping
 
-from paxos_rsm.sim.world import FAULTS
+from paxos_rsm.sim.scenario import FAULTS
 
 MODULES = (
     "paxos_rsm.paxos.acceptor",

@@ -10,8 +10,8 @@ A server that dies before it has done so has lost its disk. So there are two way
 from functools import partial
 
 from paxos_rsm.sim.losses import Losses
+from paxos_rsm.sim.scenario import ELECTION_TICKS
 from paxos_rsm.sim.server import DIRECTORY, SNAPSHOTS, SimServer
-from paxos_rsm.sim.world import ELECTION_TICKS
 
 LOG = f"{DIRECTORY}/log"
 HARMS = (

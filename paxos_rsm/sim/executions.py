@@ -29,7 +29,7 @@ from paxos_rsm.sim.marks import Marks
 from paxos_rsm.sim.workload import KvWorkload, Workload
 
 
-class _Run(NamedTuple):
+class _Batch(NamedTuple):
     session: int
     first_seq: int
     position: int
@@ -46,8 +46,8 @@ class _Sessions:
         self.next_seq: dict[int, int] = {}
         self.ended: set[int] = set()
 
-    def runs(self, slot: Slot, entry: Entry) -> list[_Run]:
-        runs: list[_Run] = []
+    def runs(self, slot: Slot, entry: Entry) -> list[_Batch]:
+        runs: list[_Batch] = []
         index = 0
         frames = split_frames(entry.data) if type(entry) is Batch else ()
         for at, data in enumerate(frames):
@@ -61,14 +61,14 @@ class _Sessions:
                     del self.next_seq[frame.expire.session]
                     self.ended.add(frame.expire.session)
             elif frame.timeouts:
-                runs.append(_Run(0, 0, index, [], tuple(frame.timeouts)))
+                runs.append(_Batch(0, 0, index, [], tuple(frame.timeouts)))
             else:
                 expected = self.next_seq.get(frame.session)
                 count = len(frame.commands)
                 if expected is not None and frame.first_seq <= expected < frame.first_seq + count:
                     known = expected - frame.first_seq
                     commands = list(frame.commands[known:])
-                    runs.append(_Run(frame.session, expected, index + known, commands, caller=frame.caller))
+                    runs.append(_Batch(frame.session, expected, index + known, commands, caller=frame.caller))
                     self.next_seq[frame.session] = frame.first_seq + count
                 index += count
         return runs
@@ -82,14 +82,14 @@ class Executions:
         self._timed_out: Callable[[Sequence[Timeout]], None] | None = getattr(workload, "timed_out", None)
         self._encoder: Watched | None = None
         self._sessions = _Sessions()
-        self._runs: list[list[_Run]] = [[]]
+        self._runs: list[list[_Batch]] = [[]]
         self._results: list[list[list[Any]]] = [[]]
         """Results of the runs of each slot on the first server that executed them."""
         self._answers: dict[tuple[int, int], tuple[bytes, Any]] = {}
         self._places: defaultdict[bytes, list[tuple[int, int]]] = defaultdict(list)
         """Session and sequence number of each execution, by command."""
 
-    def applies(self, slot: Slot, entry: Entry) -> list[_Run]:
+    def applies(self, slot: Slot, entry: Entry) -> list[_Batch]:
         """Returns what a server must execute in ``slot``."""
         if slot == len(self._runs):
             self._runs.append(self._sessions.runs(slot, entry))

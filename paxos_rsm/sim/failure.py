@@ -16,7 +16,7 @@ class Broken(Exception):
 
 
 @frozen
-class Failure:
+class SimFailure:
     rule: str
     message: str
     event: int
@@ -28,12 +28,12 @@ class Failure:
 
 
 @mutable
-class Result:
+class SimResult:
     seed: int
     events: int
     trace_hash: str
     """Hash of everything that happened, in order. The same on every machine."""
-    failure: Failure | None = None
+    failure: SimFailure | None = None
     fired: Counter[str] = field(default_factory=Counter)
     """Number of occurrences of each fault and each kind of event."""
     healed_in_ticks: int = 0

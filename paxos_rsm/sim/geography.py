@@ -8,8 +8,8 @@ from collections import defaultdict
 from collections.abc import Iterable
 from itertools import combinations
 
+from paxos_rsm.sim.scenario import ELECTION_TICKS, SPARES, TICK_UNITS, UNIT_US, Scenario
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.sim.world import ELECTION_TICKS, SPARES, TICK_UNITS, UNIT_US, World
 from paxos_rsm.transport.round_trips import RoundTrips
 
 CHANGE_UNITS_MAX = 8 * ELECTION_TICKS * TICK_UNITS
@@ -21,7 +21,7 @@ STALL_SHARE = 0.1
 class Geography:
     """The distance of each pair of servers, by their numbers."""
 
-    def __init__(self, stage: Stage, world: World) -> None:
+    def __init__(self, stage: Stage, world: Scenario) -> None:
         self._stage = stage
         self._random = stage.chance("geography")
         self._units_max = world.distance_units

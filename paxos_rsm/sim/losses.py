@@ -1,7 +1,7 @@
 """Permanent losses of servers: bits on disks, whole directories, snapshots, their newest data, and memory errors.
 
 Losses never affect more servers than the quorums tolerate, because no protocol survives that. If the members do not
-change, up to ``World.losable`` servers may lose data. Otherwise each configuration that may count (the newest chosen
+change, up to ``Scenario.losable`` servers may lose data. Otherwise each configuration that may count (the newest chosen
 one and those proposed since) must have a quorum of servers without losses. A change that was requested before a loss
 and made after it can still leave too few. Such a *stranded* cluster cannot recover, but it must do nothing wrong.
 
@@ -14,8 +14,8 @@ from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import NodeId
 from paxos_rsm.sim.network import Network
 from paxos_rsm.sim.oracle import Oracle
+from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.server import DIRECTORY, SNAPSHOTS, SimServer, number_of
-from paxos_rsm.sim.world import TICK_UNITS
 from paxos_rsm.storage.memory import MemoryFiles, PowerLost
 
 

@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 
 from paxos_rsm._version import __version__
 from paxos_rsm.ground.structs import frozen
-from paxos_rsm.sim.failure import Failure, Result
+from paxos_rsm.sim.failure import SimFailure, SimResult
+from paxos_rsm.sim.scenario import FAULTS
 from paxos_rsm.sim.simulation import HEALING_EVENTS, Simulation, run_seed
-from paxos_rsm.sim.world import FAULTS
 
 T = TypeVar("T")
 
@@ -48,7 +48,7 @@ class Pinned:
     events: int
     changes: Mapping[str, Any]
 
-    def run(self, *, traced: bool = False) -> Result:
+    def run(self, *, traced: bool = False) -> SimResult:
         return run_seed(self.seed, events=self.events, changes=self.changes, traced=traced)
 
 
@@ -112,7 +112,7 @@ def _removals(whole: Pinned) -> list[dict[str, Any]]:
     return [{name: 0.0} for name in FAULTS if world.rates.get(name)] + quiet
 
 
-def pin(directory: Path, pinned: Pinned, failure: Failure) -> Path:
+def pin(directory: Path, pinned: Pinned, failure: SimFailure) -> Path:
     """Stores a run as a file, which tests/sim/test_pinned.py simulates from then on. Returns its path."""
     directory.mkdir(parents=True, exist_ok=True)
     path = directory / f"seed_{pinned.seed}_{failure.rule}.json"

@@ -12,9 +12,9 @@ from paxos_rsm.paxos.messages import Accepted, Envelope, Forward, Message
 from paxos_rsm.paxos.types import Batch, Entry, NodeId
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.geography import Geography
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, Scenario
 from paxos_rsm.sim.server import SimServer, entries_of, number_of
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS, World
 from paxos_rsm.transport.handshake import LEVEL_OF, Hello, Reason, Refusal, check_hello, check_own_log
 
 RETRY_TICKS = 2
@@ -30,7 +30,7 @@ record, and the message."""
 
 
 class Network:
-    def __init__(self, stage: Stage, world: World) -> None:
+    def __init__(self, stage: Stage, world: Scenario) -> None:
         self.stage = stage
         self.world = world
         self._random = stage.chance("network")

@@ -13,8 +13,8 @@ from paxos_rsm.paxos.messages import Accept, Envelope, HandOver, Heartbeat, Hear
 from paxos_rsm.paxos.node import Node
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId
 from paxos_rsm.sim.failure import Broken
+from paxos_rsm.sim.scenario import UNIT_US, Scenario
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.sim.world import UNIT_US, World
 
 ROUNDED_US = 2 * UNIT_US
 """Maximum error of a computed time, because units and clocks are whole numbers."""
@@ -23,7 +23,7 @@ ROUNDED_US = 2 * UNIT_US
 class ReadLeaseChecks:
     """Knows from the messages which members hold for which leaders."""
 
-    def __init__(self, stage: Stage, world: World) -> None:
+    def __init__(self, stage: Stage, world: Scenario) -> None:
         self._stage = stage
         self._fastest_percent = 100 + world.drift_percent
         self._asked_us: dict[Ballot, int] = {}

@@ -39,9 +39,9 @@ from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.marks import Marks
 from paxos_rsm.sim.oracle import DiskModel, Oracle
 from paxos_rsm.sim.read_lease_checks import ReadLeaseChecks
+from paxos_rsm.sim.scenario import TICK_UNITS, Scenario
 from paxos_rsm.sim.stage import Stage
 from paxos_rsm.sim.workload import LEASES, KvWorkload
-from paxos_rsm.sim.world import TICK_UNITS, World
 from paxos_rsm.storage.backup_format import BackupHead, write_backup
 from paxos_rsm.storage.base import Recovered
 from paxos_rsm.storage.directory import DataDirectory
@@ -128,7 +128,7 @@ class SimServer:
         self,
         number: int,
         stage: Stage,
-        world: World,
+        world: Scenario,
         network: Connections,
         oracle: Oracle,
         executions: Executions,

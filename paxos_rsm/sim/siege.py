@@ -17,9 +17,9 @@ from paxos_rsm.codec.frames import register_frame
 from paxos_rsm.sim.losses import Trouble
 from paxos_rsm.sim.network import Network
 from paxos_rsm.sim.oracle import Oracle
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.sim.server import SimServer
 from paxos_rsm.sim.weather import Weather
-from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS
 
 
 class Siege(Trouble):

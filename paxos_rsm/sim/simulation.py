@@ -17,18 +17,18 @@ from paxos_rsm.replica.comparison import Verdict
 from paxos_rsm.sim.answer_checks import judge
 from paxos_rsm.sim.client import SimClient
 from paxos_rsm.sim.executions import Executions
-from paxos_rsm.sim.failure import Broken, Failure, Result
+from paxos_rsm.sim.failure import Broken, SimFailure, SimResult
 from paxos_rsm.sim.kv_reference import Ended
 from paxos_rsm.sim.network import Network
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.read_lease_checks import ReadLeaseChecks
+from paxos_rsm.sim.scenario import ELECTION_TICKS, ENTRY_BYTES, SPARES, TICK_UNITS, Scenario
 from paxos_rsm.sim.server import SimServer, number_of
 from paxos_rsm.sim.siege import Siege
 from paxos_rsm.sim.stage import Stage
 from paxos_rsm.sim.unary_client import UnaryClient
 from paxos_rsm.sim.weather import Weather
 from paxos_rsm.sim.workload import Asked, KvWorkload, Workload
-from paxos_rsm.sim.world import ELECTION_TICKS, ENTRY_BYTES, SPARES, TICK_UNITS, World
 
 HEAL_ELECTIONS = 40
 """Maximum number of election time-outs for the recovery. Distances remain, and add a round trip to each."""
@@ -59,7 +59,7 @@ class Simulation:
         history: bool = False,
     ) -> None:
         self.stage = stage = Stage(seed, traced)
-        world = World.draw(stage.chance("world")).with_reads(stage.chance("reads"))
+        world = Scenario.draw(stage.chance("world")).with_reads(stage.chance("reads"))
         world = world.with_users(stage.chance("users"))
         if workload is None:
             world = world.with_unary_clients(stage.chance("unary clients"))
@@ -116,8 +116,8 @@ class Simulation:
         """All ended leases, with the times."""
         return self.workload.ended if isinstance(self.workload, KvWorkload) else []
 
-    def run(self) -> Result:
-        failure: Failure | None = None
+    def run(self) -> SimResult:
+        failure: SimFailure | None = None
         stage = self.stage
         try:
             self._play()
@@ -133,14 +133,14 @@ class Simulation:
                         "undecided", "the checker could not judge the clients' history, which is not a pass"
                     )
         except Broken as broken:
-            failure = Failure(broken.rule, str(broken), stage.events, stage.tick)
+            failure = SimFailure(broken.rule, str(broken), stage.events, stage.tick)
         except (InvariantViolation, MachineFailed) as error:
             # A failed check inside a machine arrives as a failure of the machine.
             cause = error.__cause__
             what = cause if isinstance(cause, Broken) else Broken("invariant", str(error))
-            failure = Failure(what.rule, str(what), stage.events, stage.tick)
+            failure = SimFailure(what.rule, str(what), stage.events, stage.tick)
         except Exception as error:
-            failure = Failure("error", f"{type(error).__name__}: {error}", stage.events, stage.tick)
+            failure = SimFailure("error", f"{type(error).__name__}: {error}", stage.events, stage.tick)
         if isinstance(self.workload, KvWorkload) and self.workload.access.refused:
             stage.fired["permission denied"] += self.workload.access.refused
         stage.fired["slots"] += self.oracle.chosen_through
@@ -149,7 +149,7 @@ class Simulation:
         stage.fired["commands answered"] += sum(client.answered for client in self.clients)
         stage.fired["unary calls answered"] += sum(client.answered for client in self.unary_clients)
         stage.fired["reads answered"] += sum(client.read for client in self.clients)
-        return Result(
+        return SimResult(
             stage.seed,
             stage.events,
             stage.trace_hash,
@@ -319,6 +319,6 @@ def run_seed(
     changes: Mapping[str, Any] | None = None,
     workload: Workload | None = None,
     traced: bool = False,
-) -> Result:
+) -> SimResult:
     """Simulates a seed with at least ``events`` events. Returns failures in the result. Raises ConfigError."""
     return Simulation(seed, events=events, changes=changes, workload=workload, traced=traced).run()

@@ -12,7 +12,7 @@ from random import Random
 from struct import Struct
 from typing import Any
 
-from paxos_rsm.sim.world import TICK_UNITS
+from paxos_rsm.sim.scenario import TICK_UNITS
 
 _RECORD = Struct("<qHHqq").pack
 

@@ -11,9 +11,9 @@ from paxos_rsm.machines.base import Caller
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.network import Network
+from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.server import SimServer
 from paxos_rsm.sim.workload import Asked, KvWorkload
-from paxos_rsm.sim.world import TICK_UNITS
 
 COMMANDS_MAX = 3
 """Maximum number of commands that arrive at a server at once, and so share a frame."""

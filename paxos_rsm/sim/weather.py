@@ -1,4 +1,4 @@
-"""Starts and ends the random faults, each of :data:`~paxos_rsm.sim.world.FAULTS` at its own rate."""
+"""Starts and ends the random faults, each of :data:`~paxos_rsm.sim.scenario.FAULTS` at its own rate."""
 
 import errno
 from collections.abc import Callable
@@ -21,8 +21,8 @@ from paxos_rsm.sim.copies import Copies
 from paxos_rsm.sim.deletions import Deletions
 from paxos_rsm.sim.network import Network
 from paxos_rsm.sim.oracle import Oracle
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.sim.server import SimServer, number_of
-from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS
 
 CONTESTS_MAX = 6
 SLOW_TOGETHER = 0.3

@@ -31,9 +31,9 @@ from paxos_rsm.checker.history import Status
 from paxos_rsm.errors import ConfigError, PaxosRsmError
 from paxos_rsm.machines.base import Position, StateMachine
 from paxos_rsm.server.machine_loading import as_machine, check_machine
-from paxos_rsm.sim.failure import Failure
+from paxos_rsm.sim.failure import SimFailure
+from paxos_rsm.sim.scenario import FAULTS, TICK_UNITS
 from paxos_rsm.sim.simulation import Simulation
-from paxos_rsm.sim.world import FAULTS, TICK_UNITS
 from paxos_rsm.testing.another_day import OFFSET_S
 from paxos_rsm.testing.contract import Breach, Case, Command, Contract, fewest, short
 from paxos_rsm.testing.hash_seeds import (
@@ -229,7 +229,9 @@ class _Run:
 
     # ---- one seed --------------------------------------------------------------------------------------------
 
-    def _simulate(self, seed: int, traced: bool = False) -> tuple[Subject, Simulation, Failure | None, str]:
+    def _simulate(
+        self, seed: int, traced: bool = False
+    ) -> tuple[Subject, Simulation, SimFailure | None, str]:
         subject = Subject(self.make, self.new_workload())
         model = getattr(subject.workload, "model", None)
         simulation = subject.simulation = Simulation(
@@ -293,7 +295,7 @@ class _Run:
                 return *found, of_tried
         return broken, list(fewer.commands), trace
 
-    def _in_words(self, failure: Failure, subject: Subject) -> Breach:
+    def _in_words(self, failure: SimFailure, subject: Subject) -> Breach:
         told = str(failure)
         for node, name in subject.names.items():
             told = told.replace(f"{node:x}", name)

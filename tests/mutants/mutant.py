@@ -74,7 +74,7 @@ class Mutant(Edit):
     ``hash_seeds``: the bug only shows between two processes with different PYTHONHASHSEED. ``core``: the fuzz of
     the protocol's core finds it (tests/unit/paxos/fuzz.py), because the simulator does not play the situation.
     ``program``: this whole program finds it (tests/campaigns/worlds.py), because it is in the server's services or in
-    the client library. ``world``: parameters of all its worlds (fields of sim/world.py, rates of faults), for bugs
+    the client library. ``world``: parameters of all its worlds (fields of sim/scenario.py, rates of faults), for bugs
     that random worlds rarely trigger. ``tests``: pytest's ids of tests that find it, for what is never simulated.
     """
 

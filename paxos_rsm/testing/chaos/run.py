@@ -106,7 +106,7 @@ def run_chaos(settings: ChaosSettings, tell: Callable[[Progress], None] = lambda
         cluster = new_cluster(settings, scratch)
         cluster.start(timeout_s=START_S)
         with Recorder(settings.out) as recorder:
-            run = _Run(settings, cluster, recorder, hands, tell)
+            run = _ChaosRun(settings, cluster, recorder, hands, tell)
             evidence = asyncio.run(run.run())
     finally:
         hands.shutdown(wait=True, cancel_futures=True)
@@ -124,7 +124,7 @@ def run_chaos(settings: ChaosSettings, tell: Callable[[Progress], None] = lambda
     return result
 
 
-class _Run:
+class _ChaosRun:
     """The part of a run that needs an event loop."""
 
     def __init__(

@@ -9,7 +9,7 @@ from paxos_rsm.cli import sim as sim_module
 from paxos_rsm.cli.failures import EXIT_ERROR
 from paxos_rsm.sim import campaign
 from paxos_rsm.sim.campaign import Campaign
-from paxos_rsm.sim.failure import Broken, Failure
+from paxos_rsm.sim.failure import Broken, SimFailure
 from paxos_rsm.sim.minimize import read_pin
 from paxos_rsm.sim.simulation import run_seed
 from paxos_rsm.sim.workload import KvWorkload
@@ -108,7 +108,7 @@ class TestCampaign:
         assert "faults or branches never occurred in 1 seeds" in result.stderr
 
     def test_failures_are_told_with_the_command_that_looks_at_one(self, monkeypatch):
-        failed = [(4, Failure("7", "rule 7: a hole", 12, 3)), (9, Failure("8", "rule 8: stale", 2, 1))]
+        failed = [(4, SimFailure("7", "rule 7: a hole", 12, 3)), (9, SimFailure("8", "rule 8: stale", 2, 1))]
         played = Campaign(seeds=20, events=100, failures=failed)
         monkeypatch.setattr(sim_module, "play_campaign", lambda *args, **kwargs: played)
         result = run("sim", "--seeds", "20", "--events", "100")

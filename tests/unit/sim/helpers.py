@@ -10,8 +10,8 @@ from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.replica.replica_settings import ReplicaSettings
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.minimize import QUIET
+from paxos_rsm.sim.scenario import ELECTION_TICKS, FAULTS, TICK_UNITS, Scenario
 from paxos_rsm.sim.simulation import Simulation
-from paxos_rsm.sim.world import ELECTION_TICKS, FAULTS, TICK_UNITS, World
 from paxos_rsm.testing.world.seeds import Run, first_failure
 from tests.forms import of_form
 
@@ -124,7 +124,7 @@ def is_whole(simulation):
 
 def world(servers=3, **changes):
     """Returns a world without chance and faults, with these changes."""
-    return World.draw(Random(1)).but(quiet(servers, **changes))
+    return Scenario.draw(Random(1)).but(quiet(servers, **changes))
 
 
 def pass_units(stage, units):

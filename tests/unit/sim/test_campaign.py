@@ -9,7 +9,7 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.sim import campaign as campaign_module
 from paxos_rsm.sim.campaign import STRETCH_SEEDS, Campaign, play_campaign, play_stretch
-from paxos_rsm.sim.failure import Failure
+from paxos_rsm.sim.failure import SimFailure
 from paxos_rsm.sim.simulation import run_seed
 
 
@@ -76,7 +76,7 @@ def stretches(monkeypatch):
 
     def play(first, last, events, changes, counts_branches):
         played.append((first, last))
-        failed = [(n, Failure("7", f"seed {n}", 1, 1)) for n in range(first, last + 1) if n % 10 == 0]
+        failed = [(n, SimFailure("7", f"seed {n}", 1, 1)) for n in range(first, last + 1) if n % 10 == 0]
         return Campaign(seeds=last - first + 1, failures=failed)
 
     monkeypatch.setattr(campaign_module, "ProcessPoolExecutor", Threads)

@@ -7,9 +7,9 @@ from paxos_rsm.errors import ResourceExhausted, SessionExpired, Unavailable
 from paxos_rsm.replica.replica_settings import ReplicaSettings
 from paxos_rsm.sim import client as client_module
 from paxos_rsm.sim import simulation as simulation_module
+from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.sim.workload import KvWorkload
-from paxos_rsm.sim.world import TICK_UNITS
 from tests.unit.sim.helpers import answered, broken, busy, follower, formed, play, quiet, the_leader, until
 
 

@@ -5,8 +5,8 @@ from itertools import pairwise
 import pytest
 
 from paxos_rsm.sim.clock import SimClock
+from paxos_rsm.sim.scenario import TICK_UNITS, TICK_US
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.sim.world import TICK_UNITS, TICK_US
 from tests.unit.sim.helpers import world
 
 TICKS = 300

@@ -9,8 +9,8 @@ import paxos_rsm
 from paxos_rsm.sim import branches
 from paxos_rsm.sim.branches import MARK, BranchCounter
 from paxos_rsm.sim.coverage import MODULES, REQUIRED, unreached
+from paxos_rsm.sim.scenario import FAULTS
 from paxos_rsm.sim.simulation import run_seed
-from paxos_rsm.sim.world import FAULTS
 
 ALL_FIRED = dict.fromkeys(REQUIRED, 1)
 

@@ -1,8 +1,8 @@
 """Distances between simulated servers."""
 
 from paxos_rsm.sim.geography import CHANGE_UNITS_MAX, Geography
+from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.sim.world import TICK_UNITS
 from tests.unit.sim.helpers import world
 
 

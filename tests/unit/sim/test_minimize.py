@@ -7,11 +7,11 @@ import pytest
 from paxos_rsm._version import __version__
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.sim import minimize as minimize_module
-from paxos_rsm.sim.failure import Broken, Failure, Result
+from paxos_rsm.sim.failure import Broken, SimFailure, SimResult
 from paxos_rsm.sim.minimize import QUIET, Pinned, minimize, pin, read_pin
+from paxos_rsm.sim.scenario import FAULTS
 from paxos_rsm.sim.simulation import HEALING_EVENTS, Simulation, run_seed
 from paxos_rsm.sim.workload import KvWorkload
-from paxos_rsm.sim.world import FAULTS
 
 COMMANDS = 8
 
@@ -48,8 +48,8 @@ class Failing:
     def __call__(self, seed, *, events, changes, traced=False):
         self.runs.append(Pinned(seed, events, dict(changes)))
         rule = self.rule_of(events, changes)
-        failure = Failure(rule, f"rule {rule}: planted", min(events, 640), 3) if rule else None
-        return Result(seed, events, "", failure)
+        failure = SimFailure(rule, f"rule {rule}: planted", min(events, 640), 3) if rule else None
+        return SimResult(seed, events, "", failure)
 
 
 def made_smaller(monkeypatch, rule_of, changes, **limits):
@@ -121,7 +121,7 @@ def test_a_green_run_is_not_made_smaller():
 
 def test_what_is_kept_is_read_back(tmp_path):
     pinned = Pinned(4711, 321, {"crash": 0.0, "servers": 5, "fifo": True})
-    path = pin(tmp_path / "new" / "pinned", pinned, Failure("7", "rule 7: a hole", 12, 3))
+    path = pin(tmp_path / "new" / "pinned", pinned, SimFailure("7", "rule 7: a hole", 12, 3))
     assert path == tmp_path / "new" / "pinned" / "seed_4711_7.json"
     assert read_pin(path) == pinned
     content = json.loads(path.read_text())

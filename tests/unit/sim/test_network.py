@@ -13,9 +13,9 @@ from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch, ConfigChange
 from paxos_rsm.sim import network as network_module
 from paxos_rsm.sim.network import GRACE_TICKS, LATE_TICKS_MAX, RETRY_TICKS, Network
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.sim.server import Seen
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.transport.handshake import Hello, PeerBook, Reason
 from tests.unit.paxos.harness import members
 from tests.unit.sim.helpers import broken, pass_units, world

@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm.paxos.read_leases import Holds, Lease
-from paxos_rsm.sim.world import ELECTION_TICKS
+from paxos_rsm.sim.scenario import ELECTION_TICKS
 from tests.unit.sim.helpers import broken, busy, follower, play, the_leader, wait_for_whole
 
 

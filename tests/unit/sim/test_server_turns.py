@@ -9,8 +9,8 @@ from paxos_rsm.replica.comparison import Difference, Verdict
 from paxos_rsm.replica.replica import Replica
 from paxos_rsm.replica.turns import REBUILDS_MAX
 from paxos_rsm.sim.failure import Broken
+from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.server import CHECK_TURNS
-from paxos_rsm.sim.world import TICK_UNITS
 from tests.unit.sim.helpers import (
     broken,
     busy,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.sim.world import TICK_UNITS
+from paxos_rsm.sim.scenario import TICK_UNITS
 from tests.unit.sim.helpers import busy, formed, play, the_leader, wait_for_whole
 
 

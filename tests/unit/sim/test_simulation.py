@@ -11,10 +11,10 @@ from paxos_rsm.checker import Verdict
 from paxos_rsm.errors import ConfigError, InvariantViolation, MachineFailed
 from paxos_rsm.sim import simulation as simulation_module
 from paxos_rsm.sim.failure import Broken
+from paxos_rsm.sim.scenario import ELECTION_TICKS, FAULTS
 from paxos_rsm.sim.simulation import HEAL_ELECTIONS, Simulation, run_seed
 from paxos_rsm.sim.weather import Weather
 from paxos_rsm.sim.workload import KvWorkload
-from paxos_rsm.sim.world import ELECTION_TICKS, FAULTS
 from tests.forms import of_form
 from tests.unit.sim.helpers import formed, is_whole, quiet, until
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.sim.world import ELECTION_TICKS, TICK_UNITS
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
 from tests.unit.sim.helpers import answered, busy, the_leader, until
 
 TIMEOUT_UNITS = ELECTION_TICKS * TICK_UNITS

@@ -4,9 +4,9 @@ import errno
 
 import pytest
 
+from paxos_rsm.sim.scenario import ELECTION_TICKS, FAULTS, TICK_UNITS
 from paxos_rsm.sim.server import DIRECTORY
 from paxos_rsm.sim.simulation import Simulation
-from paxos_rsm.sim.world import ELECTION_TICKS, FAULTS, TICK_UNITS
 from paxos_rsm.storage.memory import MemoryFiles
 from tests.forms import of_form
 from tests.unit.sim.helpers import answered, calm, follower, formed, is_whole, play, quiet, the_leader, until

@@ -1,6 +1,6 @@
 """The parameters of a run: number of servers, settings, speeds, and rates of faults.
 
-Each seed draws its own :class:`World`, so a campaign also tests unusual combinations. One world in eight has no faults,
+Each seed draws its own :class:`Scenario`, so a campaign also tests unusual combinations. One world in eight has no faults,
 to find errors that only occur then. Times are in *units*. A tick of a server with a correct clock has ``TICK_UNITS``.
 """
 
@@ -89,7 +89,7 @@ TICK_RANGE = TICK_UNITS // 10, 10 * TICK_UNITS
 
 
 @frozen
-class World:
+class Scenario:
     """The parameters of a run. Probabilities are per message unless stated otherwise.
 
     Beyond the given minimum and maximum, a run may never end, or fail although the servers are correct. For example, a
@@ -174,7 +174,7 @@ class World:
     """Maximum time that the distance between two servers adds to each message (geography.py)."""
 
     @classmethod
-    def draw(cls, rnd: Random) -> "World":
+    def draw(cls, rnd: Random) -> "Scenario":
         servers = rnd.choice((1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7))
         harsh = rnd.choice((0.0, 0.3, 0.6, 1.0))
         fair = harsh == 0.0 and rnd.random() < 0.5
@@ -266,7 +266,7 @@ class World:
         """Interval in slots at which servers compare their states. Short if the run tests the comparison."""
         return COMPARED_SLOTS if self.rates.get("diverge") or self.old_server else DIGEST_SLOTS
 
-    def with_reads(self, rnd: Random) -> "World":
+    def with_reads(self, rnd: Random) -> "Scenario":
         """Returns this world with ways of reading, drawn from ``rnd``. All other parameters stay the same."""
         hold_ticks = rnd.choice((0, 0, 0, ELECTION_TICKS // 2, ELECTION_TICKS))
         by_quorum = rnd.random() < 0.3
@@ -280,16 +280,16 @@ class World:
             siege=siege if (hold_ticks or by_quorum) and any(self.rates.values()) else 0.0,
         )
 
-    def with_users(self, rnd: Random) -> "World":
+    def with_users(self, rnd: Random) -> "Scenario":
         """Returns this world with or without access control, drawn from ``rnd``. The rest stays the same."""
         return replace(self, users=rnd.choice((0.0, 0.0, 0.0, 0.0, 0.05, 0.2)))
 
-    def with_unary_clients(self, rnd: Random) -> "World":
+    def with_unary_clients(self, rnd: Random) -> "Scenario":
         """Returns this world with or without clients that make unary calls, drawn from ``rnd``."""
         clients = rnd.choice((0, 0, 0, 1, 2))
         return replace(self, unary_clients=clients, rules=rnd.choice((0.0, 0.0, 0.1)) if clients else 0.0)
 
-    def with_distances(self, rnd: Random) -> "World":
+    def with_distances(self, rnd: Random) -> "Scenario":
         """Returns this world in one rack, in one region or on several continents, drawn from ``rnd``."""
         return replace(self, distance_units=rnd.choice((4, 4, 16, 16, 200, 1500)))
 
@@ -327,7 +327,7 @@ class World:
         """Number of servers that may lose their disks permanently while the others can continue."""
         return self.servers - max(self.quorum.phase1, self.quorum.phase2)
 
-    def but(self, changes: Mapping[str, Any]) -> "World":
+    def but(self, changes: Mapping[str, Any]) -> "Scenario":
         """Returns this world with other values for fields, or for rates by the name of a fault. Raises ConfigError."""
         fields = dict(changes)
         rates = {name: fields.pop(name) for name in changes if name in FAULTS}
@@ -347,7 +347,7 @@ class World:
 
 
 def _check(name: str, value: Any) -> None:
-    declared = World.__dataclass_fields__
+    declared = Scenario.__dataclass_fields__
     if name not in FAULTS and name not in declared:
         raise ConfigError(
             f"a simulated world has no parameter {name!r}; it has {', '.join([*declared, *FAULTS])}"

@@ -7,15 +7,15 @@ import pytest
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.settings import Settings
+from paxos_rsm.sim.scenario import FAULTS, TICK_UNITS, TICK_US, Scenario
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.sim.world import FAULTS, TICK_UNITS, TICK_US, World
 
 SEEDS = range(400)
 
 
 def drawn(seed):
     stage = Stage(seed, False)
-    return World.draw(stage.chance("world")).with_reads(stage.chance("reads"))
+    return Scenario.draw(stage.chance("world")).with_reads(stage.chance("reads"))
 
 
 @pytest.fixture(scope="module")
@@ -61,7 +61,7 @@ def test_each_way_of_reading_is_drawn_alone_with_the_others_and_not_at_all(world
 
 def test_ways_of_reading_leave_the_rest_of_a_world_as_it_was(worlds):
     for seed in range(40):
-        world, before = worlds[seed], World.draw(Stage(seed, False).chance("world"))
+        world, before = worlds[seed], Scenario.draw(Stage(seed, False).chance("world"))
         quiet = {
             "hold_ticks": 0,
             "drift_percent": 0,
