@@ -1,6 +1,6 @@
 """The parameters of a run: number of servers, settings, speeds, and rates of faults.
 
-Each seed draws its own :class:`Scenario`, so a campaign also tests unusual combinations. One world in eight has no faults,
+Each seed draws its own :class:`Scenario`, so a campaign also tests unusual combinations. One in eight has no faults,
 to find errors that only occur then. Times are in *units*. A tick of a server with a correct clock has ``TICK_UNITS``.
 """
 
