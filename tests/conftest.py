@@ -9,6 +9,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.network import watch_loops, watch_sockets
+from tests.stage import simulated_loop, stage  # noqa: F401 (fixtures)
 
 INTEGRATION = f"{Path(__file__).parent / 'integration'}{os.sep}"
 MEASURED = "measured"

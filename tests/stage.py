@@ -1,0 +1,215 @@
+"""The stage for unit tests of services, sessions and clients: real servers on a simulated loop, network and disk.
+
+::
+
+    pytestmark = simulated
+
+    async def test_a_put_waits_for_the_log(stage):  # or: async with staged(request_timeout_ms=100) as stage
+        async with stage.client() as client:
+            stage.hold()
+            put = asyncio.create_task(client.put("k", "v"))
+            await asyncio.sleep(1)  # simulated time, which takes no real time
+            assert not put.done()
+            stage.release()
+            await put
+
+Everything runs in the test's process. The event loop's clock and the replica's clocks are simulated, and those of the
+module ``time`` are not. Threads and grpcio cannot reach the simulated network: tests/calls.py has raw clients.
+"""
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+from random import Random
+
+import pytest
+
+from paxos_rsm.client.async_client import AsyncClient
+from paxos_rsm.codec.frames import timeouts_frame
+from paxos_rsm.config import ServerConfig, Tuning
+from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.server.app import Server
+from paxos_rsm.server.assembly import ServerHost
+from paxos_rsm.testing.world.played_loop import CURRENT, Process
+from paxos_rsm.testing.world.servers import CLIENT_PORT, PEER_PORT, PlayedWriter
+from paxos_rsm.testing.world.sockets import PlayedSocket, WorldLoop
+from paxos_rsm.wire.channel import Channel
+from tests import calls
+
+simulated = pytest.mark.usefixtures("simulated_loop")
+"""Runs a test, or as ``pytestmark`` all tests of a module, on the simulated loop."""
+
+TUNING = {"request_bytes_max": 63 * 1024, "log_segment_bytes": 64 * 1024, "bcrypt_cost": 4}
+TEST_S_MAX = 600
+"""Simulated seconds after which a test is cancelled, so that its traceback shows where it waits."""
+SETTLE_S = 0.02
+"""Simulated seconds that suffice for some round trips and syncs."""
+
+
+@pytest.fixture
+def simulated_loop(monkeypatch):
+    """Makes the test's event loop a simulated one. The test is a process on its own machine."""
+    loop = WorldLoop(Random(0))
+
+    def listener(family, where):
+        made = PlayedSocket(family)
+        made.bind(where)
+        return made
+
+    def cancel_test():
+        for task in asyncio.all_tasks(loop):
+            task.cancel(f"the test still waits after {TEST_S_MAX} simulated seconds")
+
+    monkeypatch.setattr("asyncio.events.new_event_loop", lambda: loop)
+    monkeypatch.setattr("paxos_rsm.wire.bind._listener", listener)
+    monkeypatch.setattr(PlayedSocket, "network", loop.network, raising=False)
+    loop.after(TEST_S_MAX, cancel_test)
+    token = CURRENT.set(Process(loop, "test", loop.network.add_machine("test")))
+    yield loop
+    CURRENT.reset(token)
+    loop.close()
+
+
+class Stage:
+    """A running server, a channel to it, and what a test can do to it."""
+
+    def __init__(self, host, config, machine):
+        self.host = host
+        """The simulated computer, with the disk ``files``."""
+        self.endpoint = f"{host.address}:{CLIENT_PORT}"
+        self.channel = Channel(self.endpoint)
+        surroundings = ServerHost(host.files, PlayedWriter, has_threads=False, watch=self._take_replica)
+        self.server = Server(config, machine, host=surroundings)
+        self._held = []
+
+    def _take_replica(self, replica, _directory):
+        self.replica, self.node = replica, replica.replica.node
+        self.node._core.random.seed(self.host.name)
+        loop, clock = asyncio.get_running_loop(), replica.turns.clock
+        clock.read_us = lambda: int(self.host.monotonic(loop.now) * 1e6)
+        clock.day_ms = lambda: int(self.host.wall(loop.now) * 1e3)
+
+    async def _start(self):
+        process = Process(asyncio.get_running_loop(), self.host.name, self.host)
+        await process.run(self.server.start())
+        self.config, self.machine, self.etcd = self.server.config, self.server._machine, self.server._etcd
+
+    async def _stop(self):
+        await self.channel.close()
+        await self.server.stop(0)
+        await self.server.wait()  # raises the error of a replica that has failed
+
+    # ---- clients -------------------------------------------------------------------------------------------
+
+    def client(self, **options):
+        return AsyncClient([self.endpoint], **options)
+
+    async def call(self, line, request=None, **options):
+        """See :func:`tests.calls.call`."""
+        return await calls.call(self.channel, line, request, **options)
+
+    async def refused(self, line, request=None, **options):
+        """Returns the code and the message of a call that must fail."""
+        return await calls.refused(self.call(line, request, **options))
+
+    # ---- the log and the leader ----------------------------------------------------------------------------
+
+    def hold(self):
+        """Leaves new commands undecided and new reads unconfirmed until :meth:`release`. The leader stays."""
+
+        def propose(frames):
+            self._held.append((type(self.node).propose, list(frames)))
+            return len(frames)
+
+        self.node.propose = propose
+        self.node.read = lambda read_id: self._held.append((type(self.node).read, read_id))
+
+    def release(self):
+        del self.node.propose, self.node.read
+        held, self._held = self._held, []
+        for method, argument in held:
+            method(self.node, argument)
+        self.replica.ask_turn()
+
+    async def set_leader(self, leads):
+        """Makes this server win an election, or makes it resign and stay out of elections."""
+        if leads:
+            vars(self.node).pop("start_election", None)
+            self.node.start_election()
+        else:
+            self.node.start_election = lambda: None
+            self.node.resign()
+        self.replica.ask_turn()
+        await until(lambda: (self.node.role == "leader") is leads)
+        await settle()
+
+    def run_out(self, *timeouts):
+        """Proposes that timers have expired."""
+        self.node.propose([timeouts_frame(timeouts)])
+        self.replica.ask_turn()
+
+    # ---- the store, without the log: only for a cluster of one ---------------------------------------------
+
+    def execute(self, *commands):
+        """Executes commands at once, as if in one turn. Returns the new revision."""
+        for command in commands:
+            self.machine.execute(command)
+        for applied in self.replica._applied_watchers:
+            applied()
+        return self.machine.revision
+
+    def put(self, key, value=b""):
+        return self.execute(Put(key, value))
+
+
+@asynccontextmanager
+async def staged_cluster(size=3, make_machine=lambda: None, settings=None, **tuning):
+    """Yields the stages of servers n1, n2, ..., of which n1 leads. ``settings`` are fields of ServerConfig."""
+    network = asyncio.get_running_loop().network
+    hosts = [network.add_machine(f"n{number + 1}") for number in range(size)]
+    members = ",".join(f"{host.name}=http://{host.address}:{PEER_PORT}" for host in hosts)
+
+    def config_of(host):
+        usual = {
+            "data_dir": "/data",
+            "listen_client_urls": (f"http://0.0.0.0:{CLIENT_PORT}",),
+            "advertise_client_urls": (f"http://{host.address}:{CLIENT_PORT}",),
+            "listen_peer_urls": (f"http://0.0.0.0:{PEER_PORT}",),
+            "initial_cluster": members,
+            "insecure": True,
+        }
+        return ServerConfig(host.name, tuning=Tuning(**TUNING | tuning), **usual | (settings or {}))
+
+    stages = [Stage(host, config_of(host), make_machine()) for host in hosts]
+    async with AsyncExitStack() as stack:
+        for stage in stages:
+            await stage._start()
+            stack.push_async_callback(stage._stop)
+        await until(lambda: all(stage.node.may_lead for stage in stages))
+        await stages[0].set_leader(True)
+        yield stages
+
+
+@asynccontextmanager
+async def staged(machine=None, settings=None, **tuning):
+    """Yields the stage of a server that is the only member and leads. The default machine is the key-value store."""
+    async with staged_cluster(1, lambda: machine, settings, **tuning) as (stage,):
+        yield stage
+
+
+@pytest.fixture
+async def stage(simulated_loop):
+    async with staged() as each:
+        yield each
+
+
+async def settle():
+    """Lets everything happen that needs no time-out."""
+    await asyncio.sleep(SETTLE_S)
+
+
+async def until(condition):
+    """Polls until a condition holds, at most a tenth of the wait too late."""
+    pause_s = 0.001
+    while not condition():
+        await asyncio.sleep(pause_s)
+        pause_s *= 1.1
