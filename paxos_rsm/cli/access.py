@@ -8,7 +8,8 @@ import click
 
 from paxos_rsm.cli.answers import show, show_or_say
 from paxos_rsm.cli.direct import ask_any
-from paxos_rsm.cli.options import Parsed, Settings, command_group, option, subcommand
+from paxos_rsm.cli.one_call import NAME, one_call
+from paxos_rsm.cli.options import Settings, command_group, option, subcommand
 from paxos_rsm.cli.output import print_lines
 from paxos_rsm.cli.stdin import text_lines
 from paxos_rsm.errors import ClientError, InvalidArgument
@@ -20,14 +21,6 @@ if TYPE_CHECKING:
 ROOT = "root"
 NO_ROOT_ROLE = "etcdserver: root user does not have root role"
 ROLE_EXISTS = "etcdserver: role name already exists"
-
-
-def _text(name: str) -> str:
-    name.encode()  # raises ValueError for an argument that is not UTF-8
-    return name
-
-
-NAME = Parsed("name", _text)
 
 
 def _new_password(name: str, interactive: bool) -> str:
@@ -66,6 +59,28 @@ def user() -> None:
     """
 
 
+one_call(user, "list", "Auth/UserList", "List the users.", lambda answer: answer.users)
+one_call(user, "delete ann", "Auth/UserDelete", "Delete a user.", "User {name} deleted", name="NAME")
+one_call(
+    user,
+    "grant-role ann app",
+    "Auth/UserGrantRole",
+    "Give USER the permissions of ROLE.",
+    "Role {role} is granted to user {user}",
+    user="USER",
+    role="ROLE",
+)
+one_call(
+    user,
+    "revoke-role ann app",
+    "Auth/UserRevokeRole",
+    "Take the permissions of ROLE from USER. This ends watches that need them.",
+    "Role {role} is revoked from user {name}",
+    name="USER",
+    role="ROLE",
+)
+
+
 @subcommand("add", user)
 @click.argument("name", type=NAME, metavar="NAME[:PASSWORD]")
 @interactive_option
@@ -100,17 +115,6 @@ def add_user(
     show_or_say(settings, answer, f"User {name} created")
 
 
-@subcommand("delete", user)
-@click.argument("name", type=NAME)
-def delete_user(settings: Settings, name: str) -> None:
-    """Delete a user.
-
-    Examples:
-      paxos-rsm user delete ann
-    """
-    show_or_say(settings, ask_any(settings, "Auth/UserDelete", name=name), f"User {name} deleted")
-
-
 @subcommand("get", user)
 @click.argument("name", type=NAME)
 @option("--detail", "Also print the permissions of the user's roles.")
@@ -130,17 +134,6 @@ def get_user(settings: Settings, name: str, detail: bool) -> None:
         _show_role(settings, each)
 
 
-@subcommand("list", user)
-def list_users(settings: Settings) -> None:
-    """List the users.
-
-    Examples:
-      paxos-rsm user list
-    """
-    answer = ask_any(settings, "Auth/UserList")
-    show_or_say(settings, answer, *answer.users)
-
-
 @subcommand("passwd", user)
 @click.argument("name", type=NAME)
 @interactive_option
@@ -157,32 +150,6 @@ def change_password(settings: Settings, name: str, interactive: bool) -> None:
     show_or_say(settings, answer, "Password updated")
 
 
-@subcommand("grant-role", user)
-@click.argument("name", type=NAME, metavar="USER")
-@click.argument("role_name", type=NAME, metavar="ROLE")
-def grant_role(settings: Settings, name: str, role_name: str) -> None:
-    """Give USER the permissions of ROLE.
-
-    Examples:
-      paxos-rsm user grant-role ann app
-    """
-    answer = ask_any(settings, "Auth/UserGrantRole", user=name, role=role_name)
-    show_or_say(settings, answer, f"Role {role_name} is granted to user {name}")
-
-
-@subcommand("revoke-role", user)
-@click.argument("name", type=NAME, metavar="USER")
-@click.argument("role_name", type=NAME, metavar="ROLE")
-def revoke_role(settings: Settings, name: str, role_name: str) -> None:
-    """Take the permissions of ROLE from USER. This ends watches that need them.
-
-    Examples:
-      paxos-rsm user revoke-role ann app
-    """
-    answer = ask_any(settings, "Auth/UserRevokeRole", name=name, role=role_name)
-    show_or_say(settings, answer, f"Role {role_name} is revoked from user {name}")
-
-
 # ---- roles -----------------------------------------------------------------------------------------------
 
 
@@ -197,26 +164,18 @@ def role() -> None:
     """
 
 
-@subcommand("add", role)
-@click.argument("name", type=NAME)
-def add_role(settings: Settings, name: str) -> None:
-    """Add a role without permissions.
-
-    Examples:
-      paxos-rsm role add app
-    """
-    show_or_say(settings, ask_any(settings, "Auth/RoleAdd", name=name), f"Role {name} created")
-
-
-@subcommand("delete", role)
-@click.argument("name", type=NAME)
-def delete_role(settings: Settings, name: str) -> None:
-    """Delete a role, also from all users.
-
-    Examples:
-      paxos-rsm role delete app
-    """
-    show_or_say(settings, ask_any(settings, "Auth/RoleDelete", role=name), f"Role {name} deleted")
+one_call(role, "list", "Auth/RoleList", "List the roles.", lambda answer: answer.roles)
+one_call(
+    role, "add app", "Auth/RoleAdd", "Add a role without permissions.", "Role {name} created", name="NAME"
+)
+one_call(
+    role,
+    "delete app",
+    "Auth/RoleDelete",
+    "Delete a role, also from all users.",
+    "Role {role} deleted",
+    role="NAME",
+)
 
 
 @subcommand("get", role)
@@ -255,17 +214,6 @@ def _range_of(permission: "access_pb2.Permission") -> bytes:
         return b"\t" + key
     shown = b"\t[%s, %s" % (key, b"<open ended>" if end == ALL_FROM else end + b")")
     return shown + (b" (prefix %s)" % key if key and end == prefix_end(key) else b"")
-
-
-@subcommand("list", role)
-def list_roles(settings: Settings) -> None:
-    """List the roles.
-
-    Examples:
-      paxos-rsm role list
-    """
-    answer = ask_any(settings, "Auth/RoleList")
-    show_or_say(settings, answer, *answer.roles)
 
 
 prefix_option = option("--prefix", "All keys that start with KEY.")
@@ -347,6 +295,15 @@ def auth() -> None:
     """
 
 
+one_call(
+    auth,
+    "status",
+    "Auth/AuthStatus",
+    "Print whether access control is on, and its revision, which each change increments.",
+    lambda it: (f"Authentication Status: {str(it.enabled).lower()}", f"AuthRevision: {it.authRevision}"),
+)
+
+
 @subcommand("enable", auth)
 def enable(settings: Settings) -> None:
     """Require a user for each call from now on. The user root must exist.
@@ -380,15 +337,3 @@ def disable(settings: Settings) -> None:
     """
     ask_any(settings, "Auth/AuthDisable")
     click.echo("Authentication Disabled")
-
-
-@subcommand("status", auth)
-def status(settings: Settings) -> None:
-    """Print whether access control is on, and its revision, which each change increments.
-
-    Examples:
-      paxos-rsm auth status
-    """
-    answer = ask_any(settings, "Auth/AuthStatus")
-    enabled = str(answer.enabled).lower()
-    show_or_say(settings, answer, f"Authentication Status: {enabled}", f"AuthRevision: {answer.authRevision}")

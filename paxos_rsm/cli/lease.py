@@ -14,6 +14,7 @@ from paxos_rsm.cli.connect import connected
 from paxos_rsm.cli.direct import ask_any, complete_header
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.kv_requests import ask_store, execute, work
+from paxos_rsm.cli.one_call import one_call
 from paxos_rsm.cli.options import LEASE_ID, Settings, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import Style
 from paxos_rsm.ground.lease_ids import with_lease_id
@@ -34,6 +35,9 @@ def lease() -> None:
       paxos-rsm lease keep-alive 001d77aa9e38260f     renews it until Ctrl-C
       paxos-rsm lease revoke 001d77aa9e38260f         also deletes its keys
     """
+
+
+one_call(lease, "list", "Lease/LeaseLeases", "List all leases.")
 
 
 @subcommand("grant", lease)
@@ -79,16 +83,6 @@ def time_to_live(settings: Settings, lease_id: int, keys: bool) -> None:
     """
     answer = ask_any(settings, "Lease/LeaseTimeToLive", ID=lease_id, keys=keys)
     show(settings, answer, Style(hex=settings.hex, with_keys=keys))
-
-
-@subcommand("list", lease)
-def list_leases(settings: Settings) -> None:
-    """List all leases.
-
-    Examples:
-      paxos-rsm lease list
-    """
-    show(settings, ask_any(settings, "Lease/LeaseLeases"))
 
 
 @subcommand("keep-alive", lease)

@@ -10,6 +10,7 @@ from paxos_rsm.cli.answers import show
 from paxos_rsm.cli.direct import ask_any
 from paxos_rsm.cli.endpoint import cluster_option, tell_each
 from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.one_call import one_call
 from paxos_rsm.cli.options import Settings, command_group, subcommand
 
 ENDS = {
@@ -29,14 +30,7 @@ def alarm() -> None:
     """
 
 
-@subcommand("list", alarm)
-def list_alarms(settings: Settings) -> None:
-    """List the active alarms. Prints nothing if there is none.
-
-    Examples:
-      paxos-rsm alarm list
-    """
-    show(settings, ask_any(settings, "Maintenance/Alarm", action="GET"))
+one_call(alarm, "list", "Maintenance/Alarm", "List the active alarms. Prints nothing if there is none.")
 
 
 @subcommand("disarm", alarm)

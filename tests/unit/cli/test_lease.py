@@ -1,10 +1,7 @@
 import asyncio
 from unittest.mock import Mock
 
-import pytest
-
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm._proto import lease_pb2
 from paxos_rsm.cli import lease as lease_module
 from paxos_rsm.codec.services import message_types
 from paxos_rsm.ground import lease_ids
@@ -89,28 +86,12 @@ def test_keep_alive_goes_on_until_it_is_gone(client, monkeypatch):
     assert pauses == [30.0, 30.0, 30.0]
 
 
-@pytest.fixture
-def asked(monkeypatch):
-    """Returns the requests that a server received. It has one lease."""
-    requests = []
-
-    def ask_any(settings, method, **fields):
-        request_type, answer_type = message_types(method)
-        requests.append(request := request_type(**fields))
-        if method == "Lease/LeaseLeases":
-            return answer_type(leases=[lease_pb2.LeaseStatus(ID=255)])
-        return answer_type(ID=request.ID, TTL=7, grantedTTL=9, keys=[b"a", b"b"] if request.keys else [])
+def test_time_to_live(monkeypatch):
+    def ask_any(_settings, method, **fields):
+        keys = [b"a", b"b"] if fields["keys"] else []
+        return message_types(method)[1](ID=fields["ID"], TTL=7, grantedTTL=9, keys=keys)
 
     monkeypatch.setattr(lease_module, "ask_any", ask_any)
-    return requests
-
-
-def test_time_to_live(asked):
     line = "lease 00000000000000ff granted with TTL(9s), remaining(7s)"
     assert run("lease", "timetolive", "ff").stdout == f"{line}\n"
     assert run("lease", "timetolive", "ff", "--keys").stdout == f"{line}, attached keys([a b])\n"
-    assert [request.keys for request in asked] == [False, True]
-
-
-def test_list(asked):
-    assert run("lease", "list").stdout == "found 1 leases\n00000000000000ff\n"

@@ -1,0 +1,49 @@
+"""Declares a command that sends its arguments in one request and prints the answer, as a row of a table."""
+
+from collections.abc import Callable, Iterable
+from typing import Any
+
+import click
+
+from paxos_rsm.cli import direct
+from paxos_rsm.cli.answers import show, show_or_say
+from paxos_rsm.cli.options import Parsed, Settings, subcommand
+
+
+def _text(name: str) -> str:
+    name.encode()  # raises ValueError for an argument that is not UTF-8
+    return name
+
+
+NAME = Parsed("name", _text)
+
+
+def one_call(
+    group: click.Group,
+    example: str,
+    method: str,
+    help: str,
+    prints: str | Callable[[Any], Iterable[str]] | None = None,
+    **arguments: str,
+) -> None:
+    """Adds a command to ``group``. ``example`` is its name, with the values that its help shows for the arguments.
+
+    Each keyword is a field of the request, with the name of its argument. ``prints`` is a line with such fields in
+    braces, or returns lines for the answer. By default, `paxos_rsm.cli.answers` prints the answer.
+    """
+
+    def call(settings: Settings, **given: str) -> None:
+        fields = {field: given[f"{field}_field"] for field in arguments}
+        answer = direct.ask_any(settings, method, **fields)
+        if prints is None:
+            show(settings, answer)
+        else:
+            show_or_say(
+                settings, answer, *(prints(answer) if callable(prints) else [prints.format(**fields)])
+            )
+
+    call.__doc__ = f"{help}\n\nExamples:\n  paxos-rsm {group.name} {example}"
+    command = subcommand(example.split()[0], group)(call)
+    for field, name in arguments.items():
+        # Without the suffix, the field ``user`` would collide with the option ``--user``.
+        command.params.append(click.Argument([f"{field}_field"], type=NAME, metavar=name))
