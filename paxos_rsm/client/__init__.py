@@ -75,7 +75,7 @@ _MODULES = {  # relative to this package
     "txn": ("Compare", "Op", "TxnBuilder", "TxnResult"),
     "types": ("DeleteResult", "GetResult", "KeyValue", "PutResult", "RangeResult"),
     "watch": ("AsyncWatch",),
-    ".tls": ("Tls",),
+    ".ground.tls": ("Tls",),
 }
 
 
