@@ -20,6 +20,11 @@ def _bytes_of(message):
     return message if isinstance(message, bytes) else message.SerializeToString()
 
 
+def _request(line, request):
+    name, _, text = line.partition(" ")
+    return request_of(f"{name.rpartition('.')[2]} {text}") if request is None else _bytes_of(request)
+
+
 def _metadata(token, metadata):
     return (*metadata, ("token", token)) if token else tuple(metadata)
 
@@ -31,11 +36,16 @@ async def call(channel, line, request=None, *, token="", metadata=(), timeout_s=
     parse. A method with a package, such as ``paxos_rsm.v1.KV/Range``, is called under that name.
     """
     path, response_type = _method(line)
-    if request is None:
-        request = request_of(line.partition(" ")[0].rpartition(".")[2] + " " + line.partition(" ")[2])
     metadata = _metadata(token, metadata)
-    response = await channel.unary(path, _bytes_of(request), metadata=metadata, timeout_s=timeout_s)
+    response = await channel.unary(path, _request(line, request), metadata=metadata, timeout_s=timeout_s)
     return response_type.FromString(response)
+
+
+async def stream(channel, line, request=None, **options):
+    """Like :func:`call`, for a method that answers with a stream. Returns the RawStream."""
+    opened = RawStream(channel, line, **options)
+    await opened.send(_request(line, request), last=True)
+    return opened
 
 
 async def refused(calling):
@@ -71,11 +81,17 @@ class RawStream:
             raise EOFError("the stream has ended with the status OK")
         return self._response_type.FromString(message)
 
+    async def rest(self):
+        """Returns all further messages. Raises RpcError unless the stream ends with the status OK."""
+        messages = []
+        while (message := await (await self.started()).read()) is not None:
+            messages.append(self._response_type.FromString(message))
+        return messages
+
     async def ended(self):
         """Reads the rest of the stream. Returns the code and the message of its status."""
         try:
-            while await (await self.started()).read() is not None:
-                pass
+            await self.rest()
         except RpcError as error:
             return error.code, error.details
         return StatusCode.OK, ""

@@ -19,6 +19,7 @@ module ``time`` are not. Threads and grpcio cannot reach the simulated network: 
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -32,13 +33,21 @@ from paxos_rsm.server.assembly import ServerHost
 from paxos_rsm.testing.world.played_loop import CURRENT, Process
 from paxos_rsm.testing.world.servers import CLIENT_PORT, PEER_PORT, PlayedWriter
 from paxos_rsm.testing.world.sockets import PlayedSocket, WorldLoop
-from paxos_rsm.wire.channel import Channel
+from paxos_rsm.wire.channel import Channel, ChannelOptions
 from tests import calls
 
 simulated = pytest.mark.usefixtures("simulated_loop")
 """Runs a test, or as ``pytestmark`` all tests of a module, on the simulated loop."""
 
-TUNING = {"request_bytes_max": 63 * 1024, "log_segment_bytes": 64 * 1024, "bcrypt_cost": 4}
+REQUEST_BYTES_MAX = 63 * 1024
+TUNING = {
+    "request_bytes_max": REQUEST_BYTES_MAX,
+    "log_segment_bytes": 64 * 1024,
+    "bcrypt_cost": 4,
+    "quota_backend_bytes": -1,  # so that the leader adds no command to those of the test
+}
+CHANNEL = ChannelOptions(replace(ChannelOptions().limits, stream_window_bytes=64 * 1024))
+"""The window is small, so that little data stalls a stream that the test does not read."""
 TEST_S_MAX = 600
 """Simulated seconds after which a test is cancelled, so that its traceback shows where it waits."""
 SETTLE_S = 0.02
@@ -76,10 +85,11 @@ class Stage:
         self.host = host
         """The simulated computer, with the disk ``files``."""
         self.endpoint = f"{host.address}:{CLIENT_PORT}"
-        self.channel = Channel(self.endpoint)
+        self.channel = Channel(self.endpoint, CHANNEL)
         surroundings = ServerHost(host.files, PlayedWriter, has_threads=False, watch=self._take_replica)
         self.server = Server(config, machine, host=surroundings)
         self._held = []
+        self._reads_at_start = 0
 
     def _take_replica(self, replica, _directory):
         self.replica, self.node = replica, replica.replica.node
@@ -98,6 +108,13 @@ class Stage:
         await self.server.stop(0)
         await self.server.wait()  # raises the error of a replica that has failed
 
+    async def crash(self):
+        """Resets all connections of the server, and ends it."""
+        for end in list(asyncio.get_running_loop().network.ends):
+            if end.machine is self.host:
+                end.abort()
+        await self.server.stop(0)
+
     # ---- clients -------------------------------------------------------------------------------------------
 
     def client(self, **options):
@@ -110,6 +127,10 @@ class Stage:
     async def refused(self, line, request=None, **options):
         """Returns the code and the message of a call that must fail."""
         return await calls.refused(self.call(line, request, **options))
+
+    async def stream(self, line, request=None, **options):
+        """See :func:`tests.calls.stream`."""
+        return await calls.stream(self.channel, line, request, **options)
 
     # ---- the log and the leader ----------------------------------------------------------------------------
 
@@ -146,6 +167,24 @@ class Stage:
         """Proposes that timers have expired."""
         self.node.propose([timeouts_frame(timeouts)])
         self.replica.ask_turn()
+
+    @property
+    def reads(self):
+        """Number of read indexes requested since the test began. The reads of one turn share one."""
+        return self.replica.replica._next_read - self._reads_at_start
+
+    # ---- what the services learn about the cluster, without the members to cause it ------------------------
+
+    def show_status(self, **fields):
+        """Replaces these fields of the replica's status, instead of those of an earlier call."""
+        self.replica.status = lambda: replace(type(self.replica).status(self.replica), **fields)
+
+    def show_level(self, level):
+        """Makes it seem that a member n2 has this protocol level. 0: it has not been seen."""
+        network = self.replica.network
+        network.least_level = network.least_level_seen = lambda: level
+        network.has_seen_below = lambda needed: 0 < level < needed
+        network.members_below = lambda needed: ["n2"] if level < needed else []
 
     # ---- the store, without the log: only for a cluster of one ---------------------------------------------
 
@@ -186,6 +225,8 @@ async def staged_cluster(size=3, make_machine=lambda: None, settings=None, **tun
             stack.push_async_callback(stage._stop)
         await until(lambda: all(stage.node.may_lead for stage in stages))
         await stages[0].set_leader(True)
+        for stage in stages:
+            stage._reads_at_start = stage.reads
         yield stages
 
 
