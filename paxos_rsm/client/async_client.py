@@ -39,7 +39,7 @@ from paxos_rsm.client.core import Core
 from paxos_rsm.client.credentials import credentials_from
 from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.client.namespace import ROOT, Namespace
-from paxos_rsm.client.session import Session
+from paxos_rsm.client.session import SessionStream
 from paxos_rsm.client.types import (
     DeleteResult,
     GetResult,
@@ -124,7 +124,7 @@ class AsyncClient:
         if refresh_endpoints_s is not None and not refresh_endpoints_s >= 0:
             raise InvalidArgument(f"refresh_endpoints_s={refresh_endpoints_s!r} is not a time in seconds")
         addresses = parse_endpoints(endpoints, tls, credentials_from(user, password))
-        self._session = Session(
+        self._session = SessionStream(
             addresses,
             in_flight_max=in_flight_max,
             session_timeout_ms=round((session_timeout_s or 0) * 1000),

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from paxos_rsm.client.endpoints import advertised
 from paxos_rsm.client.patience import Patience
-from paxos_rsm.client.session import Session
+from paxos_rsm.client.session import SessionStream
 from paxos_rsm.client.stream import ServerStream
 from paxos_rsm.errors import ClientError, Unavailable
 
@@ -44,7 +44,7 @@ class Lease(Protocol):
 
 class Core:
     def __init__(
-        self, endpoints: Sequence[str], session: Session, refresh_endpoints_s: float | None = None
+        self, endpoints: Sequence[str], session: SessionStream, refresh_endpoints_s: float | None = None
     ) -> None:
         self.given = self.endpoints = tuple(endpoints)
         self.session = session
@@ -105,10 +105,12 @@ class Core:
             self.keep_alives.check()
 
     @cached_property
-    def waiting(self) -> Session:
+    def waiting(self) -> SessionStream:
         """Sends queries that wait for an answer. Their connection may be silent for longer than that of others."""
         self._check_open()
-        return self._sharing(Session(self.endpoints, cluster_id=self.session.cluster_id, patience=WAITING))
+        return self._sharing(
+            SessionStream(self.endpoints, cluster_id=self.session.cluster_id, patience=WAITING)
+        )
 
     def _sharing(self, stream: S) -> S:
         stream.ring.outage = self.session.ring.outage
@@ -116,7 +118,7 @@ class Core:
         stream.when_needed = self._needed
         return stream
 
-    def _made(self) -> "list[Calls | WatchStream | KeepAliveStream | Session]":
+    def _made(self) -> "list[Calls | WatchStream | KeepAliveStream | SessionStream]":
         names = ("calls", "watches", "keep_alives", "waiting")
         return [vars(self)[name] for name in names if name in vars(self)]
 

@@ -74,7 +74,7 @@ REPEATED_PAUSE_S_MAX = 4.0
 """Maximum pause at this rate. A server that has room again ends it earlier."""
 
 
-class Session(ServerStream[pb.ServerMessage]):
+class SessionStream(ServerStream[pb.ServerMessage]):
     """Sends commands and queries to any reachable server. Belongs to one event loop. See AsyncClient."""
 
     METHOD = SESSION_METHOD

@@ -32,8 +32,8 @@ RESULTS_AT_ONCE = 1000
 """Number of results to encode, or sessions to pack, before an empty slice lets the server do other work."""
 
 
-class Session:
-    """The state of a session."""
+class SessionState:
+    """A session in the replicated state: its next number, and the results that its client may still need."""
 
     __slots__ = ("last_active_slot", "next_seq", "received_below", "results", "seen", "timeout_ms")
 
@@ -53,7 +53,7 @@ class SessionsView:
 
     __slots__ = ("__weakref__", "changed", "number", "sessions")
 
-    def __init__(self, number: int, sessions: list[tuple[int, Session]]) -> None:
+    def __init__(self, number: int, sessions: list[tuple[int, SessionState]]) -> None:
         self.number = number
         self.sessions = sessions
         self.changed: dict[int, tuple[bytes, list[Any]]] = {}
@@ -65,7 +65,7 @@ class SessionsView:
         self.changed.clear()
 
 
-def packed(number: int, session: Session) -> bytes:
+def packed(number: int, session: SessionState) -> bytes:
     """Returns the bytes of a session without its results."""
     return SESSION.pack(
         number,
@@ -133,12 +133,12 @@ def pieces(
     yield LENGTH.pack(END)
 
 
-def read_session(reader: SliceReader) -> tuple[int, Session]:
+def read_session(reader: SliceReader) -> tuple[int, SessionState]:
     """Reads a session. Returns its number and state. Raises MachineFailed if they are invalid."""
     number, next_seq, received_below, slot, timeout_ms, kept = SESSION.unpack(reader.read(SESSION.size))
     if not 1 <= received_below <= next_seq <= SEQ_MAX or next_seq - received_below != kept:
         raise reader.damaged(f"session {number} has another number of results than it should")
-    session = Session(timeout_ms, slot)
+    session = SessionState(timeout_ms, slot)
     session.next_seq = next_seq
     session.received_below = received_below
     session.results = [reader.read(LENGTH.unpack(reader.read(4))[0]) for _ in range(kept)]

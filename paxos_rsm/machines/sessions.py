@@ -52,7 +52,7 @@ from paxos_rsm.machines.frames import (
     Registered,
     TimedOut,
 )
-from paxos_rsm.machines.session_snapshots import Session, SessionsView, packed
+from paxos_rsm.machines.session_snapshots import SessionState, SessionsView, packed
 from paxos_rsm.machines.slices import SliceReader, Slices, sealed
 
 SESSION_RESULTS_MAX = 65_536
@@ -102,7 +102,7 @@ class SessionMachine:
         self._decode = decode
         self._results_max = session_results_max
         self._digest_slots = digest_slots
-        self._sessions: dict[int, Session] = {}
+        self._sessions: dict[int, SessionState] = {}
         self._owners: dict[int, str] = {}
         """Users by session, for sessions of clients that were registered while access control was on."""
         self._applied_slot = 0
@@ -277,7 +277,7 @@ class SessionMachine:
                     f"only the first {FRAME_INDEX_MAX + 1} frames of a slot can register a session"
                 )
             number = slot << FRAME_INDEX_BITS | frame_index
-            self._sessions[number] = Session(register.timeout_ms, slot, self._views_made)
+            self._sessions[number] = SessionState(register.timeout_ms, slot, self._views_made)
             owner = _owner(frame.caller)
             if owner is not None:
                 self._owners[number] = owner
@@ -370,7 +370,7 @@ class SessionMachine:
         return f"{type(self._machine).__module__}.{type(self._machine).__qualname__}"
 
     @staticmethod
-    def _info(number: int, session: Session) -> SessionInfo:
+    def _info(number: int, session: SessionState) -> SessionInfo:
         return SessionInfo(
             number,
             session.next_seq - 1,
@@ -430,7 +430,7 @@ class SessionMachine:
 
         return Slices(sealed(stored.pieces(header, view, self.encode_results, slices, self._name())), close)
 
-    def _keep(self, number: int, session: Session) -> None:
+    def _keep(self, number: int, session: SessionState) -> None:
         """Saves the state of a session, which is about to change, for the open views that still need it."""
         kept: tuple[bytes, list[Any]] | None = None
         for view in self._views:
@@ -465,7 +465,7 @@ class SessionMachine:
             )
         if applied_slot > stored.SLOT_MAX:
             raise reader.damaged(f"its slot {applied_slot} is too high for any log")
-        sessions: dict[int, Session] = {}
+        sessions: dict[int, SessionState] = {}
         for _ in range(count):
             number, session = stored.read_session(reader)
             registered_slot = number >> FRAME_INDEX_BITS

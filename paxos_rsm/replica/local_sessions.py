@@ -63,8 +63,8 @@ class Pending:
     arrived_at: float
 
 
-class LocalSession:
-    """A session that is attached to this server."""
+class Attachment:
+    """The attachment of a session to this server: its sink, and its frames until they are applied here."""
 
     def __init__(self, owner: "LocalSessions", sink: SessionSink, session: int, nonce: int) -> None:
         self._owner = owner
@@ -154,14 +154,14 @@ class LocalSessions:
         """``clock`` returns the time by which waits are measured. ``ask_turn`` is called when there is more to send."""
         self.settings = settings
         self.ticks = ticks
-        self._by_number: dict[int, LocalSession] = {}
-        self._by_nonce: dict[int, LocalSession] = {}
+        self._by_number: dict[int, Attachment] = {}
+        self._by_nonce: dict[int, Attachment] = {}
         self.outgoing: list[bytes] = []
         """Frames to send to the leader in this turn, in order."""
         self.pending_bytes = 0
         self.sent_bytes = 0
         """Total size of the pending frames that are not postponed."""
-        self._waiting: tuple[dict[LocalSession, None], dict[LocalSession, None]] = {}, {}
+        self._waiting: tuple[dict[Attachment, None], dict[Attachment, None]] = {}, {}
         """Sessions with postponed frames, in the order of their turns: those of the server, and those of clients."""
         self._is_clients_turn = False
         self.stopping = False
@@ -196,9 +196,9 @@ class LocalSessions:
 
     def register(
         self, sink: SessionSink, nonce: int, timeout_ms: int = 0, caller: Caller | None = None
-    ) -> LocalSession:
+    ) -> Attachment:
         """Attaches a new session and requests its registration. The nonce identifies it in the log."""
-        session = LocalSession(self, sink, 0, nonce)
+        session = Attachment(self, sink, 0, nonce)
         session.timeout_ms = timeout_ms or self.settings.session_timeout_ms
         session.caller = caller
         session.sent_at = self.ticks.now
@@ -206,7 +206,7 @@ class LocalSessions:
         self._send_registration(session)
         return session
 
-    def resume(self, sink: SessionSink, number: int) -> LocalSession:
+    def resume(self, sink: SessionSink, number: int) -> Attachment:
         """Attaches an existing session. An older sink of the session on this server gets an error.
 
         The next tick sends a sign of life, because the session may have been silent for most of its time-out.
@@ -217,11 +217,11 @@ class LocalSessions:
             older.sink.failed(
                 Unavailable(f"session {number:x} was opened again on another stream; this one ends")
             )
-        session = LocalSession(self, sink, number, 0)
+        session = Attachment(self, sink, number, 0)
         self._by_number[number] = session
         return session
 
-    def detach(self, session: LocalSession) -> None:
+    def detach(self, session: Attachment) -> None:
         """Forgets a session and its frames. Sent frames may still be executed."""
         session.closed = True
         while session.pending:
@@ -232,12 +232,12 @@ class LocalSessions:
         self._by_nonce.pop(session.nonce, None)
         self._send_postponed()
 
-    def fail(self, session: LocalSession, error: PaxosRsmError) -> None:
+    def fail(self, session: Attachment, error: PaxosRsmError) -> None:
         """Detaches a session with an error."""
         self.detach(session)
         session.sink.failed(error)
 
-    def _send_registration(self, session: LocalSession) -> None:
+    def _send_registration(self, session: Attachment) -> None:
         session.waits_since = self.ticks.now
         self.outgoing.append(register_frame(session.nonce, session.timeout_ms, session.caller))
 
@@ -265,7 +265,7 @@ class LocalSessions:
         self.outgoing.append(frame)
         self._ask_turn()
 
-    def postpone(self, session: LocalSession) -> None:  # not simulated: frames are small
+    def postpone(self, session: Attachment) -> None:  # not simulated: frames are small
         """Leaves the last frame of ``session`` for later."""
         session.postponed += 1
         self._waiting[session.is_clients][session] = None
@@ -285,7 +285,7 @@ class LocalSessions:
             self._is_clients_turn = not session.is_clients
             self.send(frame)
 
-    def _forget_first(self, session: LocalSession) -> Pending:
+    def _forget_first(self, session: Attachment) -> Pending:
         """Removes the first pending frame of ``session``."""
         is_postponed = session.postponed == len(session.pending)
         first = session.pending.popleft()
@@ -308,7 +308,7 @@ class LocalSessions:
             session.asked = 0
             self._send_registration(session)
 
-    def _resend(self, session: LocalSession) -> None:
+    def _resend(self, session: Attachment) -> None:
         session.waits_since = self.ticks.now
         sent = islice(session.pending, len(session.pending) - session.postponed)
         self.outgoing.extend([pending.frame for pending in sent])
@@ -332,7 +332,7 @@ class LocalSessions:
                 session.asked = min(session.asked + 1, DOUBLINGS_MAX)
                 self._send_registration(session)
 
-    def _say(self, session: LocalSession) -> None:
+    def _say(self, session: Attachment) -> None:
         """Sends an empty frame, which keeps the session alive and probes for all commands that were sent."""
         session.sent_at = session.waits_since = self.ticks.now
         sent = len(session.pending) - session.postponed
@@ -381,7 +381,7 @@ class LocalSessions:
             self._by_number[outcome.session] = session
             session.sink.opened(outcome.session, 1)
 
-    def _executed(self, session: LocalSession, outcome: Executed) -> None:
+    def _executed(self, session: Attachment, outcome: Executed) -> None:
         first_seq, results = outcome.first_seq, outcome.results
         session.last_seq = max(session.last_seq, outcome.next_seq - 1)
         # A frame is finished when its own results are here. Earlier results may have gone to another server.
@@ -410,7 +410,7 @@ class LocalSessions:
             # The outcome of a probe: the results of this frame are missing. Sending it again returns them.
             self._mend(session, outcome.next_seq)
 
-    def _gap(self, session: LocalSession, outcome: Gap) -> None:
+    def _gap(self, session: Attachment, outcome: Gap) -> None:
         """An earlier frame was lost. All frames behind it find the same gap, which is repaired once."""
         if not session.pending or session.pending[0].first_seq > outcome.next_seq:
             # The missing commands were never submitted to this server. Only the client can send them.
@@ -426,7 +426,7 @@ class LocalSessions:
             return
         self._mend(session, outcome.next_seq)
 
-    def _mend(self, session: LocalSession, next_seq: int) -> None:
+    def _mend(self, session: Attachment, next_seq: int) -> None:
         """Resends all frames, unless that was done recently for the same reason."""
         session.sent_at = self.ticks.now  # the resends are its signs of life
         if session.mended_seq != next_seq:

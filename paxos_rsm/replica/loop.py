@@ -33,7 +33,7 @@ from paxos_rsm.replica.blueprint import Blueprint
 from paxos_rsm.replica.comparison import Difference, Verdict, told
 from paxos_rsm.replica.entry_times import EntryTimes
 from paxos_rsm.replica.file_watch import FileWatch
-from paxos_rsm.replica.local_sessions import LocalSession
+from paxos_rsm.replica.local_sessions import Attachment
 from paxos_rsm.replica.replica import Effects
 from paxos_rsm.replica.snapshot_keeper import Outcome
 from paxos_rsm.replica.snapshot_thread import SnapshotThread
@@ -395,7 +395,7 @@ class ReplicaLoop:
 
     def attach(
         self, sink: SessionSink, session: int = 0, timeout_ms: int = 0, caller: Caller | None = None
-    ) -> LocalSession:
+    ) -> Attachment:
         """Attaches a session; 0 registers one that may expire after ``timeout_ms`` of silence. ``opened`` follows."""
         if not self._running:
             raise Unavailable("this server is stopping; use another one")

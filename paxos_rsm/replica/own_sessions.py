@@ -27,7 +27,7 @@ from paxos_rsm.codec.frames import CALLER_BYTES_MAX, commands_frame
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, Unavailable, UnknownOutcome
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.replica.api import SessionSink
-from paxos_rsm.replica.local_sessions import LocalSession
+from paxos_rsm.replica.local_sessions import Attachment
 from paxos_rsm.settings.definitions import Tuning
 
 SESSION_COUNT = 8
@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 class SessionHost(Protocol):
     """The server of the sessions: a :class:`~paxos_rsm.replica.loop.ReplicaLoop`, or a simulated one."""
 
-    def attach(self, sink: SessionSink) -> LocalSession:
+    def attach(self, sink: SessionSink) -> Attachment:
         """Registers and attaches a session. Raises Unavailable if the server is stopping."""
 
     def before_turn(self, prepare: Callable[[], None]) -> None:
@@ -93,7 +93,7 @@ class OwnSessions:
         self._frame_bytes_max = tuning.frame_bytes_max
         self._in_flight_max = tuning.unary_in_flight_max
         self._session_count = session_count
-        self._sessions: list[_OwnSession] = []
+        self._sessions: list[_OwnSender] = []
         self._waiting: deque[Call] = deque()
         self.in_flight = 0
         """Number of commands without a result."""
@@ -163,9 +163,9 @@ class OwnSessions:
     def _fill(self) -> None:
         with contextlib.suppress(Unavailable):  # the server is stopping
             while len(self._sessions) < self._session_count and not self._closed:
-                self._sessions.append(_OwnSession(self, self._host))
+                self._sessions.append(_OwnSender(self, self._host))
 
-    def replace(self, session: "_OwnSession") -> None:
+    def replace(self, session: "_OwnSender") -> None:
         """Registers another session for one that has ended."""
         self._sessions.remove(session)
         self._fill()
@@ -189,8 +189,8 @@ class OwnSessions:
                 session.send(calls)
         self._has_callers = False
 
-    def _least_busy(self, *, is_large: bool) -> "_OwnSession | None":
-        found: _OwnSession | None = None
+    def _least_busy(self, *, is_large: bool) -> "_OwnSender | None":
+        found: _OwnSender | None = None
         for each in self._sessions:
             if each.number and (found is None or each.load(is_large) < found.load(is_large)):
                 found = each
@@ -231,8 +231,8 @@ class OwnSessions:
             self._idle.set()
 
 
-class _OwnSession:
-    """One session of the server. Implements SessionSink."""
+class _OwnSender:
+    """Numbers and sends the commands of one session of the server, as a client does. Implements SessionSink."""
 
     def __init__(self, owner: OwnSessions, host: SessionHost) -> None:
         self.number = 0

@@ -41,7 +41,7 @@ from paxos_rsm.paxos.types import Ballot, Batch, Entry, NodeId, Route, Slot, spl
 from paxos_rsm.replica.api import SessionSink
 from paxos_rsm.replica.comparison import Comparison, Difference, Verdict
 from paxos_rsm.replica.expiry import Backlog, Expiry
-from paxos_rsm.replica.local_sessions import LocalSession, LocalSessions, expired_sentence
+from paxos_rsm.replica.local_sessions import Attachment, LocalSessions, expired_sentence
 from paxos_rsm.replica.member_requests import MemberRequests
 from paxos_rsm.replica.notices import Notices
 from paxos_rsm.replica.replica_settings import ReplicaSettings
@@ -295,7 +295,7 @@ class Replica:
 
     def attach(
         self, sink: SessionSink, session: int = 0, timeout_ms: int = 0, caller: Caller | None = None
-    ) -> LocalSession:
+    ) -> Attachment:
         """See :meth:`paxos_rsm.replica.loop.ReplicaLoop.attach`."""
         if session == 0:
             return self.local.register(sink, self.node.draw_nonce(), timeout_ms, caller)
@@ -304,7 +304,7 @@ class Replica:
         self.read(lambda applied: self._resumed(handle, applied))
         return handle
 
-    def _resumed(self, handle: LocalSession, applied: Slot | None) -> None:
+    def _resumed(self, handle: Attachment, applied: Slot | None) -> None:
         if handle.closed:
             return
         if applied is None:

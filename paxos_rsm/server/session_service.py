@@ -18,7 +18,7 @@ reconnects and repeats its requests, which are executed once.
 **Order.** A refused frame leaves a gap that only the client can fill. So all later frames are refused, too, until the
 client has sent everything again from there.
 
-**Large frames** may wait for others in :class:`LocalSession`. Meanwhile the server repeats ``Opened`` to their clients.
+**Large frames** may wait for others in :class:`Attachment`. Meanwhile the server repeats ``Opened`` to their clients.
 Otherwise they would try another server and send everything again there. Clients whose frames were refused get
 ``Opened`` when there is room, in order of arrival.
 
@@ -56,7 +56,7 @@ from paxos_rsm.ground.structs import mutable
 from paxos_rsm.ground.varint import length_delimited, length_prefix
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES
-from paxos_rsm.replica.local_sessions import LocalSession, Pending
+from paxos_rsm.replica.local_sessions import Attachment, Pending
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.identity import Claim, Identities, Login, claim_of, status_of
@@ -132,7 +132,7 @@ class _Read:
 
     message: pb.Read
     steps: Iterator[Encoded | _Pause]
-    """Yields the encoded answer. Pauses and empty bytes may come first: see :meth:`_Stream._answer`."""
+    """Yields the encoded answer. Pauses and empty bytes may come first: see :meth:`SessionCall._answer`."""
     size_bytes: int
     came_at: float
     ready_at: float = 0.0
@@ -170,14 +170,14 @@ class SessionService:
         self.results_bytes_max = config.tuning.results_bytes_max
         """Maximum size of data that waits for the client of a stream."""
         self.leadership = Leadership(replica, config.tuning, self._send_elsewhere)
-        self.streams: set[_Stream] = set()
+        self.streams: set[SessionCall] = set()
         self.stopping = False
-        self._by_session: dict[int, _Stream] = {}
+        self._by_session: dict[int, SessionCall] = {}
         self._reminder: asyncio.TimerHandle | None = None
         self._executed = 0
-        self._refused: dict[_Stream, int] = {}
+        self._refused: dict[SessionCall, int] = {}
         """Streams whose frames had no room, and the sizes of these frames."""
-        self._invited: dict[_Stream, tuple[int, float]] = {}
+        self._invited: dict[SessionCall, tuple[int, float]] = {}
         """Streams that were told that there is room for a frame of this size, and when."""
         replica.watch_applied(self._invite)
         self.identities.watch(self._rights_changed)
@@ -206,7 +206,7 @@ class SessionService:
             await asyncio.wait([stream.finished for stream in streams], timeout=1.0)
 
     def _begin(self, call: ServerCall) -> None:
-        stream = _Stream(self, call)
+        stream = SessionCall(self, call)
         self.streams.add(stream)
         call.on_message, call.on_end, call.on_drained = stream.received, stream.all_received, stream.write
         call.on_waiting = self.remind
@@ -231,11 +231,11 @@ class SessionService:
                 stream.say_opened()
             self.remind()
 
-    def refuse(self, stream: "_Stream", size_bytes: int) -> None:
+    def refuse(self, stream: "SessionCall", size_bytes: int) -> None:
         """Remembers to tell a client when there is room for its frame."""
         self._refused.setdefault(stream, size_bytes)
 
-    def arrived(self, stream: "_Stream") -> None:
+    def arrived(self, stream: "SessionCall") -> None:
         """A client has sent a frame, perhaps because it was invited."""
         self._invited.pop(stream, None)
 
@@ -255,14 +255,14 @@ class SessionService:
             room -= size
             stream.say_opened()
 
-    def forget(self, stream: "_Stream") -> None:
+    def forget(self, stream: "SessionCall") -> None:
         self._refused.pop(stream, None)
         self._invited.pop(stream, None)
         self.streams.discard(stream)
         if self._by_session.get(stream.session) is stream:
             del self._by_session[stream.session]
 
-    def own(self, stream: "_Stream") -> None:
+    def own(self, stream: "SessionCall") -> None:
         """Assigns a session to ``stream``. An older stream of the session ends."""
         older = self._by_session.get(stream.session)
         self._by_session[stream.session] = stream
@@ -287,7 +287,7 @@ class SessionService:
         )
 
 
-class _Stream:
+class SessionCall:
     """The stream of one client. Implements SessionSink."""
 
     def __init__(self, service: SessionService, call: ServerCall) -> None:
@@ -306,7 +306,7 @@ class _Stream:
         self._claim: Claim | None = None
         self._login = NO_LOGIN
         """The user of the latest message."""
-        self._handle: LocalSession | None = None
+        self._handle: Attachment | None = None
         self._ends_session = False
         self._opened = False
         self._timer: asyncio.TimerHandle | None = None

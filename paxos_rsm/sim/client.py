@@ -10,7 +10,7 @@ from paxos_rsm.codec.frames import caller_field
 from paxos_rsm.codec.kv import encode_command
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, SessionExpired, Unavailable, UnknownOutcome
 from paxos_rsm.paxos.types import Slot
-from paxos_rsm.replica.local_sessions import LocalSession
+from paxos_rsm.replica.local_sessions import Attachment
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.network import Network
@@ -91,7 +91,7 @@ class SimClient:
         self._made = 0
         self._server: SimServer | None = None
         self._life = 0
-        self._handle: LocalSession | None = None
+        self._handle: Attachment | None = None
         self._sink = _Sink(self)
         self._is_open = False
         self._heard_at = 0
@@ -209,7 +209,7 @@ class SimClient:
                 data += caller_field(self._access.caller(self._access_random))
             server.call(self._submit_frame, self._handle, data, frame.first_seq, len(frame.commands))
 
-    def _submit_frame(self, handle: LocalSession, frame: bytes, first_seq: int, count: int) -> None:
+    def _submit_frame(self, handle: Attachment, frame: bytes, first_seq: int, count: int) -> None:
         try:
             handle.submit(frame, first_seq, count)
         except (Unavailable, ResourceExhausted):

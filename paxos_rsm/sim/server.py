@@ -25,7 +25,7 @@ from paxos_rsm.replica.blueprint import Blueprint
 from paxos_rsm.replica.comparison import Difference, Verdict
 from paxos_rsm.replica.forming import InitialCluster
 from paxos_rsm.replica.founding import recovered_node
-from paxos_rsm.replica.local_sessions import LocalSession
+from paxos_rsm.replica.local_sessions import Attachment
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.replica.replica import Effects
 from paxos_rsm.replica.snapshot_keeper import Done, Work, sound_snapshot
@@ -550,7 +550,7 @@ class SimServer:
 
     # ---- what SessionHost describes --------------------------------------------------------------------------
 
-    def attach(self, sink: SessionSink) -> LocalSession:
+    def attach(self, sink: SessionSink) -> Attachment:
         return self.replica.attach(sink)
 
     def before_turn(self, prepare: Callable[[], None]) -> None:

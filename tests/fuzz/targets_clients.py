@@ -9,7 +9,7 @@ from paxos_rsm._proto import admin_pb2, kv_pb2, session_pb2
 from paxos_rsm.client import commands, members, txn
 from paxos_rsm.client.calls import opened
 from paxos_rsm.client.endpoints import advertised
-from paxos_rsm.client.session import Session
+from paxos_rsm.client.session import SessionStream
 from paxos_rsm.client.stream import LostError
 from paxos_rsm.codec import kv as codec
 from paxos_rsm.codec.frames import decode_frame, encode_frame, register_frame
@@ -198,7 +198,7 @@ def _decode_answer(data):
 # ---- a client's stream ---------------------------------------------------------------------------------------
 
 
-class _OpenSession(Session):
+class _OpenSession(SessionStream):
     """A client's session with three commands and two queries in flight, and no socket."""
 
     async def take(self, data):

@@ -270,7 +270,7 @@ TARGETS = (
     ),
     Target(
         "server-watch",
-        ("server.etcd.watch_service:_Stream.received",),
+        ("server.etcd.watch_service:_WatchCall.received",),
         _make_watches,
         _take_watches,
         (RpcError, ValueError),
@@ -279,7 +279,7 @@ TARGETS = (
     ),
     Target(
         "server-keep-alive",
-        ("server.etcd.keep_alives:_Stream.received",),
+        ("server.etcd.keep_alives:_KeepAliveCall.received",),
         _make_keep_alives,
         _take_keep_alives,
         (RpcError, ValueError),

@@ -109,7 +109,7 @@ def careless_put(data, at):
             lambda kind, data: kind.FromString(data),
             "internal server error",
         ),
-        ("server-watch", "server.etcd.watch_service._Stream._forget", lambda *_: None, "still stored"),
+        ("server-watch", "server.etcd.watch_service._WatchCall._forget", lambda *_: None, "still stored"),
         (
             "server-keep-alive",
             "server.etcd.keep_alives.parse",

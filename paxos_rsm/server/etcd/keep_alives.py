@@ -35,7 +35,7 @@ LATE_SHARE = 0.5
 class _KeepAlive:
     __slots__ = ("error", "lease", "response", "stream", "task")
 
-    def __init__(self, lease: int, stream: "_Stream") -> None:
+    def __init__(self, lease: int, stream: "_KeepAliveCall") -> None:
         self.lease = lease
         self.stream = stream
         self.response: bytes | None = None
@@ -69,7 +69,7 @@ class KeepAlives:
 
     def begin(self, call: ServerCall) -> None:
         """Serves a stream."""
-        stream = _Stream(self, call)
+        stream = _KeepAliveCall(self, call)
         call.on_message, call.on_end, call.on_drained = stream.received, stream.all_received, stream.go_on
 
     def add(self, keep_alive: _KeepAlive) -> None:
@@ -174,7 +174,7 @@ def _write(answered: Iterable[_KeepAlive]) -> None:
         stream.write()
 
 
-class _Stream:
+class _KeepAliveCall:
     """The keep-alives of a stream, which are answered in order."""
 
     def __init__(self, keep_alives: KeepAlives, call: ServerCall) -> None:

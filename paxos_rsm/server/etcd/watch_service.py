@@ -97,9 +97,9 @@ class WatchService:
         self.when_readable = replica.when_readable
         self.tuning = tuning
         self.responses = WatchResponses(headers)
-        self.streams: set[_Stream] = set()
+        self.streams: set[_WatchCall] = set()
         self.watches_bytes = 0
-        self._due: deque[_Stream] = deque()
+        self._due: deque[_WatchCall] = deque()
         self._loop = asyncio.get_running_loop()
         self._stopping = False
         self._leadership = Leadership(replica, tuning, self._send_elsewhere)
@@ -117,7 +117,7 @@ class WatchService:
             raise status_of(NO_LEADER)
         if self._stopping:
             raise status_of(STOPPED)
-        stream = _Stream(self, call, needs_leader)
+        stream = _WatchCall(self, call, needs_leader)
         self.streams.add(stream)
         try:
             status = await stream.ended
@@ -137,7 +137,7 @@ class WatchService:
             streams[stream.address] = stream
         return {streams[address].client: number for address, number in watches.most_common(count) if number}
 
-    def serve(self, stream: "_Stream") -> None:
+    def serve(self, stream: "_WatchCall") -> None:
         """Serves a stream soon. It must not be waiting for that already."""
         if not self._due:
             self._loop.call_soon(self._serve_some)
@@ -176,7 +176,7 @@ def _as_status(error: KvError) -> str:
 class _Watch:
     """A watch of a stream. Implements WatchSink."""
 
-    stream: "_Stream"
+    stream: "_WatchCall"
     number: int
     range: Range
     login: Login
@@ -215,7 +215,7 @@ class _Pending:
     """Number of parts that were sent as fragments."""
 
 
-class _Stream:
+class _WatchCall:
     def __init__(self, service: WatchService, call: ServerCall, needs_leader: bool) -> None:
         self._loop = asyncio.get_running_loop()
         self.needs_leader = needs_leader

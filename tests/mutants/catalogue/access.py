@@ -39,7 +39,7 @@ ACCESS = (
     ),
     Mutant(
         name="watch-outlives-its-right",
-        at="server.etcd.watch_service:_Stream.check_rights",
+        at="server.etcd.watch_service:_WatchCall.check_rights",
         old="self._service.identities.lasting_refusal(watch.login, watch.range)",
         new="None",
         rule="permissions",

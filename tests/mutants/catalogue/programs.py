@@ -14,7 +14,7 @@ PROGRAMS = (
     ),
     Mutant(
         name="every-read-is-serializable",
-        at="client.session:Session.query",
+        at="client.session:SessionStream.query",
         old="wait_ms), serializable",
         new="wait_ms), True",
         rule="rule 8",
@@ -23,7 +23,7 @@ PROGRAMS = (
     ),
     Mutant(
         name="read-without-a-leader-is-answered",
-        at="server.session_service:_Stream._readable",
+        at="server.session_service:SessionCall._readable",
         old="applied_slot is None",
         new="False",
         rule="rule 8",

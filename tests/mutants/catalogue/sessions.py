@@ -76,7 +76,7 @@ SESSIONS = (
         old="if session is None: return Expired(frame.session, first_seq)",
         new="""
             if session is None:
-                session = self._sessions[frame.session] = Session(60_000, slot, self._views_made)
+                session = self._sessions[frame.session] = SessionState(60_000, slot, self._views_made)
                 session.next_seq = session.received_below = max(1, first_seq)
         """,
         rule="rule 11",
@@ -108,7 +108,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unary-calls-share-a-number",
-        at="replica.own_sessions:_OwnSession.send",
+        at="replica.own_sessions:_OwnSender.send",
         old="self._next_seq += count",
         new="self._next_seq += 1",
         rule="rule 11",
@@ -136,7 +136,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unary-result-acknowledged-before-received",
-        at="replica.own_sessions:_OwnSession.send",
+        at="replica.own_sessions:_OwnSender.send",
         old="self._received_below, commands",
         new="first_seq, commands",
         rule="rule 11",
@@ -145,7 +145,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unknown-outcome-of-a-unary-call-told-as-refusal",
-        at="replica.own_sessions:_OwnSession.failed",
+        at="replica.own_sessions:_OwnSender.failed",
         old="self.fail(UnknownOutcome(",
         new="self.fail(Unavailable(",
         rule="rule 11",

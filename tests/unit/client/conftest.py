@@ -10,7 +10,7 @@ import pytest_asyncio
 from paxos_rsm import AsyncClient
 from paxos_rsm.client import core
 from paxos_rsm.client.patience import Patience
-from paxos_rsm.client.session import Session
+from paxos_rsm.client.session import SessionStream
 from tests.unit.client.calls import LONG_S, Caller
 from tests.unit.client.fake_server import FakeCluster, FakeServer
 
@@ -81,7 +81,7 @@ async def connect(cluster):
     def make(*servers, **settings):
         # A call without an answer must fail the test. The client's long time-outs would hide it.
         patient = {"patience": Patience(connect_s=LONG_S, silent_s=LONG_S, stuck_s=LONG_S)}
-        session = Session([server.endpoint for server in servers], **(patient | settings))
+        session = SessionStream([server.endpoint for server in servers], **(patient | settings))
         session.ring._order = [server.endpoint for server in servers]
         opened.append(session)
         return Caller(session)

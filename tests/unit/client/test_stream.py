@@ -23,7 +23,7 @@ async def test_a_bug_is_logged_and_the_next_server_tried(start_server, connect, 
         raise KeyError("a bug")
 
     for method in ("_take", "_next_message"):
-        monkeypatch.setattr(session.Session, method, bug)
+        monkeypatch.setattr(session.SessionStream, method, bug)
         assert await caller.submit(method)
         assert caller.session._last_loss.endswith(": KeyError: 'a bug'")
     assert [record.levelname for record in caplog.records if "bug in the client" in record.message] == [
