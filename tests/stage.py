@@ -30,8 +30,9 @@ from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.server.app import Server
 from paxos_rsm.server.assembly import ServerHost
-from paxos_rsm.testing.world.played_loop import CURRENT, Process
-from paxos_rsm.testing.world.servers import CLIENT_PORT, PEER_PORT, PlayedWriter
+from paxos_rsm.sim.engine.loop import CURRENT, Process
+from paxos_rsm.sim.engine.writer import PlayedWriter
+from paxos_rsm.testing.world.servers import CLIENT_PORT, PEER_PORT
 from paxos_rsm.testing.world.sockets import PlayedSocket, WorldLoop
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from tests import calls

@@ -30,6 +30,7 @@ WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/replica/surroundings.py": "protocols, and the clocks of the system",
     "paxos_rsm/settings/checks.py": "tests/unit/settings/test_definitions.py and test_config.py try each setting",
     "paxos_rsm/sim/kv_reference.py": "tests/model compares it with the store",
+    "paxos_rsm/testing/world/not_played.py": "an error, which tests/unit/testing/world/test_surroundings.py provokes",
     "paxos_rsm/testing/world/scene.py": "the base of World, which all tests beside it use",
     "paxos_rsm/wire/http2_frames.py": "a format; all tests of HTTP/2 use it",
 }

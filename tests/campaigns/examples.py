@@ -23,7 +23,7 @@ from paxos_rsm import AsyncClient
 from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.machines.kv.with_objects import StoreWithObjects
 from paxos_rsm.machines.object_machine import ObjectMachine
-from paxos_rsm.testing.world.played_loop import here
+from paxos_rsm.sim.engine.loop import here
 from paxos_rsm.testing.world.servers import CLIENT_PORT
 from tests.campaigns.store import client_from
 

@@ -5,7 +5,7 @@ import re
 
 from paxos_rsm.errors import InvalidArgument, MachineFailed
 from paxos_rsm.server.machine_loading import as_machine, load_store
-from paxos_rsm.testing.world.played_loop import here
+from paxos_rsm.sim.engine.loop import here
 from tests.campaigns.class_versions import draw_versions
 from tests.campaigns.store import CLIENT_TIMEOUT_S, until
 

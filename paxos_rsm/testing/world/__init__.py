@@ -1,15 +1,14 @@
 """A simulated world that runs whole asyncio programs unchanged: servers, clients, and the user's own code.
 
-In reading order::
+It runs on ``sim/engine``, which has the event loop, processes, machines and disks. In reading order::
 
     program        simulate_program, and the world that it passes to a program
     scene          what all parts of a world use
-    machines       computers with a disk and clocks
-    played_loop    processes, and the event loop: its clock and the order of callbacks
     network        connections between machines, and their faults
     sockets        sockets that programs pass to the event loop
     played_tls     certificates, and the handshake that exchanges them
     surroundings   everything else that a program may use: clocks, randomness, threads
+    not_played     the error for what is refused
     servers        a cluster of real servers
     rules          checks the rules of the protocol on them
     random_faults  the faults, drawn from the seed

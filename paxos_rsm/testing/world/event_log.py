@@ -9,9 +9,9 @@ from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.paxos.types import Ballot, NodeId
-from paxos_rsm.testing.world.machines import EPOCH_S
+from paxos_rsm.sim.engine.loop import CURRENT
+from paxos_rsm.sim.engine.machine import EPOCH_S
 from paxos_rsm.testing.world.network import Network
-from paxos_rsm.testing.world.played_loop import CURRENT
 
 EVENTS_MAX = 60
 TOGETHER_S = 0.05

@@ -9,7 +9,7 @@ from types import TracebackType
 from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.testing.world.event_log import Timeline
-from paxos_rsm.testing.world.played_loop import LIBRARIES
+from paxos_rsm.testing.world.not_played import LIBRARIES
 from paxos_rsm.testing.world.random_faults import FAULTS
 from paxos_rsm.testing.world.seeds import TIMEOUT_S, Failure, Run
 

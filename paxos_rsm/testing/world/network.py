@@ -17,8 +17,8 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, cast
 
-from paxos_rsm.testing.world.machines import Machine
-from paxos_rsm.testing.world.played_loop import Process, SimulatedLoop, here
+from paxos_rsm.sim.engine.loop import Process, SimulatedLoop, here
+from paxos_rsm.sim.engine.machine import Machine
 
 DELAY_S = 0.0002
 """Average latency without faults in seconds."""
@@ -83,7 +83,7 @@ class Network:
         self._next_port = 40_000
 
     def add_machine(self, name: str) -> Machine:
-        machine = Machine(name, f"10.0.0.{len(self.machines) + 1}")
+        machine = Machine(name, f"10.0.0.{len(self.machines) + 1}", self.random)
         self.machines[machine.address] = machine
         return machine
 

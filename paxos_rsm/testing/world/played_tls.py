@@ -18,7 +18,8 @@ from typing import Any
 
 from paxos_rsm.ground.structs import frozen
 from paxos_rsm.ground.tls import Tls, covers
-from paxos_rsm.testing.world.played_loop import NotPlayed, here
+from paxos_rsm.sim.engine.loop import here
+from paxos_rsm.testing.world.not_played import NotPlayed
 
 DAY_S = 86_400
 EXPIRED, UNTRUSTED, OTHER_HOST = 10, 20, 62

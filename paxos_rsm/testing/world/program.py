@@ -16,10 +16,10 @@ from typing import Any
 from paxos_rsm.config import Tuning
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.local.in_process import Maker, maker
+from paxos_rsm.sim.engine.loop import Process
+from paxos_rsm.sim.engine.machine import Machine
 from paxos_rsm.testing.world.explain import call_of, explain
-from paxos_rsm.testing.world.machines import Machine
 from paxos_rsm.testing.world.minimize import minimize
-from paxos_rsm.testing.world.played_loop import Process
 from paxos_rsm.testing.world.random_faults import FAULTS, Faults, check_faults
 from paxos_rsm.testing.world.scene import Scene
 from paxos_rsm.testing.world.seeds import TIMEOUT_S, Failure, ProgramFailed, Run, first_failure

@@ -5,7 +5,10 @@ from functools import partial
 from random import Random
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.testing.world.machines import SYNC_S, Machine
+from paxos_rsm.ground.kept_alive import KeptAlive
+from paxos_rsm.sim.engine.disk import SYNC_S
+from paxos_rsm.sim.engine.loop import CURRENT, Process
+from paxos_rsm.sim.engine.machine import Machine
 from paxos_rsm.testing.world.network import DELAY_S, End
 from paxos_rsm.testing.world.rot import rot
 from paxos_rsm.testing.world.scene import Scene
@@ -62,8 +65,8 @@ class Faults:
             faults.clear()
         network.delay_s = DELAY_S
         for supervised in self._processes:
-            supervised.machine.sync_s = SYNC_S
-            supervised.machine.files.capacity_bytes = None
+            supervised.machine.disk.sync_s = SYNC_S
+            supervised.machine.disk.cancel_faults()
             supervised.thaw()
             supervised.start()
 
@@ -102,7 +105,7 @@ class Faults:
         """Freezes a process for longer than its lease lives. If it does not notice, it works with a lost lock."""
         if self._is_over or self._scene.now > self._end_s:
             return
-        leases = self._scene.loop.leases()
+        leases = self._leases()
         holders = [each for each in self._processes if each.is_running and each.process in leases]
         lasts_s = 0.0
         if holders and "freeze" in self._names:
@@ -114,6 +117,16 @@ class Faults:
         # One at a time, and not always, so that the others can take the lock and work.
         next_s = lasts_s + self._pauses.expovariate(1 / max(lasts_s, SOON_S))
         self._scene.loop.after(next_s, self._outlive_lease)
+
+    def _leases(self) -> dict[Process, float]:
+        """Returns the processes that keep leases alive, each with the longest time of its leases."""
+        found: dict[Process, float] = {}
+        for timer in self._scene.loop.timers():
+            lease = getattr(timer._callback, "__self__", None)  # type: ignore[attr-defined]
+            if isinstance(lease, KeptAlive):
+                process = timer._context[CURRENT]  # type: ignore[attr-defined]
+                found[process] = max(lease.ttl_s, found.get(process, 0.0))
+        return found
 
     # ---- the faults ----------------------------------------------------------------------------------------
 
@@ -167,23 +180,21 @@ class Faults:
         self._recover(victim.name, "has a fast link again", partial(narrow.pop, machine, None))
 
     def _slow_disk(self, victim: Supervised) -> None:
-        machine = victim.machine
-        machine.sync_s = self._scene.random.uniform(0.01, 0.3)
-        self._scene.note(victim.name, f"has a slow disk: {machine.sync_s * 1000:.0f} ms for a sync")
-        self._recover(victim.name, "has a fast disk again", partial(setattr, machine, "sync_s", SYNC_S))
+        disk = victim.machine.disk
+        disk.sync_s = self._scene.random.uniform(0.01, 0.3)
+        self._scene.note(victim.name, f"has a slow disk: {disk.sync_s * 1000:.0f} ms for a sync")
+        self._recover(victim.name, "has a fast disk again", partial(setattr, disk, "sync_s", SYNC_S))
 
     def _full_disk(self, victim: Supervised) -> None:
-        files = victim.machine.files
-        files.capacity_bytes = 0
+        victim.machine.disk.fill(copies_on_write=True)
         self._scene.note(victim.name, "has a full disk")
-        empty = partial(setattr, files, "capacity_bytes", None)
-        self._recover(victim.name, "has space on its disk again", empty)
+        self._recover(victim.name, "has space on its disk again", victim.machine.disk.free_space)
 
     def _rot(self, victim: Supervised) -> None:
         victim.kill()
 
         def start() -> None:
-            path = "" if victim.process.is_alive else rot(victim.machine, self._scene.random)
+            path = "" if victim.process.is_alive else rot(victim.machine)
             if path:
                 self._scene.note(victim.name, f"has a flipped bit in {path}")
             victim.start()

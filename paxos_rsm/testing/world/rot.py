@@ -9,46 +9,23 @@ from random import Random
 
 from paxos_rsm.errors import StorageError
 from paxos_rsm.paxos.types import Slot
+from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
+from paxos_rsm.sim.engine.machine import Machine
 from paxos_rsm.storage.identity import read_identity
 from paxos_rsm.storage.memory import CrashMode, MemoryFiles
 from paxos_rsm.storage.recovery import LOG_NAME, read_log
 from paxos_rsm.storage.verify import Verdict, verify
-from paxos_rsm.testing.world.machines import Machine
 
-DATA_DIRECTORY = "/data"
-UNREAD = (f"{DATA_DIRECTORY}/LOCK",)
-"""Files to leave alone. This one has a process id, which differs between runs."""
 HOLDERS_MIN = 2
 
 
-def rot(machine: Machine, random: Random) -> str:
+def rot(machine: Machine) -> str:
     """Flips a bit on the disk of a server that is down. Returns the file, or "" if the cluster needs this disk."""
-    files = machine.files
-    newest = _newest_slot(files)
+    newest = _newest_slot(machine.files)
     others = [each.files for each in machine.cluster or () if each is not machine]
     if not newest or sum(_holds(each, newest) for each in others) < HOLDERS_MIN:
         return ""
-    # Most of a segment is zeros at its end, which no server reads.
-    written = [
-        (path, at)
-        for path in files.paths(DATA_DIRECTORY)
-        if path not in UNREAD
-        for at, byte in enumerate(files.read(path).rstrip(b"\0"))
-        if byte
-    ]
-    path, at = random.choice(written)
-    machine.rotten = path, 8 * at + random.randrange(8)
-    files.flip(*machine.rotten)
-    return path
-
-
-def restore(machine: Machine) -> bool:
-    """Flips the bit back. Returns False if no bit was flipped since the last start."""
-    if machine.rotten is None:
-        return False
-    machine.files.flip(*machine.rotten)
-    machine.rotten = None
-    return True
+    return machine.disk.flip_bit()
 
 
 def _newest_slot(files: MemoryFiles) -> Slot:

@@ -5,8 +5,8 @@ import random
 from collections.abc import Iterable
 
 from paxos_rsm.ground.tls import Tls
+from paxos_rsm.sim.engine.machine import EPOCH_S
 from paxos_rsm.testing.world.event_log import Timeline
-from paxos_rsm.testing.world.machines import EPOCH_S
 from paxos_rsm.testing.world.sockets import WorldLoop
 
 

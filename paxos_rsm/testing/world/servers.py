@@ -2,103 +2,27 @@
 
 import asyncio
 import errno
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from paxos_rsm.client.async_client import AsyncClient
 from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.errors import DiskFull, StorageError
-from paxos_rsm.ground.histogram import Histogram
 from paxos_rsm.local.in_process import Maker
 from paxos_rsm.local.leaders import wait_for_leader
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.paxos.ready import Write
 from paxos_rsm.server.app import Server
 from paxos_rsm.server.assembly import ServerHost
-from paxos_rsm.storage.base import WriteBatch, as_group
-from paxos_rsm.storage.segments import SegmentLog
-from paxos_rsm.storage.writer import SPACE_LOOK_S, SYNC_SECONDS
-from paxos_rsm.testing.world.machines import Machine
-from paxos_rsm.testing.world.played_loop import here
-from paxos_rsm.testing.world.rot import DATA_DIRECTORY, restore
+from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
+from paxos_rsm.sim.engine.loop import here
+from paxos_rsm.sim.engine.machine import Machine
+from paxos_rsm.sim.engine.writer import PlayedWriter
 from paxos_rsm.testing.world.rules import ProtocolRules
 from paxos_rsm.testing.world.scene import Scene
 from paxos_rsm.testing.world.supervised import Supervised
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
-
-
-class PlayedWriter:
-    """Writes the log of a simulated server. All queued batches form a group, which takes the disk's time.
-
-    Writes nothing while the disk is full. A real log would first use the space that it has allocated.
-    """
-
-    def __init__(
-        self,
-        log: SegmentLog,
-        on_durable: Callable[[int], None],
-        on_failure: Callable[[Exception], None],
-        on_full: Callable[[bool], None],
-    ) -> None:
-        self.syncs, self.syncing_s = Histogram(SYNC_SECONDS), 0.0
-        self._log = log
-        self._on_durable = on_durable
-        self._on_failure = on_failure
-        self._on_full = on_full
-        self._queue: list[WriteBatch] = []
-        self._is_due = self._is_closed = self._is_full = False
-
-    def submit(self, batch_number: int, writes: Sequence[Write], sync: bool = True) -> None:
-        self._queue.append((batch_number, writes, sync))
-        if not self._is_due:
-            self._is_due = True
-            process = here()
-            delay_s = process.machine.sync_s * (0.5 + process.loop.random.random())
-            process.loop.call_later(delay_s, self._write_if_space)
-
-    def run(self, work: Callable[[], None]) -> None:
-        if not self._is_closed:
-            try:
-                work()
-            except Exception as error:
-                self._is_closed = True
-                self._on_failure(error)
-
-    def close(self) -> None:
-        if not self._is_closed:
-            self._write()
-            self._is_closed = True
-            self._log.close()
-
-    def _write_if_space(self) -> None:
-        process = here()
-        files = process.machine.files
-        is_full = files.capacity_bytes is not None and files.used_bytes >= files.capacity_bytes
-        if is_full is not self._is_full:
-            self._is_full = is_full
-            self._on_full(is_full)
-        if is_full:
-            process.loop.call_later(SPACE_LOOK_S, self._write_if_space)
-        else:
-            self._write()
-
-    def _write(self) -> None:
-        self._is_due = False
-        if self._is_closed or not self._queue:
-            return
-        last_number, writes, must_sync = as_group(self._queue)
-        self._queue = []
-        try:
-            self._log.append(writes)
-            if must_sync:
-                self._log.sync()
-        except Exception as error:
-            self._is_closed = True
-            self._on_failure(error)
-            return
-        self._on_durable(last_number)
 
 
 class PlayedCluster:
@@ -211,14 +135,14 @@ async def _serve(config: ServerConfig, make_machine: Maker, rules: ProtocolRules
     machine = make_machine()
     if isinstance(machine, KeyValueMachine):
         rules.scene.events.watch(machine)
-    played = here().machine
-    host = ServerHost(files=played.files, make_writer=PlayedWriter, has_threads=False, watch=rules.watch)
+    disk = here().machine.disk
+    host = ServerHost(files=disk.files, make_writer=PlayedWriter, has_threads=False, watch=rules.watch)
     try:
         async with Server(config, machine, host=host) as server:
-            played.rotten = None
+            disk.flipped = None
             await server.wait()
     except StorageError as error:
-        if not isinstance(error, DiskFull) and not restore(played):
+        if not isinstance(error, DiskFull) and not disk.flip_back():
             raise
         raise OSError(errno.EIO, str(error)) from error  # then the server is started again
     await asyncio.sleep(0)

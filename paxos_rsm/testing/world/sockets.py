@@ -2,15 +2,20 @@
 
 import asyncio
 import errno
+import gc
 import os
 import socket
 from collections.abc import Callable
 from random import Random
 from typing import Any, NoReturn, Self, cast
 
+from paxos_rsm.sim.engine.loop import SimulatedLoop
 from paxos_rsm.testing.world.network import End, Listener, Network
-from paxos_rsm.testing.world.played_loop import NotPlayed, SimulatedLoop
+from paxos_rsm.testing.world.not_played import NotPlayed
 from paxos_rsm.testing.world.played_tls import Certificates, greet
+
+COLLECT_ROUNDS = 10_000
+"""Rounds between two garbage collections. Finalizers may have effects, so their time must be the same in each run."""
 
 
 class PlayedSocket:
@@ -114,6 +119,16 @@ class WorldLoop(SimulatedLoop):
         self.network = Network(self, random)
         self.network.make_socket = _socket_of
         self.certificates = Certificates()
+
+    def _run_once(self) -> None:
+        super()._run_once()
+        if not self.rounds % COLLECT_ROUNDS:
+            gc.collect()
+
+    async def subprocess_exec(self, *args: Any, **kwargs: Any) -> Any:
+        raise NotPlayed("a simulated program cannot start subprocesses: use world.process for each of them")
+
+    subprocess_shell = subprocess_exec
 
     def resolve(self, host: Any, port: Any) -> list[tuple[Any, ...]]:
         """Returns the result of ``getaddrinfo``. Raises socket.gaierror."""

@@ -9,8 +9,8 @@ from types import ModuleType
 from typing import Any
 
 from paxos_rsm.errors import ClientError, ConfigError
-from paxos_rsm.testing.world.machines import Machine
-from paxos_rsm.testing.world.played_loop import Process
+from paxos_rsm.sim.engine.loop import Process
+from paxos_rsm.sim.engine.machine import Machine
 from paxos_rsm.testing.world.scene import Scene
 
 RESTART_S = 1.0
@@ -72,7 +72,7 @@ class Supervised:
             self._scene.note(self.name, "loses its power")
             self.machine.is_up = False
             self.process.kill(silently=True)
-            self.machine.files.crash(self._scene.random)
+            self.machine.disk.lose_power()
 
     def freeze(self) -> None:
         """Stops the process like SIGSTOP. Its connections stay open."""

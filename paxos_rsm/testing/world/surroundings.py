@@ -35,12 +35,13 @@ from types import FunctionType, ModuleType
 from typing import Any, NamedTuple, NoReturn
 
 from paxos_rsm.ground import system, tls
+from paxos_rsm.sim.engine.loop import CURRENT
+from paxos_rsm.sim.engine.machine import EPOCH_S
 from paxos_rsm.testing.another_day import calendar
-from paxos_rsm.testing.world.machines import EPOCH_S
-from paxos_rsm.testing.world.played_loop import CURRENT, NotPlayed
+from paxos_rsm.testing.world.not_played import NotPlayed
 from paxos_rsm.testing.world.sockets import PlayedSocket, WorldLoop
 
-SIMULATION = "paxos_rsm.testing.world"
+SIMULATION = "paxos_rsm.testing.world", "paxos_rsm.sim.engine"
 MEMORY_BYTES = 64 << 20
 PROCESSOR_S = 0.001
 """Seconds between two readings of processor time, so that code which pauses after some work also does so here."""

@@ -11,7 +11,7 @@ from paxos_rsm.client import survey
 from paxos_rsm.client.calls import ask_one
 from paxos_rsm.client.credentials import STATUS
 from paxos_rsm.config import Tuning
-from paxos_rsm.testing.world.played_loop import here
+from paxos_rsm.sim.engine.loop import here
 from tests.forms import long_only
 from tests.unit.testing.world.worlds import play
 

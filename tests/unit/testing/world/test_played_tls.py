@@ -5,7 +5,7 @@ from asyncio import Protocol
 import pytest
 
 from paxos_rsm import InvalidArgument, Tls
-from paxos_rsm.testing.world.played_loop import NotPlayed
+from paxos_rsm.testing.world.not_played import NotPlayed
 from paxos_rsm.testing.world.servers import CLIENT_PORT
 from tests.unit.testing.world.worlds import play
 

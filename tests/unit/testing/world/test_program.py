@@ -79,7 +79,7 @@ async def trace(world, file):
     sent = hashlib.sha256()
     world.network.on_sent = lambda *what: sent.update(repr(what).encode())
     await program(world, servers=3, frozen_s=2)
-    file.write_text(f"{sent.hexdigest()} {world.loop.turns}")
+    file.write_text(f"{sent.hexdigest()} {world.loop.rounds}")
 
 
 def simulate_trace(file):

@@ -1,8 +1,9 @@
 """Flipped bits on the disks of servers in a simulated world."""
 
 from paxos_rsm.config import Tuning
+from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
 from paxos_rsm.storage.verify import Verdict, verify
-from paxos_rsm.testing.world.rot import DATA_DIRECTORY, rot
+from paxos_rsm.testing.world.rot import rot
 from tests.unit.testing.world.worlds import play
 
 ROUNDS = 8
@@ -18,7 +19,7 @@ async def a_server_notices_each_damage_and_comes_back_with_everything(world):
             victim.kill()
             await kv.put("key", "makes what is before durable")
             await world.sleep(1)
-            assert rot(victim.machine, world.random).startswith(DATA_DIRECTORY)
+            assert rot(victim.machine).startswith(DATA_DIRECTORY)
             verdicts.add(verify(victim.machine.files.clone(), DATA_DIRECTORY).verdict)
             victim.start()
             await cluster.wait_for_leader()
@@ -31,13 +32,13 @@ async def nothing_is_damaged_that_two_others_do_not_have(world):
     for size in (1, 2):
         cluster = await world.cluster(size)
         cluster["n1"].kill()
-        assert not rot(cluster["n1"].machine, world.random)
+        assert not rot(cluster["n1"].machine)
     cluster = await world.cluster(3)
     cluster["n3"].kill()
     async with cluster.client() as kv:
         await kv.put("key", "n3 does not have it")
     cluster["n1"].kill()
-    assert not rot(cluster["n1"].machine, world.random)
+    assert not rot(cluster["n1"].machine)
 
 
 def test_rot():

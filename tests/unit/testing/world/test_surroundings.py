@@ -16,7 +16,7 @@ import grpc
 import pytest
 
 from paxos_rsm import Client
-from paxos_rsm.testing.world.played_loop import NotPlayed
+from paxos_rsm.testing.world.not_played import NotPlayed
 from tests.unit.testing.world.worlds import play
 
 

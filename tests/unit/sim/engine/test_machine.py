@@ -1,10 +1,12 @@
+from random import Random
+
 import pytest
 
-from paxos_rsm.testing.world.machines import Machine
+from paxos_rsm.sim.engine.machine import Machine
 
 
 def test_a_reading_belongs_to_one_moment_however_often_the_speed_changes():
-    machine = Machine("n1", "n1.example")
+    machine = Machine("n1", "n1.example", Random(1))
     shown = {}
     for second, rate in enumerate((1.0, 1.04, 0.5, 2.0)):
         machine.set_clock_rate(rate, now=10.0 * second)

@@ -1,4 +1,4 @@
-"""The event loop of a simulated world and its processes. The seed decides the order and time of everything.
+"""The simulated event loop and its processes. The seed decides the order and time of everything.
 
 A process is everything that was started in its context: tasks, callbacks and connections. None of the callbacks of a
 killed process runs again, so it cannot clean up.
@@ -12,50 +12,25 @@ woken by the same callback run in the order of their creation.
 """
 
 import asyncio
-import gc
 import heapq
 import itertools
-import sysconfig
-import traceback
 from asyncio import base_events
-from collections.abc import Callable, Coroutine, Iterable
+from collections import defaultdict
+from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
-from pathlib import Path
 from random import Random
 from types import BuiltinMethodType
 from typing import Any, Protocol
 
-import paxos_rsm
-from paxos_rsm.ground.kept_alive import KeptAlive
-from paxos_rsm.local.errors import LocalClusterError
-from paxos_rsm.testing.world.machines import Machine
+from paxos_rsm.sim.engine.machine import Machine
 
 CURRENT: ContextVar["Process | None"] = ContextVar("process", default=None)
 """The process whose code runs. None for the world itself."""
 
-TURN_S = 2e-6
+ROUND_S = 2e-6
 """Seconds that pass in each round of callbacks, so that a program which polls does not stop the clock."""
 EXECUTOR_S = 1e-4
-COLLECT_TURNS = 10_000
-LIBRARIES = (
-    sysconfig.get_path("stdlib"),
-    sysconfig.get_path("purelib"),
-    str(Path(paxos_rsm.__file__).parent),
-)
-
-
-class NotPlayed(LocalClusterError):
-    """The program uses something that is not simulated. The message starts with the line of the program."""
-
-    def __init__(self, sentence: str) -> None:
-        super().__init__(f"{_line_of_program()}: {sentence}")
-
-
-def _line_of_program() -> str:
-    for frame in reversed(traceback.extract_stack()):
-        if not frame.filename.startswith(LIBRARIES):
-            return f"{frame.filename}:{frame.lineno}"
-    return "the program"
+"""Seconds until a thread has done its job."""
 
 
 def here() -> "Process":
@@ -78,7 +53,7 @@ class Process:
         self.is_alive = True
         self.is_frozen = False
         self.held: list[asyncio.Handle] = []
-        """Callbacks that wait until the process is thawed."""
+        """Callbacks that wait until the process is thawed. Those of a killed process stay here."""
         self.sockets: dict[Connected, None] = {}
         self._tasks: list[asyncio.Task[Any]] = []
         """References to the tasks. Otherwise Python could free them."""
@@ -110,7 +85,7 @@ class Process:
     def thaw(self) -> None:
         self.is_frozen = False
         held, self.held = self.held, []
-        self.loop.resume(held)
+        self.loop.resume(self, held)
 
 
 class _Handle(asyncio.Handle):
@@ -127,12 +102,13 @@ class SimulatedLoop(base_events.BaseEventLoop):
         """True time in seconds."""
         super().__init__()
         self.random = random
-        self.turns = 0
+        self.rounds = 0
         self.callbacks = 0
         """Number of callbacks that have run."""
         self.kept: list[Any] = []
         """Objects of killed processes, which must not be freed."""
-        self._queue: list[asyncio.Handle] = []
+        self._runnable: defaultdict[Process | None, list[asyncio.Handle]] = defaultdict(list)
+        """The callbacks that are ready, by process."""
         self._timers: list[tuple[float, int, asyncio.Handle]] = []
         self._serial = itertools.count()
         self.set_task_factory(self._make_task)  # type: ignore[arg-type]
@@ -157,15 +133,8 @@ class SimulatedLoop(base_events.BaseEventLoop):
         ]
         heapq.heapify(self._timers)
 
-    def leases(self) -> dict[Process, float]:
-        """Returns the processes that keep leases alive, each with the longest time of its leases."""
-        found: dict[Process, float] = {}
-        for _, _, handle in self._timers:
-            lease = getattr(handle._callback, "__self__", None)  # type: ignore[attr-defined]
-            if isinstance(lease, KeptAlive) and not handle.cancelled():
-                process = handle._context[CURRENT]  # type: ignore[attr-defined]
-                found[process] = max(lease.ttl_s, found.get(process, 0.0))
-        return found
+    def timers(self) -> list[asyncio.Handle]:
+        return [handle for _, _, handle in self._timers if not handle.cancelled()]
 
     # ---- asyncio -------------------------------------------------------------------------------------------
 
@@ -175,7 +144,7 @@ class SimulatedLoop(base_events.BaseEventLoop):
         self._check_closed()  # type: ignore[attr-defined]
         handle = _Handle(callback, args, self, context)
         handle.asked_by = self.callbacks
-        self._queue.append(handle)
+        self._runnable[handle._context.get(CURRENT)].append(handle)  # type: ignore[attr-defined]
         return handle
 
     call_soon_threadsafe = call_soon  # type: ignore[assignment]
@@ -217,11 +186,6 @@ class SimulatedLoop(base_events.BaseEventLoop):
     def remove_signal_handler(self, sig: int) -> bool:
         return True
 
-    async def subprocess_exec(self, *args: Any, **kwargs: Any) -> Any:
-        raise NotPlayed("a simulated program cannot start subprocesses: use world.process for each of them")
-
-    subprocess_shell = subprocess_exec
-
     def keep_tasks(self, process: Process) -> None:
         """Keeps the frames of a killed process, because Python runs ``finally`` blocks when it frees a frame."""
         self.kept.append(process)
@@ -232,39 +196,33 @@ class SimulatedLoop(base_events.BaseEventLoop):
 
     # ---- scheduling ----------------------------------------------------------------------------------------
 
-    def resume(self, handles: Iterable[asyncio.Handle]) -> None:
-        self._queue.extend(handles)
+    def resume(self, process: Process, handles: list[asyncio.Handle]) -> None:
+        """Makes callbacks ready, before the others of their process."""
+        self._runnable[process][:0] = handles
 
     def _run_once(self) -> None:
-        """Runs all callbacks that are ready, process by process."""
-        timers = self._timers
-        if not self._queue:
+        """Runs a round: all callbacks that are ready, process by process."""
+        timers, runnable = self._timers, self._runnable
+        if not runnable:
             while timers and timers[0][2].cancelled():
                 heapq.heappop(timers)
             if not timers:
-                raise LocalClusterError("the program waits, but nothing is scheduled any more")
+                raise RuntimeError("everything waits, but nothing is scheduled any more")
             self.now = max(self.now, timers[0][0])
         while timers and timers[0][0] <= self.now:
-            self._queue.append(heapq.heappop(timers)[2])
-        ready, self._queue = self._queue, []
-        groups: dict[Process | None, list[asyncio.Handle]] = {}
-        for handle in ready:
-            groups.setdefault(handle._context.get(CURRENT), []).append(handle)  # type: ignore[attr-defined]
-        order = list(groups)
+            handle = heapq.heappop(timers)[2]
+            runnable[handle._context.get(CURRENT)].append(handle)  # type: ignore[attr-defined]
+        order = list(runnable)
         if len(order) > 1:
             self.random.shuffle(order)
         for process in order:
-            self._run_process(process, _in_order(groups[process]))
-        self.turns += 1
-        if not self.turns % COLLECT_TURNS:
-            gc.collect()
-        self.now += TURN_S
+            self._run_ready(process)
+        self.rounds += 1
+        self.now += ROUND_S
 
-    def _run_process(self, process: Process | None, handles: list[asyncio.Handle]) -> None:
-        for handle in handles:
-            if process is not None and not process.is_alive:
-                self.kept.append(handle)
-            elif process is not None and process.is_frozen:
+    def _run_ready(self, process: Process | None) -> None:
+        for handle in _in_order(self._runnable.pop(process, [])):
+            if process is not None and (process.is_frozen or not process.is_alive):
                 process.held.append(handle)
             elif not handle.cancelled():
                 self.callbacks += 1
@@ -293,7 +251,7 @@ def _due(timer: asyncio.TimerHandle) -> float:
 
 def _in_order(handles: list[asyncio.Handle]) -> list[asyncio.Handle]:
     """Sorts tasks that were woken by the same callback by their creation."""
-    if len(handles) == 1:
+    if len(handles) <= 1:
         return handles
     ordered: list[asyncio.Handle] = []
     for _, group in itertools.groupby((each for each in handles if not each.cancelled()), _woken_by):

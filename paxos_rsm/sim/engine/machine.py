@@ -1,25 +1,23 @@
-"""The machines of a simulated world."""
+"""A simulated computer."""
 
+from random import Random
+
+from paxos_rsm.sim.engine.disk import Disk
 from paxos_rsm.storage.memory import MemoryFiles
 
 EPOCH_S = 1_767_225_600.0
 """Time of the wall clocks at the start of a seed: 1 January 2026, UTC."""
-SYNC_S = 0.0005
-"""Average seconds for a sync of a disk without faults."""
 
 
 class Machine:
     """A computer with an address, a disk and clocks."""
 
-    def __init__(self, name: str, address: str) -> None:
+    def __init__(self, name: str, address: str, random: Random) -> None:
+        """``random`` draws what the disk does."""
         self.name = name
         self.address = address
         self.is_up = True
-        self.files = MemoryFiles()
-        self.files.mkdir("/")
-        self.sync_s = SYNC_S
-        self.rotten: tuple[str, int] | None = None
-        """File and position of the bit that was flipped since the last start."""
+        self.disk = Disk(random)
         self.cluster: list[Machine] | None = None
         """The machines of all servers of its cluster. None if it has no server."""
         self.wall_offset_s = 0.0
@@ -29,6 +27,10 @@ class Machine:
         """True time and reading of the steady clock when it got its present speed."""
         self._earlier: list[tuple[float, float, float]] = []
         """The same for its earlier speeds: true time, reading, speed."""
+
+    @property
+    def files(self) -> MemoryFiles:
+        return self.disk.files
 
     def set_clock_rate(self, rate: float, now: float) -> None:
         """Changes the speed of the clocks at the true time ``now``. See SimulatedLoop.set_clock_rate."""

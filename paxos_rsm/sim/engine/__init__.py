@@ -1,0 +1,9 @@
+"""The engine under everything that is simulated: the protocol (``sim``) and whole programs (``testing.world``).
+
+In reading order::
+
+    disk     a disk in memory, and its faults
+    machine  a computer with a disk and clocks
+    loop     processes, and the event loop: its time and the order of callbacks
+    writer   writes the log of a server, instead of the storage thread
+"""
