@@ -2,6 +2,9 @@
 
 A server checks a unary request before it goes into the log. The state machine checks every command from the log.
 
+**So a change here changes what stored logs do.** An upgraded server would refuse a command that the others execute. Put
+a new refusal into the services, or let it begin with a ``SetRules`` command, as the limit of operations does.
+
 A transaction must not write a key twice, except in branches that exclude each other. There are two exceptions, as in
 etcd. Of two nested transactions side by side, the later one may delete what the earlier one puts. And a delete without
 an end (a ``range_end`` of one zero byte) is not checked here.

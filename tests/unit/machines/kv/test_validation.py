@@ -1,6 +1,7 @@
 """Commands that are refused in any state, with etcd's messages."""
 
 from paxos_rsm.ground.key_ranges import ALL_FROM
+from paxos_rsm.machines.kv import validation
 from paxos_rsm.machines.kv.types import (
     DUPLICATE_KEY,
     EMPTY_KEY,
@@ -14,6 +15,7 @@ from paxos_rsm.machines.kv.types import (
     Compact,
     Compare,
     DeleteRange,
+    KvError,
     Put,
     Range,
     Txn,
@@ -145,3 +147,9 @@ def test_what_can_be_asked_as_a_query():
     assert not is_read_only(txn(Range(b"a"), failure=(PUT,)))
     assert not is_read_only(txn(txn(failure=(DEL_KEY,))))
     assert not is_read_only(txn(None))
+
+
+def test_the_refusals_and_limits_are_those_under_which_released_versions_wrote_their_logs():
+    refusals = [each for each in vars(validation).values() if isinstance(each, KvError)]
+    found = len(refusals), validation.TXN_OPS_MAX, validation.TXN_DEPTH_MAX, validation.LOCK_OPS
+    assert found == (10, 128, 32, 3), "servers of mixed versions would differ; see the top of validation.py"
