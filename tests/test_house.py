@@ -17,6 +17,7 @@ WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/_pyinstaller/hook-paxos_rsm.py": "only PyInstaller can run it",
     "paxos_rsm/_pyinstaller/rthooks/run_paxos_rsm.py": "tests/unit/ground/test_interpreter.py runs it",
     "paxos_rsm/_version.py": "one constant",
+    "paxos_rsm/paxos/fetch_window.py": "tests/unit/replica/test_fetch_window.py fetches snapshots with it",
     "paxos_rsm/paxos/messages.py": "dataclasses only; their codec has tests/unit/codec/test_messages.py",
     "paxos_rsm/paxos/ready.py": "dataclasses only",
     "paxos_rsm/cli/forked_server.py": "tests/unit/local/test_fork_server.py starts it",

@@ -62,7 +62,7 @@ def test_a_plain_get_loads_only_a_socket(server):
         assert not loaded & {"asyncio", "click", "google.protobuf", "hpack", "re", "ssl", "typing"}, line
         ours = {name for name in loaded if name.startswith("paxos_rsm.")}
         assert ours <= {
-            *("paxos_rsm.errors", "paxos_rsm.ground.varint"),
+            *("paxos_rsm.errors", "paxos_rsm.ground", "paxos_rsm.ground.varint"),
             *("paxos_rsm.cli", "paxos_rsm.cli.quick", "paxos_rsm.wire", "paxos_rsm.wire.lone_call"),
         }
 

@@ -61,8 +61,9 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     assert not {f"paxos_rsm.client.{name}" for name in recipes} & loaded
     assert not {"grpc", "opentelemetry", "urllib.parse", "paxos_rsm.client.client"} & loaded
     mine = {name.split(".")[1] for name in with_both if name.startswith("paxos_rsm.")}
-    ground_floor = {"addresses", "errors", "key_ranges", "process", "structs", "text_files", "varint"}
-    assert mine == {"client", "wire", "_proto"} | ground_floor
+    assert mine == {"client", "wire", "_proto", "errors", "ground"}
+    ground = {name.split(".")[2] for name in with_both if name.startswith("paxos_rsm.ground.")}
+    assert ground == {"addresses", "key_ranges", "process", "structs", "text_files", "varint"}
 
 
 def test_the_package_runs_as_a_module():

@@ -10,7 +10,7 @@ LOST_FILES = (
     _Mutant(
         name="vote-into-a-deleted-segment",
         at="storage.segments:SegmentLog.append",
-        old="self._files.exists(self._path(self._header.sequence))",
+        old="self._files.exists(self._open_path)",
         new="True",
         why="a server votes on with its open file until its next look",
     ),

@@ -14,9 +14,9 @@ from paxos_rsm import (
     LeaseLost,
     OutOfRange,
     TimeToLive,
-    lease_ids,
 )
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.ground import lease_ids
 from paxos_rsm.ground.steady_clock import steady_s
 
 
