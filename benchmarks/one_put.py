@@ -1,9 +1,12 @@
 """Follows lone puts through three servers, and shows where their time goes.
 
-    python -m benchmarks.one_put
+    python -m benchmarks.one_put [--count]
 
 A client puts every 10 ms. Wrappers around some functions record when they are called, which makes a put slightly
 slower. A put is followed from the leader to the follower that votes first, and back.
+
+``--count`` counts the steps of each server instead, for a client at the leader and for one at a follower. The figures
+are medians over the puts, with ticks so far apart that few puts meet one. So they hardly depend on other load.
 """
 
 import asyncio
@@ -11,6 +14,7 @@ import json
 import os
 import sys
 import tempfile
+import threading
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable
@@ -18,6 +22,7 @@ from itertools import pairwise
 from pathlib import Path
 from statistics import median
 from time import monotonic_ns
+from types import FrameType
 from typing import Any, TypeAlias
 
 from benchmarks.peers.unary import PUT
@@ -28,7 +33,9 @@ from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.socket_end import SocketEnd
 
 FOLDER = "TIMES"
+COUNTS = "COUNTS"
 PUTS = 500
+COUNTED_PUTS = 60
 WARM_UP_PUTS = 50
 PAUSE_S = 0.01
 
@@ -53,10 +60,16 @@ PATH = (
 VOTE = 7
 """Index of the follower's vote."""
 
+RARE_TICKS = {"tick-ms": 250, "heartbeat-interval": 250, "election-timeout": 1500}
+OUTSIDE, CORE, OTHERS = "calls of ours", "of paxos, machines", "of others"
+BUILT_INS = {"poll": "iterations", "send": "writes", "monotonic": "clock", "clock_gettime": "clock"}
+"""The steps that a call of a built-in function stands for."""
+
 
 def serve() -> None:
     """Runs ``paxos-rsm server`` and saves the times in the directory that is set in the environment."""
     from paxos_rsm.cli import main
+    from paxos_rsm.server import app  # noqa: F401 (imports are slow while calls are counted)
 
     times: dict[str, list[int]] = defaultdict(list)
 
@@ -76,21 +89,34 @@ def serve() -> None:
             return "nobody"
         return "to peer" if end.core.is_client else "to client"
 
-    record(SocketEnd, "buffer_updated", lambda _: "read")
-    record(SocketEnd, "_flush", receiver)
-    record(StorageThread, "submit", lambda _: "submit")
-    record(SegmentLog, "append", lambda _: "append")
-    record(SegmentLog, "sync", lambda _: "sync", "synced")
+    def count(frame: FrameType, event: str, built_in: Any) -> None:
+        if event == "call":
+            package, _, room = frame.f_globals.get("__name__", "").partition(".")
+            is_core = room.startswith(("paxos.", "machines."))
+            times[OTHERS if package != "paxos_rsm" else CORE if is_core else OUTSIDE].append(monotonic_ns())
+        elif event == "c_call" and built_in.__name__ in BUILT_INS:
+            times[BUILT_INS[built_in.__name__]].append(monotonic_ns())
+
+    if os.environ[COUNTS]:
+        threading.setprofile(count)
+        sys.setprofile(count)
+    else:
+        record(SocketEnd, "buffer_updated", lambda _: "read")
+        record(SocketEnd, "_flush", receiver)
+        record(StorageThread, "submit", lambda _: "submit")
+        record(SegmentLog, "append", lambda _: "append")
+        record(SegmentLog, "sync", lambda _: "sync", "synced")
     try:
         main()
     finally:
+        sys.setprofile(None)
         Path(os.environ[FOLDER], str(os.getpid())).write_text(json.dumps(times), encoding="ascii")
 
 
-async def put(endpoint: str) -> list[tuple[int, int]]:
+async def put(endpoint: str, count: int) -> list[tuple[int, int]]:
     """Returns the begin and the end of each put."""
     channel, puts = Channel(endpoint), []
-    for _ in range(WARM_UP_PUTS + PUTS):
+    for _ in range(WARM_UP_PUTS + count):
         await asyncio.sleep(PAUSE_S)
         began = monotonic_ns()
         await channel.unary("/etcdserverpb.KV/Put", PUT)
@@ -111,15 +137,38 @@ def follow(began: int, *servers: Times) -> list[int]:
     return ends
 
 
-def main() -> None:
+def measure(at: int, *, counts: bool) -> tuple[list[tuple[int, int]], list[Times]]:
+    """Returns the puts at one of the servers, and the times of all. The leader is the first."""
     with tempfile.TemporaryDirectory() as folder:
-        command = [sys.executable, "-m", "benchmarks.one_put", "server"]
-        with LocalCluster(3, command=command, environment={FOLDER: folder}) as cluster:
+        with LocalCluster(
+            3,
+            command=[sys.executable, "-m", "benchmarks.one_put", "server"],
+            environment={FOLDER: folder, COUNTS: "yes" if counts else ""},
+            options=RARE_TICKS if counts else None,
+        ) as cluster:
             name = cluster.wait_for_leader(everyone=True)
-            pids = [cluster[name].pid, *(each.pid for each in cluster if each.name != name)]
-            puts = asyncio.run(put(cluster[name].endpoint))
+            servers = sorted(cluster, key=lambda each: each.name != name)
+            pids = [each.pid for each in servers]
+            puts = asyncio.run(put(servers[at].endpoint, COUNTED_PUTS if counts else PUTS))
             cluster.terminate()
-        leader, *followers = [json.loads(Path(folder, str(pid)).read_text(encoding="ascii")) for pid in pids]
+        return puts, [json.loads(Path(folder, str(pid)).read_text(encoding="ascii")) for pid in pids]
+
+
+def count_steps() -> None:
+    for at, place in ((LEADER, "the leader"), (FOLLOWER, "the first follower")):
+        puts, servers = measure(at, counts=True)
+        print(f"a put at {place}")
+        for role, times in zip(("leader", "follower", "follower"), servers, strict=True):
+            steps = []
+            for step in (OUTSIDE, CORE, OTHERS, *dict.fromkeys(BUILT_INS.values())):
+                ordered = sorted(times[step])
+                before = [bisect_left(ordered, began) for began, _ in puts]
+                steps.append(f"{step}: {median(b - a for a, b in pairwise(before)):.0f}")
+            print(f"  {role:9}", ", ".join(steps))
+
+
+def show_times() -> None:
+    puts, (leader, *followers) = measure(LEADER, counts=False)
     took_us: list[list[float]] = []
     for began, ended in puts:
         ways = [way for each in followers if len(way := follow(began, leader, each)) > len(PATH)]
@@ -136,4 +185,7 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    serve() if sys.argv[1:2] == ["server"] else main()
+    if sys.argv[1:2] == ["server"]:
+        serve()
+    else:
+        count_steps() if "--count" in sys.argv else show_times()

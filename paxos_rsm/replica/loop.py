@@ -1,8 +1,8 @@
 """The event loop's side of a replica: asyncio around the synchronous core.
 
 Every input (messages of a peer, a durable batch, a tick, a client's frame) changes the replica at once. It requests a
-turn, unless an answer is enough (``Turns.receive``). The turn runs in the next iteration of the event loop and covers
-all inputs until then: one entry, one write to the log, one frame to each peer. An error in a turn stops the replica,
+turn, unless an answer is enough (``Turns.receive``). The turn runs after all inputs of this iteration of the event
+loop and covers them: one entry, one write to the log, one frame to each peer. An error in a turn stops the replica,
 and ``failed`` has the error.
 """
 
@@ -44,6 +44,7 @@ from paxos_rsm.storage.base import LogWriter
 from paxos_rsm.storage.files import SMALL_DISK
 from paxos_rsm.storage.snapshot_files import SnapshotInfo
 from paxos_rsm.transport.handshake import Reason, Refusal
+from paxos_rsm.wire.after_read import call_after_read
 
 if TYPE_CHECKING:
     from paxos_rsm.transport.transport import Transport
@@ -194,7 +195,7 @@ class ReplicaLoop:
     def after_turn(self, callback: Callable[[], None]) -> None:
         """Calls ``callback()`` after the turn that is due, or at once if none is."""
         if self._turn_due:
-            self._loop.call_soon(callback)
+            call_after_read(self._loop, callback)
         else:
             callback()
 
@@ -256,7 +257,7 @@ class ReplicaLoop:
     def ask_turn(self) -> None:
         if self._running and not self._turn_due:
             self._turn_due = True
-            self._loop.call_soon(self._turn)
+            call_after_read(self._loop, self._turn)
 
     def wake_at(self, at: float) -> None:
         if self._timer is not None:

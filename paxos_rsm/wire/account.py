@@ -1,7 +1,13 @@
 """The account of the bytes that clients make a server hold. Peers have none.
 
-It has three ledgers: requests, answers and events. A call that holds a request and needs room for its answer waits in
-another ledger, and answers need nothing but a reading client. So no circle of waiting calls can form.
+- A *ledger* counts one kind of bytes against a limit. There are three: requests, answers and events.
+- A *holding* is one entry of a ledger: the bytes of one item (a request, an answer) or of one queue, and their client.
+- *Room* is a reservation in a ledger for a large item. Holdings that wait for room form the ledger's *line*.
+- A ledger is *crowded* if its holdings without room take half of the limit, and *overdrawn* if they take all of it.
+- A *look* is the check for slow clients that a ledger repeats every ``LOOK_S`` while it has a line or is crowded.
+
+A call that holds a request and needs room for its answer waits in another ledger, and answers need nothing but a
+reading client. So no circle of waiting calls can form.
 
 Each ledger follows the same rule:
 

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable
 from typing import TypeAlias, cast
 
+from paxos_rsm.wire.after_read import reading, run_after_read
 from paxos_rsm.wire.handshake import mismatch
 from paxos_rsm.wire.header_blocks import Head
 from paxos_rsm.wire.http2 import Connection
@@ -121,19 +122,24 @@ class SocketEnd(asyncio.BufferedProtocol):
                 self._first = data
                 return
             self._start()
-        self._is_receiving = True
+        core = self.core
+        following: list[Callable[[], None]] = []
+        self._is_receiving, reading.callbacks = True, following
         try:
-            self.core.receive(data)
-        finally:
+            core.receive(data)
             self._is_receiving = False
-        if self.core.ready:
-            self.core.pump()
-        if self._out:
-            self._flush()
-        if self.core.strikes > self.core.limits.strikes_max:
-            self._weigh_strikes()
-        if self.core.failed:
-            self.close()
+            if core.ready:
+                core.pump()
+            if self._out:
+                self._flush()
+            if core.strikes > core.limits.strikes_max:
+                self._weigh_strikes()
+            if core.failed:
+                self.close()
+        finally:
+            self._is_receiving, reading.callbacks = False, None
+            if following:
+                run_after_read(self._loop, following)
 
     def eof_received(self) -> bool:
         return False
