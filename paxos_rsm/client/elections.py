@@ -1,15 +1,18 @@
 """Elections: candidates queue in the store, the first one leads, and all clients can see which one. See locks.py."""
 
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Self
 
+from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.locks import Contender
-from paxos_rsm.client.txn import Compare, Op
-from paxos_rsm.client.types import RangeResult, StrOrBytes
-from paxos_rsm.errors import Compacted, LeaseLost
-from paxos_rsm.ground.places import is_place
+from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.client.types import StrOrBytes
+from paxos_rsm.errors import LeaseLost
+from paxos_rsm.locking.lock_queue import LockQueue
+from paxos_rsm.locking.places import proclamation
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,12 +64,8 @@ class AsyncElection(Contender):
         if not self._is_first or self._lease is None:
             raise self._not_first()
         key = self._key
-        done = await self._client.txn(
-            [Compare.create_revision(key, "==", self._token)],
-            [Op.put(key, to_bytes(value, "a value"), lease=self._lease)],
-            timeout_s=timeout_s,
-        )
-        if not done:
+        txn = proclamation(key, self._token, self._lease.id, to_bytes(value, "a value"))
+        if not (await RemoteKv(self._client, timeout_s).write(txn)).succeeded:
             raise LeaseLost(f"the key {key!r} is gone: its lease has expired, or it was deleted")
 
     @property
@@ -78,37 +77,18 @@ class AsyncElection(Contender):
 
     async def leader(self, *, timeout_s: float | None = None) -> Leader | None:
         """Returns the leader, or None if there is none."""
-        oldest = Op.range(prefix=self._name + b"/", limit=1, sort_by="create_revision")
-        seen = await self._client.txn([], [oldest], timeout_s=timeout_s)
-        found, revision = seen.responses[0], seen.revision
-        if not isinstance(found, RangeResult) or not found:
-            return None
-        first = found[0]
-        if not is_place(self._name, first.key, first.lease):
-            places, revision = await self._places()
-            if not places:
-                return None
-            first = places[0]
-        return Leader(first.key, first.value, first.create_revision, revision)
+        first, revision = await LockQueue(RemoteKv(self._client, timeout_s), self._name).leader()
+        return None if first is None else _leader(first, revision)
 
     async def observe(self) -> AsyncGenerator[Leader, None]:
         """Yields the present leader, each later one, and each value that they proclaim, without end.
 
         It may skip a leader that leads for a short time only. Raises Unavailable if no server answers in time.
         """
-        while True:
-            leader = await self.leader()
-            if leader is None:
-                async with self._client.watch(prefix=self._name + b"/", leave_out="delete") as candidates:
-                    if await self.leader() is None:
-                        await candidates.next()
-                continue
-            yield leader
-            try:
-                async with self._client.watch(leader.key, start_revision=leader.revision + 1) as watch:
-                    async for event in watch:
-                        if event.kind == "delete":
-                            break
-                        yield Leader(leader.key, event.value, leader.fencing_token, event.revision)
-            except Compacted:
-                continue  # look again
+        async with aclosing(LockQueue(RemoteKv(self._client), self._name).leaders()) as leaders:
+            async for first, revision in leaders:
+                yield _leader(first, revision)
+
+
+def _leader(first: pb.KeyValue, revision: int) -> Leader:
+    return Leader(first.key, first.value, first.create_revision, revision)

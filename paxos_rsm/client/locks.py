@@ -1,17 +1,4 @@
-"""Distributed locks with fencing tokens, and the queue of keys that elections share with them.
-
-The recipe and the key names are etcd's, so etcd's own locks and elections work together with ours::
-
-    NAME/694d8f0c1a2b3c04   created at revision 17   holds the lock
-    NAME/694d8f0c1a2b3c31   created at revision 21   waits for the deletion of the key above
-    NAME/694d8f0c1a2b3c77   created at revision 22   waits for the deletion of the key above
-
-1. A contender creates a key from the name and the number of its lease. The key is deleted when the lease expires.
-2. The create revision of the key decides the order. It is also the *fencing token*. A resource that remembers the
-   highest token and refuses lower ones is safe even from a holder that was paused and does not know yet that its lease
-   has expired.
-3. Each contender watches only the key before its own, so a release wakes up one of them. It then looks again, because
-   the deleted key may have belonged to a contender that gave up.
+"""Distributed locks with fencing tokens, and the part that elections share with them. ``locking`` has the recipe.
 
 A contender that gives up revokes its lease, or deletes its key if the lease is shared. If its own lease expires while
 it waits, it queues again, at the end.
@@ -20,19 +7,15 @@ it waits, it queues again, at the end.
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Sequence
-from contextlib import suppress
-from typing import TYPE_CHECKING, Protocol, Self, TypeVar
+from collections.abc import Awaitable
+from typing import Self, TypeVar
 
 from paxos_rsm.client.commands import open_result, to_bytes
-from paxos_rsm.client.core import Core
 from paxos_rsm.client.leases import AsyncLease
-from paxos_rsm.client.namespace import Namespace
-from paxos_rsm.client.txn import Compare, Op, TxnResult, txn_command
-from paxos_rsm.client.types import GetResult, KeyValue, RangeResult, StrOrBytes
+from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
+from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import (
     ClientError,
-    Compacted,
     DeadlineExceeded,
     InvalidArgument,
     LeaseLost,
@@ -42,11 +25,8 @@ from paxos_rsm.errors import (
     UnknownOutcome,
 )
 from paxos_rsm.ground.clean_up import UNDO_S
-from paxos_rsm.ground.places import is_place, place_key
-
-if TYPE_CHECKING:  # an AsyncClient imports these when it needs them
-    from paxos_rsm.client.scan import AsyncScan
-    from paxos_rsm.client.watch import AsyncWatch, Leave
+from paxos_rsm.locking.lock_queue import LockQueue
+from paxos_rsm.locking.places import entered, entry, place_key, release
 
 T = TypeVar("T")
 
@@ -59,44 +39,12 @@ FAREWELL_S = 1.0
 log = logging.getLogger(__name__)
 
 
-class Store(Protocol):
-    """What locks and elections need from an AsyncClient."""
-
-    _core: Core
-    _namespace: Namespace
-
-    def _timeout(self, timeout_s: float | None) -> float: ...
-
-    def lease(self, ttl_s: int) -> AsyncLease: ...
-
-    def scan(self, *, prefix: StrOrBytes, timeout_s: float) -> "AsyncScan": ...
-
-    def txn(
-        self,
-        compares: Sequence[Compare],
-        success: Sequence[Op],
-        failure: Sequence[Op] = (),
-        *,
-        timeout_s: float | None = None,
-    ) -> Awaitable[TxnResult]: ...
-
-    def watch(
-        self,
-        key: StrOrBytes | None = None,
-        *,
-        prefix: StrOrBytes | None = None,
-        start_revision: int = 0,
-        leave_out: "Leave" = ...,
-        timeout_s: float | None = None,
-    ) -> "AsyncWatch": ...
-
-
 class Contender:
     """The common part of locks and elections: a place in the queue of a name."""
 
     def __init__(
         self,
-        client: Store,
+        client: QueueClient,
         name: StrOrBytes,
         ttl_s: int,
         lease: AsyncLease | None,
@@ -245,55 +193,17 @@ class Contender:
         return lease
 
     async def _queue(self, lease: AsyncLease, value: bytes, patient: bool, reach_s: float) -> bool:
-        put = Op.put(self._key, value, lease=lease)
-        all_keys = Op.range(prefix=self._name + b"/", limit=2, keys_only=True)
-        made = await self._client.txn(
-            [Compare.missing(self._key)], [put, all_keys], [Op.get(self._key), put], timeout_s=reach_s
-        )
-        known, found = made.responses
-        self._token = known.create_revision if isinstance(known, GetResult) else made.revision
-        if isinstance(found, RangeResult) and len(found) == 1:  # its key is the only one
-            lease.check()
-            return True
-        while (before := await self._before_me()) is not None:
-            if not patient:
+        response = await RemoteKv(self._client, reach_s).write(entry(self._name, lease.id, value))
+        place = entered(self._name, lease.id, response)
+        self._token = place.revision
+        if not place.is_first:
+            queue = LockQueue(RemoteKv(self._client, math.inf), self._name)
+            if patient:
+                await queue.wait(place)
+            elif not await queue.is_first(place):
                 return False
-            key, revision = before
-            with suppress(Compacted):  # look again
-                async with self._client.watch(
-                    key, start_revision=revision + 1, leave_out="put", timeout_s=math.inf
-                ) as watch:
-                    await watch.next()
         lease.check()
         return True
-
-    async def _before_me(self) -> tuple[bytes, int] | None:
-        """Returns the key before its own and the revision of the read, or None if it is at the front."""
-        earlier = Op.range(
-            prefix=self._name + b"/",
-            limit=1,
-            sort_by="create_revision",
-            descending=True,
-            max_create_revision=self._token - 1,
-            keys_only=True,
-        )
-        seen = await self._client.txn([], [Op.get(self._key), earlier], timeout_s=math.inf)
-        mine, before = seen.responses
-        if not isinstance(mine, GetResult) or not isinstance(before, RangeResult):
-            raise ClientError("the servers gave an unexpected answer to a read")
-        if mine.create_revision != self._token:
-            raise LeaseLost(f"the key {self._key!r} is gone: its lease has ended, or it was deleted")
-        if not before or is_place(self._name, before[0].key, before[0].lease):
-            return (before[0].key, seen.revision) if before else None
-        places, revision = await self._places()
-        keys = [each.key for each in places if each.create_revision < self._token]
-        return (keys[-1], revision) if keys else None
-
-    async def _places(self) -> tuple[list[KeyValue], int]:
-        """Returns the keys of the queue in their order, and the revision. Skips other keys with its prefix."""
-        scan = self._client.scan(prefix=self._name + b"/", timeout_s=math.inf)
-        places = [each async for each in scan if is_place(self._name, each.key, each.lease)]
-        return sorted(places, key=lambda each: each.create_revision), scan.revision
 
     # ---- leaving -----------------------------------------------------------------------------------------
 
@@ -335,8 +245,7 @@ class Contender:
 
     def _deletion(self, key: bytes, token: int) -> bytes:
         """Returns the command that deletes its key, but not one that was created again."""
-        mine = Compare.create_revision(key, "==", token) if token else Compare.exists(key)
-        return txn_command([mine], [Op.delete(key)], [], self._client._namespace)[0]
+        return RemoteKv(self._client).encode(release(key, token or None))
 
 
 class AsyncLock(Contender):

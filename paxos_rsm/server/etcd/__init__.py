@@ -7,7 +7,7 @@
     kv_service, lease_service, cluster_service, maintenance_service, auth_service
     range_stream      sends a range in chunks
     watch_service     the stream of a client with its watches; watch_hub delivers the events to all of them
-    lock_service,     clients wait here for a lock or a leadership; both queue in the store (key_queue)
+    lock_service,     clients wait here for a lock or a leadership; both queue in the store (queue_callers)
     election_service
     gateway_http      the same API as JSON over HTTP
     housekeeping      quota and automatic compaction

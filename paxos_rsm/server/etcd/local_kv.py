@@ -1,54 +1,81 @@
 """Access to the store for the lock and election services of the same server, without gRPC.
 
 Writes go through the server's own sessions and the log, and reads wait for a read index, as in the KV service. In
-between, locks and elections look at the local state, which is at least as new as any result they have received.
+between, queues (``locking``) read the local state, which is at least as new as any result that they have received.
 
 Errors of the store have the code UNKNOWN and etcd's messages, because etcd's lock and election services pass on the
 errors of their internal client.
 """
 
 import asyncio
-from typing import Any
+from collections import deque
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any, cast
 
-from paxos_rsm.codec.kv import encode_command, result_to_pb
-from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.ground.key_ranges import prefix_end
-from paxos_rsm.ground.places import is_place, place_key
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.codec.kv import Request, command_from_request, fill_kv, request_from_pb, result_to_pb
+from paxos_rsm.locking.places import place_key
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.selection import selected
-from paxos_rsm.machines.kv.types import (
-    REQUEST_TOO_LARGE,
-    Command,
-    KeyValue,
-    KvError,
-    Range,
-    RangeResult,
-    SortOrder,
-    SortTarget,
-)
+from paxos_rsm.machines.kv.records import Record
+from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE, Command, KeyValue, KvError, Range, RangeResult, Txn
 from paxos_rsm.machines.kv.validation import check
 from paxos_rsm.replica.own_sessions import OwnSessions
-from paxos_rsm.server.etcd.service_calls import EtcdCalls
+from paxos_rsm.server.etcd.service_calls import STOPPED, EtcdCalls
+from paxos_rsm.server.etcd.watch_hub import Event, HubWatch, WatchHub
 from paxos_rsm.server.identity import LOG_IN, Login, status_of
 from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
 
+UNREAD_MAX = 1_000
+"""Maximum number of changes that wait for a slow observer. With more, it continues at the present state."""
+WATCH_AGAIN_S = 0.1
+"""Seconds before a watch that has ended is created again."""
+
+
+class _UnreadChanges:
+    """A WatchSink that keeps the records of its events."""
+
+    def __init__(self) -> None:
+        self.records: deque[Record] = deque()
+        self.has_news = asyncio.Event()
+        self.has_ended = False
+
+    def events(self, watch: HubWatch, revision: int, events: Sequence[Event]) -> None:
+        self.records.extend(event.record for event in events)
+        if len(self.records) > UNREAD_MAX:
+            self.records.clear()
+            self.has_ended = True
+            watch.cancel()
+        self.has_news.set()
+
+    def ended(self, watch: HubWatch, compact_revision: int, resume_revision: int, reason: str) -> None:
+        self.has_ended = True
+        self.has_news.set()
+
 
 class LocalKv:
-    def __init__(self, machine: KeyValueMachine, own_sessions: OwnSessions, calls: EtcdCalls) -> None:
+    """Implements QueueStore."""
+
+    def __init__(
+        self, machine: KeyValueMachine, own_sessions: OwnSessions, calls: EtcdCalls, hub: WatchHub
+    ) -> None:
         self._machine = machine
         self._own = own_sessions
         self._calls = calls
+        self._hub = hub
         self.headers = calls.headers
+        self._watching: set[_UnreadChanges] = set()
+        self.is_stopping = False
 
     # ---- writes ---------------------------------------------------------------------------------------------
 
-    def encode(self, command: Command) -> bytes:
-        """Encodes a command for the log. Raises StatusError if it is invalid in any state."""
-        error = check(command)
-        if error is None and len(data := encode_command(command)) > self._calls.request_bytes_max:
+    def encode(self, request: Request) -> bytes:
+        """Encodes a request for the log. Raises StatusError if it is invalid in any state."""
+        error = check(request_from_pb(request))
+        if error is None and len(data := command_from_request(request)) > self._calls.request_bytes_max:
             error = REQUEST_TOO_LARGE
         if error is not None:
             raise refused(error)
@@ -80,9 +107,9 @@ class LocalKv:
         self._calls.headers.fill(response.header)
         return response
 
-    async def execute(self, command: Command, call: ServerCall) -> Any:
-        """Waits for a leader, executes a command and returns etcd's response. Raises StatusError."""
-        return await self.answer(await self.submit(self.encode(command), call))
+    async def execute(self, request: Request, call: ServerCall) -> Any:
+        """Waits for a leader, executes a request and returns etcd's response. Raises StatusError."""
+        return await self.answer(await self.submit(self.encode(request), call))
 
     async def login(self, call: ServerCall) -> Login:
         return await self._calls.login(call)
@@ -106,40 +133,71 @@ class LocalKv:
         if error is not None:
             raise status_of(error) if error == LOG_IN else refused(error)
 
-    @property
-    def revision(self) -> int:
-        return self._machine.revision
-
-    def look(self, request: Range) -> tuple[KeyValue, ...]:
-        result = self._machine.execute_query(request)
-        if not isinstance(result, RangeResult):
-            raise InvariantViolation(f"a range was answered with a {type(result).__name__}")
-        return result.kvs
-
-    def place(self, name: bytes, query: Range) -> KeyValue | None:
-        """Returns the place in the queue of ``name`` that a query with a limit of 1 asks for."""
-        found = self.look(query)
-        if found and not is_place(name, found[0].key, found[0].lease):
-            # Other keys begin with the name, too, maybe very many. Every place belongs to a lease.
-            keys = [(place_key(name, lease.id), lease) for lease in self._machine.leases()]
-            places = [self.get(key) for key, lease in keys if key in lease.attached]
-            found = selected(query, self.revision, [each for each in places if each is not None]).kvs
-        return found[0] if found else None
-
     def has_lease(self, number: int) -> bool:
         return self._machine.lease(number) is not None
 
-    def get(self, key: bytes) -> KeyValue | None:
-        found = self.look(Range(key))
-        return found[0] if found else None
+    async def read(self, txn: pb.TxnRequest) -> pb.TxnResponse:
+        # Without the checks of a client's request, because the queries are the recipe's.
+        result = self._machine.read(cast(Txn, request_from_pb(txn)))
+        return cast(pb.TxnResponse, result_to_pb(result))
+
+    async def candidates(self, name: bytes) -> tuple[Iterable[pb.KeyValue], int]:
+        # Very many other keys may begin with the name. Every place belongs to a lease.
+        keys = [
+            key for lease in self._machine.leases() if (key := place_key(name, lease.id)) in lease.attached
+        ]
+        results = [self._machine.read(Range(key)) for key in keys]
+        found = [_message(result.kvs[0]) for result in results if isinstance(result, RangeResult)]
+        return found, self._machine.revision
+
+    # ---- watches --------------------------------------------------------------------------------------------
+
+    async def until_deleted(self, key: bytes, after: int, own_key: bytes) -> None:
+        with self._watch([(key, b""), (own_key, b"")], after, puts=False) as unread:
+            await self._until_news(unread)
+
+    async def changes(self, key: bytes, end: bytes, after: int) -> AsyncGenerator[pb.KeyValue, None]:
+        with self._watch([(key, end)], after, puts=True) as unread:
+            while await self._until_news(unread):
+                while unread.records:
+                    yield _message(unread.records.popleft())
+
+    @contextmanager
+    def _watch(self, ranges: list[tuple[bytes, bytes]], after: int, puts: bool) -> Iterator[_UnreadChanges]:
+        unread = _UnreadChanges()
+        watches = [self._hub.watch(unread, key, end, after + 1, puts) for key, end in ranges]
+        self._watching.add(unread)
+        try:
+            yield unread
+        finally:
+            self._watching.remove(unread)
+            for watch in watches:
+                watch.cancel()
+
+    async def _until_news(self, unread: _UnreadChanges) -> bool:
+        """Waits for changes. Returns False if the watch has ended. Raises StatusError if the server stops."""
+        if not self.is_stopping:
+            await unread.has_news.wait()
+        if self.is_stopping:
+            raise status_of(STOPPED)
+        if unread.has_ended:
+            await asyncio.sleep(WATCH_AGAIN_S)
+            return False
+        unread.has_news.clear()
+        return True
+
+    def stop(self) -> None:
+        """Fails all calls that wait for changes, now or later."""
+        self.is_stopping = True
+        for unread in self._watching:
+            unread.has_news.set()
+
+
+def _message(record: KeyValue | Record) -> pb.KeyValue:
+    message = pb.KeyValue()
+    fill_kv(message, record)
+    return message
 
 
 def refused(error: KvError) -> StatusError:
     return StatusError(StatusCode.UNKNOWN, error.message)
-
-
-def first_created(prefix: bytes) -> Range:
-    """Returns the query for the oldest key that starts with ``prefix``."""
-    return Range(
-        prefix, prefix_end(prefix), limit=1, sort_order=SortOrder.ASCEND, sort_target=SortTarget.CREATE
-    )

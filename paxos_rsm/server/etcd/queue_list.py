@@ -1,6 +1,6 @@
 """Finds the locks and elections of the store, and who waits for them.
 
-Their keys are NAME/LEASE, with the lease that holds the key (``key_queue.py``). So it is enough to look at the keys of
+Their keys are NAME/LEASE, with the lease that holds the key (``locking``). So it is enough to look at the keys of
 leases, however many keys the store has. This happens in short steps, ends after :data:`KEYS_MAX` keys, and takes at
 most a twentieth of the time.
 """
@@ -12,7 +12,7 @@ from itertools import islice
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.ground.key_ranges import prefix_end
-from paxos_rsm.ground.places import place_key
+from paxos_rsm.locking.places import place_key
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import KeyValue, Range, RangeResult
 

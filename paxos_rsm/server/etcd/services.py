@@ -21,12 +21,12 @@ from paxos_rsm.server.etcd.auth_service import AuthService
 from paxos_rsm.server.etcd.cluster_service import ClusterService
 from paxos_rsm.server.etcd.election_service import ElectionService
 from paxos_rsm.server.etcd.housekeeping import Housekeeping
-from paxos_rsm.server.etcd.key_queue import KeyQueue
 from paxos_rsm.server.etcd.kv_service import KvService
 from paxos_rsm.server.etcd.lease_service import LeaseService
 from paxos_rsm.server.etcd.local_kv import LocalKv
 from paxos_rsm.server.etcd.lock_service import LockService
 from paxos_rsm.server.etcd.maintenance_service import MaintenanceService, name_of
+from paxos_rsm.server.etcd.queue_callers import QueueCallers
 from paxos_rsm.server.etcd.response_headers import Headers
 from paxos_rsm.server.etcd.rights import RIGHTS, check_call
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
@@ -82,17 +82,17 @@ class EtcdServices:
         hub = self._hub = WatchHub(replica, store)
         store.on_compaction = hub.compacting
         self._watches = WatchService(replica, hub, headers, tuning, identities)
-        kv = LocalKv(store, own, calls)
+        kv = LocalKv(store, own, calls, hub)
         leases = LeaseService(replica, store, calls)
         self.lease_clients = leases.clients
-        queue = self._queue = KeyQueue(kv, hub)
+        callers = self._queue_callers = QueueCallers(kv)
         self.methods |= {
             **by_path(names_of("KV"), KvService(store, calls).methods()),
             **methods_of(names_of("Lease"), leases, check),
             **by_path(names_of("Lease"), leases.streams()),
             **methods_of(names_of("Watch"), self._watches, check),
-            **methods_of(names_of("Lock"), LockService(kv, queue), check),
-            **methods_of(names_of("Election"), ElectionService(kv, queue, hub), check),
+            **methods_of(names_of("Lock"), LockService(kv, callers), check),
+            **methods_of(names_of("Election"), ElectionService(kv, callers), check),
         }
 
     @property
@@ -129,7 +129,7 @@ class EtcdServices:
 
     async def drain(self, grace_s: float) -> None:
         if self._own is not None:
-            await self._queue.drain(grace_s)
+            await self._queue_callers.drain(grace_s)
             await self._own.drain(grace_s)
 
     def close(self) -> None:

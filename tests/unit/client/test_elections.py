@@ -3,11 +3,15 @@ import asyncio
 import pytest
 
 from paxos_rsm import Leader, LeaseLost
+from tests.stage import simulated
 from tests.unit.client.test_locks import waiters
+from tests.unit.locking.contenders import keys
+
+pytestmark = simulated
 
 
-async def test_one_leads_and_then_the_next(kv):
-    async with kv.election("e", ttl_s=60) as one, kv.election("e", ttl_s=60) as two:
+async def test_one_leads_and_then_the_next(stage):
+    async with stage.client() as kv, kv.election("e", ttl_s=60) as one, kv.election("e", ttl_s=60) as two:
         assert await one.leader() is None
         token = await one.campaign("host-1")
         assert one.leads
@@ -24,12 +28,12 @@ async def test_one_leads_and_then_the_next(kv):
         assert await campaign > token
         assert two.key
         assert one.key == b""
-    assert len(await kv.range(prefix="")) == 0
-    assert await kv.leases() == []
+    assert not keys(stage)
+    assert not stage.machine.leases()
 
 
-async def test_a_leader_proclaims(kv):
-    async with kv.election("e", ttl_s=60) as election:
+async def test_a_leader_proclaims(stage):
+    async with stage.client() as kv, kv.election("e", ttl_s=60) as election:
         await election.campaign("one")
         await election.proclaim("two")
         found = await kv.get(election.key)

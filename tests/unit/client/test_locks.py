@@ -1,13 +1,22 @@
-"""Locks: one holder at a time, in the order of arrival, and nothing left behind."""
+"""The client's locks: their leases, time-outs, and nothing left behind. tests/unit/locking has the recipe."""
 
 import asyncio
 from contextlib import nullcontext
 
 import pytest
 
-from paxos_rsm import AsyncClient, DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable
-from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.machines.kv.store import MultiVersionStore
+from paxos_rsm import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable
+from paxos_rsm.codec.frames import expire_frame
+from tests.stage import settle, simulated
+from tests.unit.locking.contenders import expire
+
+pytestmark = simulated
+
+
+@pytest.fixture
+async def kv(stage):
+    async with stage.client(timeout_s=30) as client:
+        yield client
 
 
 async def keys(kv):
@@ -39,62 +48,15 @@ async def test_the_key_is_etcds_and_the_token_is_its_create_revision(kv):
         _ = lock.lost
 
 
-async def test_a_free_lock_takes_three_commands(kv, server, cluster):
+async def test_a_free_lock_takes_three_commands_and_no_read(kv, stage):
+    await kv.put("opens", "the session")
+    before, stage.node.read = stage.replica.status().applied_slot, None
     async with kv.lock("l", ttl_s=60):
         pass
-    sent = [pb.KvCommand.FromString(each).WhichOneof("request") for each in cluster.executed]
-    assert sent == ["lease_grant", "txn", "lease_revoke"]
-    assert not server.reads
+    assert stage.replica.status().applied_slot == before + 3
 
 
-async def test_one_after_the_other_in_the_order_of_coming(kv, server):
-    held, tokens, inside = [], [], 0
-
-    async def contend(number):
-        nonlocal inside
-        async with kv.lock("l", ttl_s=60) as lock:
-            inside += 1
-            assert inside == 1
-            held.append(number)
-            tokens.append(lock.fencing_token)
-            await kv.put("work", str(number))
-            inside -= 1
-
-    def watched():
-        return {each.key for each in server.watch.creates if not each.range_end}
-
-    first = kv.lock("l", ttl_s=60)
-    await first.acquire()
-    tasks = []
-    for number in range(8):
-        tasks.append(asyncio.create_task(contend(number)))
-        await waiters(kv, "l", number + 2)
-    await server.watch.until(lambda: len(watched()) == 8)  # each waiter watches a different key
-    await first.release()
-    await asyncio.gather(*tasks)
-    assert held == list(range(8))
-    assert tokens == sorted(tokens)
-    assert await kv.leases() == []
-
-
-async def test_a_waiter_that_gives_up_in_the_middle_does_not_let_the_next_one_in(kv):
-    async with kv.lock("l", ttl_s=60):
-        quitter = asyncio.create_task(kv.lock("l", ttl_s=60).acquire())
-        await waiters(kv, "l", 2)
-        last = kv.lock("l", ttl_s=60)
-        waiting = asyncio.create_task(last.acquire())
-        await waiters(kv, "l", 3)
-        quitter.cancel()
-        await waiters(kv, "l", 2)
-        await kv.put("something", "else")
-        assert not last.held
-        assert not waiting.done()
-    await waiting
-    assert last.held
-    await last.release()
-
-
-async def test_a_time_out_leaves_no_key(kv, server):
+async def test_a_time_out_leaves_no_key(kv, stage):
     async with kv.lock("l", ttl_s=60) as lock:
         late = kv.lock("l", ttl_s=60)
         with pytest.raises(DeadlineExceeded, match=r"still held by somebody else.* after 0\.2 s"):
@@ -109,15 +71,15 @@ async def test_a_time_out_leaves_no_key(kv, server):
     await late.release()
     with pytest.raises(InvalidArgument, match="was not acquired"):
         await late.release()
-    server.silent = True
+    stage.hold()
     with pytest.raises(DeadlineExceeded, match="no server answers"):
         await late.acquire(timeout_s=0.2)
-    server.silent = False
+    stage.release()
 
 
-async def test_closing_the_client_frees_its_locks(server):
-    async with AsyncClient(server.endpoint, timeout_s=30) as other:
-        kv = AsyncClient(server.endpoint, timeout_s=30)
+async def test_closing_the_client_frees_its_locks(stage):
+    async with stage.client(timeout_s=30) as other:
+        kv = stage.client(timeout_s=30)
         lock, lease = kv.lock("l", ttl_s=60), await kv.lease(60).grant()
         await lock.acquire()
         await kv.lock("m", lease=lease).acquire()
@@ -129,7 +91,7 @@ async def test_closing_the_client_frees_its_locks(server):
         assert lease.id in await other.leases(), "it expires"
 
 
-async def test_a_holder_whose_lease_is_lost_knows(kv, cluster):
+async def test_a_holder_whose_lease_is_lost_knows(kv, stage):
     lock = kv.lock("l", ttl_s=2)
     token = await lock.acquire()
     assert lock.lease is not None
@@ -138,7 +100,7 @@ async def test_a_holder_whose_lease_is_lost_knows(kv, cluster):
     waiting = kv.lock("l", ttl_s=60)
     task = asyncio.create_task(waiting.acquire())
     await waiters(kv, "l", 2)
-    cluster.store.end_lease(lock.lease.id)
+    await expire(stage, lock.lease.id)
     assert await task > token
     async with asyncio.timeout(20):
         await lost.wait()
@@ -151,24 +113,23 @@ async def test_a_holder_whose_lease_is_lost_knows(kv, cluster):
     await waiting.release()
 
 
-async def test_a_lock_that_was_lost_in_its_block_leaves_a_trace(kv, cluster, caplog):
+async def test_a_lock_that_was_lost_in_its_block_leaves_a_trace(kv, stage, caplog):
     for raise_if_lost in (False, True):
         with pytest.raises(LeaseLost) if raise_if_lost else nullcontext():
             async with kv.lock("l", ttl_s=60, raise_if_lost=raise_if_lost) as lock:
-                cluster.store.end_lease(lock.lease.id)
+                await expire(stage, lock.lease.id)
                 assert await lock.lease.remaining() == 0
         assert "b'l' was lost before its block ended" in caplog.text
         caplog.clear()
 
 
-async def test_a_waiter_whose_lease_is_lost_queues_anew(kv, cluster):
+async def test_a_waiter_whose_lease_is_lost_queues_anew(kv, stage):
     async with kv.lock("l", ttl_s=60) as lock:
         waiting = kv.lock("l", ttl_s=2)
         task = asyncio.create_task(waiting.acquire())
         await waiters(kv, "l", 2)
         first = waiting.lease.id
-        cluster.store.end_lease(first)
-        await waiters(kv, "l", 1)
+        await expire(stage, first)
         await waiters(kv, "l", 2)
         assert waiting.lease.id != first
         assert lock.held
@@ -177,7 +138,7 @@ async def test_a_waiter_whose_lease_is_lost_queues_anew(kv, cluster):
     await waiting.release()
 
 
-async def test_a_lease_that_is_given_serves_many_and_stays(kv, cluster):
+async def test_a_lease_that_is_given_serves_many_and_stays(kv, stage):
     async with kv.lease(60) as lease:
         async with kv.lock("a", lease=lease) as one, kv.lock("b", lease=lease) as two:
             assert (one.key, two.key) == (b"a/%x" % lease.id, b"b/%x" % lease.id)
@@ -198,12 +159,12 @@ async def test_a_lease_that_is_given_serves_many_and_stays(kv, cluster):
         await kv.lock("a", lease=lease).acquire()
 
 
-async def test_a_waiter_with_a_given_lease_does_not_queue_anew(kv, cluster):
+async def test_a_waiter_with_a_given_lease_does_not_queue_anew(kv, stage):
     async with kv.lock("l", ttl_s=60) as lock:
         lost = await kv.lease(2).grant()
         task = asyncio.create_task(kv.lock("l", lease=lost).acquire())
         await waiters(kv, "l", 2)
-        cluster.store.end_lease(lost.id)
+        await expire(stage, lost.id)
         with pytest.raises(LeaseLost):
             await task
         async with kv.lease(60) as lease:
@@ -245,16 +206,17 @@ async def test_within_a_namespace(kv):
         assert await view.lock("m", lease=lock.lease).try_acquire(), "another lock with the same lease"
 
 
-async def test_a_session_that_expires_in_between_costs_nothing_but_the_place(kv, cluster, server):
+async def test_a_session_that_expires_in_between_costs_nothing_but_the_place(kv, stage):
     await kv.put("k", "v")
     lock = kv.lock("l", ttl_s=60)
-    server.drop_results = 2  # the results of the grant and of the next frame
+    stage.hold()
+    session = max(stage.replica.replica.machine.sessions(), key=lambda each: each.last_active_slot)
+    stage.node.propose([expire_frame(session.session, session.last_seq)])
     acquiring = asyncio.create_task(lock.acquire())
-    await server.until(lambda: len(server.frames) >= 2)
-    cluster.expire()
-    server.drop_results = 0
-    server.end_streams()
+    await settle()
+    stage.release()
     assert await acquiring == lock.fencing_token
+    assert stage.replica.replica.machine.session(session.session) is None
     await lock.release()
     assert lock.key == b""
 
@@ -274,59 +236,13 @@ async def test_a_cancelled_release_leaves_no_key_to_a_lease_that_lives_on(kv):
         await lock.release()
 
 
-async def test_a_watch_from_a_compacted_revision_looks_again(kv, server):
-    one, two = kv.lock("l", ttl_s=60), kv.lock("l", ttl_s=60)
-    await one.acquire()
-    server.watch.silent = True
-    waiting = asyncio.create_task(two.acquire())
-    await server.watch.until(lambda: bool(server.watch.creates))
-    for _ in range(3):
-        await kv.put("k", "v")
-    await one.release()
-    await kv.compact((await kv.get("k")).revision)
-    server.watch.end_streams()
-    server.watch.silent = False
-    async with asyncio.timeout(20):
-        assert await waiting
-    await two.release()
-
-
-async def test_a_contender_reads_few_keys_of_a_long_queue(kv, monkeypatch):
-    """Otherwise, the cost of n contenders would be n²."""
-    for number in range(1, 101):
-        await kv.put(f"l/{number:x}", "", lease=await kv.grant(60, id=number))
-    assert not await kv.lock("l", ttl_s=60).try_acquire()  # sorts the queue once
-    read, scan = [], MultiVersionStore.scan
-
-    def counted(*args, **more):
-        return (read.append(record) or record for record in scan(*args, **more))
-
-    monkeypatch.setattr(MultiVersionStore, "scan", counted)
-    assert not await kv.lock("l", ttl_s=60).try_acquire()
-    assert len(read) == 2
-    assert len(await keys(kv)) == 100
-    assert len(read) == 102
-
-
-async def test_keys_and_locks_below_a_name_are_no_contenders(kv):
-    """``users/42`` is a lock and a record here, and ``users`` is another lock."""
-    await kv.put("users/7", "a record")
-    async with kv.lock("users/42", ttl_s=60), kv.lock("users", ttl_s=60) as lock:
-        assert not await kv.lock("users", ttl_s=60).try_acquire()
-        waiting = asyncio.create_task(kv.lock("users", ttl_s=60).acquire(timeout_s=20))
-        await waiters(kv, "users", 4)
-        await kv.put("users/8", "a record")
-        assert (await kv.election("users").leader()).key == lock.key
-        await lock.release()
-        assert await waiting
-
-
-async def test_without_a_server_it_fails_like_any_other_call():
-    async with AsyncClient("127.0.0.1:1", timeout_s=0.2) as kv:
+async def test_without_a_server_it_fails_like_any_other_call(stage):
+    await stage.crash()
+    async with stage.client(timeout_s=0.2) as kv:
         for attempt in (
             kv.lock("l").acquire(),
             kv.lock("l").try_acquire(),
             kv.election("e").campaign("me"),
         ):
-            with pytest.raises(Unavailable, match=r"127\.0\.0\.1:1"):
+            with pytest.raises(Unavailable, match=stage.endpoint):
                 await attempt

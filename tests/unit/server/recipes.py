@@ -5,11 +5,10 @@ from contextlib import asynccontextmanager
 import grpc
 
 from paxos_rsm._proto import kv_pb2, watch_pb2
-from paxos_rsm.codec.services import message_types
 from paxos_rsm.machines.base import Timeout
 from paxos_rsm.machines.kv.types import LeaseGrant, Range
 from paxos_rsm.server.etcd.services import EtcdServices
-from tests.integration.raw import path_of, request_of
+from tests.integration.raw import path_of
 from tests.unit.server.fakes import FakeReplica, ask, bytes_of, call, config, ended, refused, serving
 
 
@@ -65,8 +64,8 @@ class Stage:
         self.calls = etcd.calls
         self.own = own
         self.hub = etcd._watches.hub
-        self.queue = etcd._queue
-        self.kv = etcd._queue._kv
+        self.queue = etcd._queue_callers
+        self.kv = etcd._queue_callers._kv
         self.server = server
         self.channel = channel
 
@@ -110,38 +109,7 @@ class Stage:
 
     def waiting(self):
         """Returns the number of callers that wait behind the first one."""
-        return len(self.queue._waiting)
-
-    def begin(self, line, **more):
-        """Begins the call of a line such as ``Lock/Lock name: 'l'``. It can be cancelled."""
-        method = line.partition(" ")[0]
-        response_type = message_types(method)[1]
-        rpc = self.channel.unary_unary(path_of(method), response_deserializer=response_type.FromString)
-        return rpc(request_of(line), **more)
-
-    def lock(self, name, lease=0, **more):
-        return self.begin(f"Lock/Lock name: '{name.decode()}' lease: {lease}", **more)
-
-    def unlock(self, key):
-        return self.begin(f"Lock/Unlock key: '{key.decode()}'")
-
-    def campaign(self, name, lease, value):
-        return self.begin(
-            f"Election/Campaign name: '{name.decode()}' lease: {lease} value: '{value.decode()}'"
-        )
-
-    def proclaim(self, leader, value):
-        return self.begin(f"Election/Proclaim leader {{ {leader} }} value: '{value.decode()}'")
-
-    def resign(self, leader):
-        return self.begin(f"Election/Resign leader {{ {leader} }}")
-
-    def leader(self, name):
-        return self.begin(f"Election/Leader name: '{name.decode()}'")
-
-    def observe(self, name):
-        rpc = self.channel.unary_stream(path_of("Election/Observe"))
-        return rpc(request_of(f"Election/Observe name: '{name.decode()}'"))
+        return len(self.kv._watching)
 
 
 @asynccontextmanager

@@ -1,4 +1,4 @@
-from paxos_rsm.ground.places import is_place, place_key
+from paxos_rsm.locking.places import is_place, place_key
 
 
 def test_only_keys_of_a_lease_with_its_number_are_places():

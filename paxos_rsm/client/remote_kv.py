@@ -1,0 +1,97 @@
+"""The store as locks and elections (``locking``) use it, through an AsyncClient and within its namespace."""
+
+from collections.abc import AsyncGenerator, Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING, Protocol
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.client.commands import open_result
+from paxos_rsm.client.core import Core
+from paxos_rsm.client.leases import AsyncLease
+from paxos_rsm.client.namespace import Namespace
+from paxos_rsm.client.types import KeyValue, StrOrBytes
+from paxos_rsm.errors import Compacted
+from paxos_rsm.locking.places import is_place
+
+if TYPE_CHECKING:  # an AsyncClient imports these when it needs them
+    from paxos_rsm.client.scan import AsyncScan
+    from paxos_rsm.client.watch import AsyncWatch, Leave
+
+
+class QueueClient(Protocol):
+    """What locks and elections need from an AsyncClient."""
+
+    _core: Core
+    _namespace: Namespace
+
+    def _timeout(self, timeout_s: float | None) -> float: ...
+
+    def lease(self, ttl_s: int) -> AsyncLease: ...
+
+    def scan(self, *, prefix: StrOrBytes, timeout_s: float | None) -> "AsyncScan": ...
+
+    def watch(
+        self,
+        key: StrOrBytes | None = None,
+        *,
+        end: StrOrBytes | None = None,
+        start_revision: int = 0,
+        leave_out: "Leave" = ...,
+        timeout_s: float | None = None,
+    ) -> "AsyncWatch": ...
+
+
+class RemoteKv:
+    """Implements QueueStore. Each call waits at most ``timeout_s`` for a server; None: as long as the client does."""
+
+    def __init__(self, client: QueueClient, timeout_s: float | None = None) -> None:
+        self._client = client
+        self._timeout_s = timeout_s
+
+    def encode(self, txn: pb.TxnRequest) -> bytes:
+        return pb.KvCommand(txn=self._client._namespace.txn(txn)).SerializeToString()
+
+    async def write(self, txn: pb.TxnRequest) -> pb.TxnResponse:
+        timeout_s = self._client._timeout(self._timeout_s)
+        return self._response(await self._client._core.session.submit(self.encode(txn), timeout_s))
+
+    async def read(self, txn: pb.TxnRequest) -> pb.TxnResponse:
+        timeout_s = self._client._timeout(self._timeout_s)
+        answer = await self._client._core.session.query(self.encode(txn), False, timeout_s)
+        return self._response(answer.result)
+
+    def _response(self, raw: bytes) -> pb.TxnResponse:
+        response = open_result(raw, "txn").txn
+        for each in response.responses:
+            for kv in each.response_range.kvs:
+                kv.key = kv.key[self._client._namespace.length :]
+        return response
+
+    async def candidates(self, name: bytes) -> tuple[Iterable[pb.KeyValue], int]:
+        scan = self._client.scan(prefix=name + b"/", timeout_s=self._timeout_s)
+        return [_message(each) async for each in scan if is_place(name, each.key, each.lease)], scan.revision
+
+    async def until_deleted(self, key: bytes, after: int, own_key: bytes) -> None:
+        with suppress(Compacted):
+            async with self._client.watch(
+                key, start_revision=after + 1, leave_out="put", timeout_s=self._timeout_s
+            ) as watch:
+                await watch.next()
+
+    async def changes(self, key: bytes, end: bytes, after: int) -> AsyncGenerator[pb.KeyValue, None]:
+        with suppress(Compacted):
+            async with self._client.watch(
+                key, end=end or None, start_revision=after + 1, timeout_s=self._timeout_s
+            ) as watch:
+                async for event in watch:
+                    yield _message(event.kv)
+
+
+def _message(kv: KeyValue) -> pb.KeyValue:
+    return pb.KeyValue(
+        key=kv.key,
+        value=kv.value,
+        create_revision=kv.create_revision,
+        mod_revision=kv.mod_revision,
+        lease=kv.lease,
+    )
