@@ -50,7 +50,7 @@ class KeptAlive(abc.ABC):
     def __init__(self) -> None:
         self.lost = asyncio.Event()
         """Set when the lease has expired or may have. Not set if its holder ends it."""
-        self._told: list[Callable[[], None]] = []
+        self._calls_when_lost: list[Callable[[], None]] = []
         self._why = ""
         self._over = False
         self._deadline = -math.inf
@@ -110,7 +110,7 @@ class KeptAlive(abc.ABC):
 
     def when_lost(self, call: Callable[[], None]) -> None:
         """Calls ``call`` on the event loop when the lease is lost, or at once if it is."""
-        self._told.append(call)
+        self._calls_when_lost.append(call)
         if self.lost.is_set():
             call()
 
@@ -230,7 +230,7 @@ class KeptAlive(abc.ABC):
             log.log(level, "%s", self.loss())
             self.lost.set()
             self._stop()
-            for call in self._told:
+            for call in self._calls_when_lost:
                 call()
 
     def _stop(self) -> None:

@@ -33,8 +33,8 @@ class Acceptor:
         if message.ballot < self.promised:
             self.refuse(sender, message.ballot)
             return False
-        self.holds.given_up(message.given_up)
-        if message.ballot > self.promised and self.holds.bind(sender):
+        self.holds.release(message.given_up)
+        if message.ballot > self.promised and self.holds.forbid_promise_to(sender):
             # A leader may serve reads on a lease that we have confirmed. The candidate asks again (read_leases.py).
             return False
         self.promise(message.ballot)

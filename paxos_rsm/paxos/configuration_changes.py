@@ -24,7 +24,7 @@ that decided *this configuration*, in slot s.
   cannot avoid all of them: the larger of the two kinds of quorum is more than half of the voters, and more than half of
   the voters before a change intersects more than half of those after it, because only one is added or removed.
 - *It learned of the decision during phase 1 of b.* Then its promises may be older than the decision. So it repeats
-  phase 1 in a new ballot (``Proposer.has_missed_a_change``).
+  phase 1 in a new ballot (``Preparing.has_missed_a_change``).
 
 Two transcripts in tests/scripts (``rule_10_*``) play the cases in which a slot could otherwise get two values: without
 this repetition, or without deciding in order, if a phase-2 quorum is less than a majority.

@@ -9,7 +9,7 @@ from paxos_rsm.paxos.membership import Configuration, ConfigurationHistory
 from paxos_rsm.paxos.messages import Accepted, Envelope, Message
 from paxos_rsm.paxos.ready import ReadGranted, Ready, Write
 from paxos_rsm.paxos.settings import Settings
-from paxos_rsm.paxos.types import Ballot, NodeId, Slot
+from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId, Slot
 
 if TYPE_CHECKING:
     from random import Random
@@ -103,6 +103,8 @@ class Core(Ticks):
         """The cluster was founded from a backup. New members need a snapshot, not just the log."""
         self.clock_us = 0
         """The last reading of the driver's clock, in microseconds. Only for read_leases.py."""
+        self.predecessor = NO_BALLOT
+        """The ballot of the last leader that handed over to this node. It has no lease any more (read_leases.py)."""
         self.doublings = 0
         """How many times the extra time for large entries was doubled."""
         self._others: list[NodeId] = []

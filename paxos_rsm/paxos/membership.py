@@ -121,7 +121,7 @@ class ConfigurationHistory:
         self._founders: Configuration | None = None
         self._changes: list[tuple[int, Configuration]] = []
 
-    def meet(self, forming: Configuration) -> None:
+    def set_genesis(self, forming: Configuration) -> None:
         """Sets the genesis entry, because all initial members have connected (rule 9)."""
         self.forming = forming
         self._founders = replace(forming, quorum=QuorumSizes.unanimous(len(forming.members)))

@@ -1,7 +1,25 @@
 """The protocol of one server: connects its parts, and decides which part handles a message.
 
 A :class:`Node` is deterministic. Its inputs are messages, ticks, frames, reads and the driver's random numbers. After
-each turn it returns a :class:`~paxos_rsm.paxos.ready.Ready`. Its role decides what it does with a message::
+each turn it returns a :class:`~paxos_rsm.paxos.ready.Ready`.
+
+A leader's life has two phases. The :class:`~paxos_rsm.paxos.proposer.Proposer` makes an object for each::
+
+    follower
+       |  Node.start_election: a quorum misses a leader (election.py), or the leader hands over (succession.py)
+       v
+    candidate, with proposer.preparing (preparing.py): sends Prepare, collects the votes in each Promise
+       |  Proposer.promised: a phase-1 quorum has reported all slots
+       v
+    leader, with proposer.leading (leading.py): proposes the reported entries again, then new ones
+       |  Node._step_down, also for a candidate: a higher ballot, too few links, no progress, or removal
+       v
+    follower
+
+A candidate or leader starts over in a new ballot if the members have changed and its promises are not enough. So does
+a leader that a member keeps refusing.
+
+The role of a node decides what it does with a message::
 
     message         part             leader                  candidate               follower
     --------------  ---------------  ----------------------  ----------------------  ----------------------
@@ -40,8 +58,10 @@ from paxos_rsm.paxos.acceptor import Acceptor
 from paxos_rsm.paxos.core import Core, Ticks
 from paxos_rsm.paxos.decisions import Decisions
 from paxos_rsm.paxos.election import Election
+from paxos_rsm.paxos.leading import Leading
 from paxos_rsm.paxos.log import SlotState
 from paxos_rsm.paxos.membership import Base, Configuration
+from paxos_rsm.paxos.preparing import Preparing
 from paxos_rsm.paxos.proposer import Phase, Proposer
 from paxos_rsm.paxos.reads import Reads
 from paxos_rsm.paxos.ready import Ready, WriteCompacted
@@ -113,10 +133,10 @@ class Node:
         self.election.note_round(promised)
         self.reads = Reads(core)
         self.reconfiguration = Reconfiguration(core, self.proposer, self.election, self.reads)
-        self.succession = Succession(core, self.proposer, self.election, self.reads.lease)
+        self.succession = Succession(core, self.election, self.reads.lease)
         self._route: Route | None = None
         """The last result of :attr:`route`. Making a new one at each turn would take longer."""
-        self._told: object = None
+        self._sent_news: object = None
         """The result of :meth:`_news` at the last heartbeat."""
         self._held_up_since: tuple[Ballot, bool, Slot, int] = NO_BALLOT, False, 0, 0
         """The ballot and the watermark with which this node waits for slow members, and since which tick."""
@@ -130,7 +150,7 @@ class Node:
             m.Prepare: self._prepare,
             m.Promise: self._promise,
             m.Accept: self._accept,
-            m.Accepted: self.proposer.accepted,
+            m.Accepted: self._accepted,
             m.Nack: self._nack,
             m.Decide: self._decide,
             m.Heartbeat: self._heartbeat,
@@ -184,11 +204,7 @@ class Node:
     @property
     def role(self) -> str:  # not simulated: only services use it
         """``leader``, ``candidate``, ``follower``, or ``forming`` before the genesis entry."""
-        if self.configuration is None:
-            return "forming"
-        return {Phase.LEADING: "leader", Phase.PREPARING: "candidate", Phase.IDLE: "follower"}[
-            self.proposer.phase
-        ]
+        return "forming" if self.configuration is None else self.proposer.phase.value
 
     @property
     def may_lead(self) -> bool:
@@ -243,7 +259,7 @@ class Node:
 
     # ---- inputs ----------------------------------------------------------------------------------------------
 
-    def meet(self, forming: Configuration) -> None:
+    def set_genesis(self, forming: Configuration) -> None:
         """Lets slot 1 be proposed to the initial members, which have all connected (rule 9)."""
         forming.validate()
         configurations = self._core.configurations
@@ -254,7 +270,7 @@ class Node:
         if self.proposer.phase is not Phase.IDLE:  # not simulated: rare
             # The members have changed, so they must be asked again.
             self._step_down()
-        configurations.meet(forming)
+        configurations.set_genesis(forming)
         self.election.wait()
 
     def step(self, sender: NodeId, message: m.Message) -> None:
@@ -266,9 +282,9 @@ class Node:
     def peer_up(self, node: NodeId) -> None:
         """Repeats at once what a peer has not answered, because the streams to it are open again."""
         if self.proposer.leading:
-            self.proposer.resend_to(node)
-        else:
-            self.proposer.ask_again([node])
+            self.proposer.leading.resend_to(node)
+        elif self.proposer.preparing:
+            self.proposer.preparing.ask_again([node])
 
     def peer_alive(self, node: NodeId) -> None:
         """Records that a peer is alive, but too busy to send messages."""
@@ -285,7 +301,7 @@ class Node:
         This guarantees nothing: the caller must send frames again until they are applied.
         """
         if self.proposer.leading:
-            return self.proposer.offer(frames)
+            return self.proposer.leading.offer(frames)
         next_hop = self.election.next_hop()
         if next_hop is None:
             return 0
@@ -319,42 +335,36 @@ class Node:
         self.acceptor.holds.read_clock(clock_us)
         self.reconfiguration.turn()
         self.reads.quorum.turn()
-        if proposer.phase is not Phase.IDLE:
-            self._propose_and_confirm()
+        if proposer.leading:
+            self._propose_and_confirm(proposer.leading)
+        elif proposer.preparing and proposer.preparing.has_missed_a_change:
+            self._start_over()
         if core.out.ready.writes:
             self.decisions.mark()
         return core.out.take(core.log)
 
-    def _propose_and_confirm(self) -> None:
-        proposer, core = self.proposer, self._core
-        proposer.pump()
-        if proposer.outgrown or proposer.has_missed_a_change():
-            # The members have changed, and this ballot has no quorum of the new ones (configuration_changes.py).
-            proposer.announce()
-            if self.may_lead:
-                self.start_election()
-            else:  # not simulated: rare
-                self._step_down()
-        asked = self.reads.begin_poll(self._may_serve_reads)
+    def _propose_and_confirm(self, leading: Leading) -> None:
+        leading.pump()
+        if leading.is_outgrown:
+            leading.announce()
+            self._start_over()
+            if self.proposer.leading is None:
+                return
+        asked = self.reads.begin_poll(leading.may_serve_reads)
         if asked:
-            core.out.send_all(asked, self._make_heartbeat())
-        proposer.announce()
-        self.succession.turn()
-        if proposer.leading and not self.may_lead:
-            self.succession.leave()
+            self._core.out.send_all(asked, self._make_heartbeat())
+        leading.announce()
+        self.succession.turn(leading)
+        if not self.may_lead:
+            self.succession.leave(leading)
             self._step_down()
 
-    @property
-    def _may_serve_reads(self) -> bool:
-        """Whether this leader has decided everything that phase 1 obliged it to propose.
-
-        Phase 1 may have missed entries after a change of the members, if its promises are no quorum of the new ones.
-        """
-        return (
-            self.proposer.leading
-            and self._core.log.decided_through >= self.proposer.recovery_end
-            and self.proposer.governed is self._core.configurations.newest
-        )
+    def _start_over(self) -> None:
+        """Leaves a ballot whose promises are no quorum of the changed members (configuration_changes.py)."""
+        if self.may_lead:
+            self.start_election()
+        else:  # not simulated: rare
+            self._step_down()
 
     @property
     def is_stirred(self) -> bool:
@@ -362,7 +372,7 @@ class Node:
 
         If not, the driver may perform :meth:`answers` at once.
         """
-        core, reads, proposer = self._core, self.reads, self.proposer
+        core, reads, leading = self._core, self.reads, self.proposer.leading
         return (
             core.log.released_through < core.log.decided_through
             or not core.out.has_only_answers
@@ -371,7 +381,7 @@ class Node:
             or reads.quorum.has_news
             or self.acceptor.holds.are_new
             or self._has_sent_heartbeat
-            or proposer.paused
+            or (leading is not None and leading.is_paused)
         )
 
     @property
@@ -388,7 +398,8 @@ class Node:
 
     def hand_over(self, to: NodeId | None = None) -> NodeId | None:
         """Hands the leadership over to ``to``, or to the best voter. Returns the heir, or None if there is none."""
-        return self.succession.begin(to)
+        leading = self.proposer.leading
+        return self.succession.begin(leading, to) if leading else None
 
     # ---- snapshots -------------------------------------------------------------------------------------------
 
@@ -426,8 +437,9 @@ class Node:
         self._core.log.install(base.slot)
         self._core.configurations.install(base)
         self.decisions.installed(base.slot)
-        # Acceptors without the slots up to there may now cover all others.
-        self.proposer.ask_again(self._core.others)
+        if self.proposer.preparing:
+            # Acceptors without the slots up to there may now cover all others.
+            self.proposer.preparing.ask_again(self._core.others)
 
     # ---- time ------------------------------------------------------------------------------------------------
 
@@ -441,79 +453,79 @@ class Node:
         configuration = self._core.configurations.newest
         if configuration is not None:
             if self.proposer.leading:
-                self._tick_leading(configuration)
-            elif self.proposer.phase is Phase.PREPARING:
-                self._tick_preparing(configuration)
+                self._tick_leading(self.proposer.leading, configuration)
+            elif self.proposer.preparing:
+                self._tick_preparing(self.proposer.preparing, configuration)
             else:
                 self._tick_idle(configuration)
         self.reconfiguration.forget()
         self.reads.forget_asked(None if self.proposer.leading else self.election.next_hop())
         news = self._news()
         ballot = news[1]
-        if self.election.heartbeat_due(ballot.node if ballot != NO_BALLOT else None) or news != self._told:
+        if (
+            self.election.heartbeat_due(ballot.node if ballot != NO_BALLOT else None)
+            or news != self._sent_news
+        ):
             self._send_heartbeat(news)
 
     @property
     def idle_ticks(self) -> int:
         """Number of ticks that may pass at once if no message arrives. Nothing is due before the last of them."""
-        proposer, election = self.proposer, self.election
-        if proposer.in_flight or proposer.refused_by or proposer.paused or self.reads.waiting:
+        proposer, leading, election = self.proposer, self.proposer.leading, self.election
+        if leading and (leading.in_flight or leading.is_paused or proposer.is_refused or self.reads.waiting):
             return 1
-        if self._news() != self._told:
+        if proposer.preparing or self._news() != self._sent_news:
             return 1
-        if proposer.leading:
+        if leading:
             is_safe = election.is_linked and not election.outranked(proposer.ballot)
             return election.idle_ticks(self.me) if is_safe else 1
-        leader = election.leader() if proposer.phase is Phase.IDLE else None
+        leader = election.leader()
         return 1 if leader is None else election.idle_ticks(leader[0])
 
-    def _tick_leading(self, configuration: Configuration) -> None:
+    def _tick_leading(self, leading: Leading, configuration: Configuration) -> None:
         core, proposer, election = self._core, self.proposer, self.election
-        patience = core.distances.election_ticks
-        self.succession.tick()
-        if proposer.in_flight and self._is_held_up(configuration, leading=True):
-            proposer.decided_at = max(proposer.decided_at, core.now)
+        self.succession.tick(leading)
+        if leading.in_flight and self._is_held_up(configuration, leading=True):
+            leading.restart_time_out()
         if election.has_lost_links(configuration, True) or election.outranked(proposer.ballot):
             self._step_down()
-        elif proposer.refused_by and core.now - proposer.refused_at > patience:
+        elif proposer.is_refused_for_long:
             # A member has promised to a candidate that never led. It needs a higher ballot to accept anything again.
             self.start_election()
-        elif proposer.is_stalled:
+        elif leading.is_stalled:
             # Its disk or links are too slow, or its proposals were decided earlier. Lets others lead first.
             election.attempts += 1
-            core.took_longer(proposer.in_flight_bytes)
+            core.took_longer(leading.in_flight_bytes)
             self._step_down()
             self.decisions.compacted(*self._behind)
         else:
             election.note_leader()
-            proposer.retransmit()
+            leading.retransmit()
             if self.reads.repeat():
                 core.out.send_all(core.others, self._make_heartbeat())
 
-    def _tick_preparing(self, configuration: Configuration) -> None:
+    def _tick_preparing(self, preparing: Preparing, configuration: Configuration) -> None:
         core, proposer, election = self._core, self.proposer, self.election
-        patience = core.distances.election_ticks
         if self._is_held_up(configuration, leading=False):
-            proposer.advanced_at = max(proposer.advanced_at, core.now)
+            preparing.restart_time_out()
         # An answer may hold an entry of the maximum size. If none is due, others should soon be able to try.
-        awaited_bytes = core.settings.frame_bytes_max if proposer.awaits(election.links()) else 0
-        awaited_ticks = core.ticks_for(awaited_bytes) + core.distances.ticks_for(awaited_bytes)
+        awaited_bytes = core.settings.frame_bytes_max if preparing.awaits(election.links()) else 0
         if (
             election.outranked(proposer.ballot)
             or election.has_lost_links(configuration, False)
-            or (proposer.refused_by and core.now - proposer.refused_at > patience)
+            or proposer.is_refused_for_long
         ):
             self._step_down()
-        elif core.now - proposer.advanced_at > 2 * patience + awaited_ticks:
+        elif preparing.is_stalled(awaited_bytes):
             core.took_longer(awaited_bytes)
             self._step_down()
         else:
-            proposer.retry_prepare()
+            preparing.retransmit()
 
     def _is_held_up(self, configuration: Configuration, *, leading: bool) -> bool:
         """Whether to wait for slow members. The wait is limited, because this node's messages may get lost."""
         core, proposer = self._core, self.proposer
-        now_at = proposer.ballot, proposer.leading, core.log.decided_through
+        now_at = proposer.ballot, proposer.leading is not None, core.log.decided_through
         if self._held_up_since[:3] != now_at:
             self._held_up_since = *now_at, core.now
         waited = core.now - self._held_up_since[3]
@@ -532,8 +544,10 @@ class Node:
     def start_election(self) -> None:
         """Starts an election now, even if it is not time. Its ballot is first promised durably (rule 2)."""
         # A node cannot propose unreadable entries again (rule 5). It votes, and learns them from others.
-        if self._core.log.waits_for_state or self._core.log.unreadable or self.acceptor.holds.bind(self.me):
-            return  # ``bind``: another leader may serve reads on a lease that this node has confirmed (read_leases.py).
+        if self._core.log.waits_for_state or self._core.log.unreadable:
+            return
+        if self.acceptor.holds.forbid_promise_to(self.me):
+            return  # Another leader may serve reads on a lease that this node has confirmed (read_leases.py).
         self._fail_queued()
         ballot = self.election.next_ballot(self.acceptor.promised)
         self.acceptor.promise(ballot)
@@ -597,7 +611,7 @@ class Node:
 
     def _send_heartbeat(self, news: object) -> None:
         """Sends a heartbeat, and does other work with the same interval."""
-        self._told = news
+        self._sent_news = news
         self._has_sent_heartbeat = True
         self.election.beat_at = self._core.now
         self._core.out.send_all(self._core.others, self._make_heartbeat())
@@ -605,7 +619,7 @@ class Node:
         self._look_for_news()
 
     def _make_heartbeat(self) -> m.Heartbeat:
-        leading = self.proposer.leading
+        leading = self.proposer.leading is not None
         polls = leading and self.reads.waiting
         return m.Heartbeat(
             ballot=self._followed(),
@@ -637,10 +651,7 @@ class Node:
             self.election.support(sender)
 
     def _promise(self, sender: NodeId, message: m.Promise) -> None:
-        if self.proposer.phase is not Phase.PREPARING:
-            return
-        self.proposer.promised(sender, message)
-        if self.proposer.leading:
+        if self.proposer.promised(sender, message):
             self.election.linked()
             self._core.out.send_all(self._core.others, self._make_heartbeat())
 
@@ -659,6 +670,10 @@ class Node:
         self.decisions.voted(message.slot, message.ballot)
         self._follow(sender, message.ballot, message.decided_through)
 
+    def _accepted(self, sender: NodeId, message: m.Accepted) -> None:
+        if self.proposer.leading:
+            self.proposer.leading.accepted(sender, message)
+
     def _nack(self, sender: NodeId, message: m.Nack) -> None:
         self.election.note_round(message.promised)
         is_mine = self.proposer.phase is not Phase.IDLE and message.refused == self.proposer.ballot
@@ -671,11 +686,8 @@ class Node:
         if configuration is None or sender not in configuration.everybody:
             # not simulated: wrong use
             return
-        if not proposer.refused_by:
-            proposer.refused_at = self._core.now
-        proposer.refused_by.add(sender)
-        enough = configuration.is_phase2_quorum if proposer.leading else configuration.is_phase1_quorum
-        if not enough(configuration.nodes - proposer.refused_by):
+        proposer.note_refusal(sender)
+        if not proposer.can_reach_quorum(configuration):
             self._step_down()
 
     def _decide(self, sender: NodeId, message: m.Decide) -> None:
@@ -720,8 +732,8 @@ class Node:
 
     def _hand_over(self, sender: NodeId, message: m.HandOver) -> None:
         if message.ballot.node == sender:
-            self.acceptor.holds.given_up(message.ballot)
-            self.proposer.given_up = message.ballot
+            self.acceptor.holds.release(message.ballot)
+            self._core.predecessor = message.ballot
             if message.ballot >= self.acceptor.promised and self.may_lead:
                 self.start_election()
 
@@ -732,7 +744,7 @@ class Node:
 
     def _forward(self, sender: NodeId, message: m.Forward) -> None:
         if self.proposer.leading:
-            taken = self.proposer.offer(message.frames)
+            taken = self.proposer.leading.offer(message.frames)
             if taken < len(message.frames):
                 self._core.out.ready.dropped_frames += tuple(message.frames[taken:])
             return
@@ -745,7 +757,7 @@ class Node:
         if message.accepted:
             self.reads.quorum.asked(sender, message)
         elif self.proposer.leading:
-            self.reads.asked(sender, message, self.proposer.ballot, self._may_serve_reads)
+            self.reads.asked(sender, message, self.proposer.ballot, self.proposer.leading.may_serve_reads)
         elif message.hops == 0 and next_hop is not None and next_hop != sender:
             self.reads.ask(next_hop, sender, message.read_id, 1, self.acceptor.promised)
         else:
@@ -773,7 +785,8 @@ class Node:
         """Raises InvariantViolation if an invariant does not hold. For tests and the simulator."""
         self._core.log.check()
         self.decisions.check()
-        self.proposer.check()
+        if self.proposer.leading:
+            self.proposer.leading.check()
         if self.proposer.phase is not Phase.IDLE and self.acceptor.promised != self.proposer.ballot:
             raise InvariantViolation(
                 f"the node proposes in {self.proposer.ballot}, but has promised {self.acceptor.promised}"

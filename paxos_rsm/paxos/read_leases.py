@@ -120,14 +120,14 @@ class Holds:
         self._new.append((ballot, hold_us))
         return True
 
-    def given_up(self, ballot: Ballot) -> None:
+    def release(self, ballot: Ballot) -> None:
         """Ends the hold for the leader of ``ballot``, which serves no more reads on a lease in it or in a lower one."""
         self._new = [new for new in self._new if new[0].node != ballot.node or new[0] > ballot]
         held = self._holds.get(ballot.node)
         if held is not None and held[0] <= ballot:
             del self._holds[ballot.node]
 
-    def bind(self, candidate: NodeId) -> bool:
+    def forbid_promise_to(self, candidate: NodeId) -> bool:
         """Whether a hold for another node forbids to promise anything to ``candidate`` now."""
         if self._free_at is None or self._core.clock_us < self._free_at:
             return True

@@ -22,6 +22,7 @@ from paxos_rsm.paxos.configuration_changes import (
 )
 from paxos_rsm.paxos.core import Core
 from paxos_rsm.paxos.election import Election
+from paxos_rsm.paxos.leading import Leading
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import ChangeReply, ChangeRequest, Decide
 from paxos_rsm.paxos.proposer import Proposer
@@ -155,12 +156,13 @@ class Reconfiguration:
             return
         if configuration is not self._seen:
             self._notice(configuration)
-        if not self._proposer.leading:
+        leading = self._proposer.leading
+        if leading is None:
             return
         if self._close:
             self._promote(configuration)
-        while self._waiting and self._proposer.may_change():
-            self._propose(configuration, self._waiting.popleft())
+        while self._waiting and leading.may_change:
+            self._propose(leading, configuration, self._waiting.popleft())
 
     def _notice(self, configuration: Configuration) -> None:
         """Handles a new configuration. A leader informs removed members at once."""
@@ -198,7 +200,7 @@ class Reconfiguration:
     def _number(self) -> int:
         return self._core.random.randint(1, (1 << 63) - 1)
 
-    def _propose(self, configuration: Configuration, asked: _Asked) -> None:
+    def _propose(self, leading: Leading, configuration: Configuration, asked: _Asked) -> None:
         try:
             following = changed(configuration, asked.change, asked.request_id)
             if type(asked.change) is RemoveMember:
@@ -214,7 +216,7 @@ class Reconfiguration:
             self._say(asked, ChangeAnswer(asked.request_id, "", Reason.DONE))
             return
         self._under_way = asked
-        self._proposer.change = ConfigChange(following)
+        leading.offer_change(ConfigChange(following))
 
     def _say(self, asked: _Asked, answer: ChangeAnswer) -> None:
         """Answers from this leader's state, once it is certain that it was still the leader."""

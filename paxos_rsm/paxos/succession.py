@@ -2,8 +2,8 @@
 
 from paxos_rsm.paxos.core import Core
 from paxos_rsm.paxos.election import Election
+from paxos_rsm.paxos.leading import Leading
 from paxos_rsm.paxos.messages import HandOver
-from paxos_rsm.paxos.proposer import Proposer
 from paxos_rsm.paxos.read_leases import Lease
 from paxos_rsm.paxos.types import NodeId, Slot
 
@@ -11,50 +11,47 @@ from paxos_rsm.paxos.types import NodeId, Slot
 class Succession:
     """Hands over the leadership."""
 
-    def __init__(self, core: Core, proposer: Proposer, election: Election, lease: Lease) -> None:
+    def __init__(self, core: Core, election: Election, lease: Lease) -> None:
         self._core = core
         self._lease = lease
-        self._proposer = proposer
         self._election = election
         self._heir: NodeId | None = None
         self._since = 0
-        self._told = False
+        self._has_asked_heir = False
 
-    def begin(self, to: NodeId | None) -> NodeId | None:
+    def begin(self, leading: Leading, to: NodeId | None) -> NodeId | None:
         """Starts to hand over to ``to``, or else to the best voter. Returns the heir, or None if there is none."""
-        if not self._proposer.leading:
-            return None
         if self._heir is not None and to in (None, self._heir):
             return self._heir
         able = self._able()
         if to is None:
-            to = self._closest(able)
+            to = self._closest(leading, able)
         if to is None or to not in able:
             return None
-        self._heir, self._since, self._told = to, self._core.now, False
-        self._proposer.paused = True
+        self._heir, self._since, self._has_asked_heir = to, self._core.now, False
+        leading.pause()
         return to
 
-    def turn(self) -> None:
+    def turn(self, leading: Leading) -> None:
         """Sends HandOver once the heir has everything. Called once a turn, after all proposals of the turn."""
-        if self._heir is None or self._told or not self._proposer.leading:
+        if self._heir is None or self._has_asked_heir:
             return
-        if self._holds(self._heir) >= self._proposer.next_slot - 1:
-            self._told = True
+        if self._reached(leading, self._heir) >= leading.next_slot - 1:
+            self._has_asked_heir = True
             self._lease.give_up()
-            self._core.out.send(self._heir, HandOver(self._proposer.ballot))
+            self._core.out.send(self._heir, HandOver(leading.ballot))
 
-    def leave(self) -> None:
+    def leave(self, leading: Leading) -> None:
         """Asks the best voter to start an election, because this leader was removed. The caller steps down."""
-        heir = self._closest(self._able())
+        heir = self._closest(leading, self._able())
         if heir is not None:
             self._lease.give_up()
-            self._core.out.send(heir, HandOver(self._proposer.ballot))
+            self._core.out.send(heir, HandOver(leading.ballot))
 
-    def tick(self) -> None:
+    def tick(self, leading: Leading) -> None:
         """Aborts the hand-over if the heir has not taken over in time."""
         if self._heir is not None and self._core.now - self._since > self._core.distances.election_ticks:
-            self._proposer.paused = False
+            leading.resume()
             self._heir = None
 
     def step_down(self) -> None:
@@ -66,11 +63,15 @@ class Succession:
         links = self._election.links() - {self._core.me}
         return sorted(configuration.nodes.intersection(links)) if configuration is not None else []
 
-    def _closest(self, able: list[NodeId]) -> NodeId | None:
+    def _closest(self, leading: Leading, able: list[NodeId]) -> NodeId | None:
         """Returns the voter that has accepted most. Returns a busy one, which cannot lead now, only if all are busy."""
-        return max(able, key=lambda node: (not self._election.is_busy(node), self._holds(node)), default=None)
+        return max(
+            able,
+            key=lambda node: (not self._election.is_busy(node), self._reached(leading, node)),
+            default=None,
+        )
 
-    def _holds(self, node: NodeId) -> Slot:
+    def _reached(self, leading: Leading, node: NodeId) -> Slot:
         """Returns about the highest slot that ``node`` has from this leader. Phase 1 fills any holes."""
         peer = self._election.peers.get(node)
-        return max(self._proposer.acked.get(node, 0), peer.decided_through if peer is not None else 0)
+        return max(leading.acked.get(node, 0), peer.decided_through if peer is not None else 0)

@@ -18,7 +18,7 @@ from paxos_rsm.machines.frames import Expire, Frame
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.paxos.proposer import Proposer
-from paxos_rsm.paxos.types import Slot
+from paxos_rsm.paxos.types import NO_BALLOT, Slot
 
 
 class Backlog:
@@ -30,6 +30,8 @@ class Backlog:
         self._applied_until = 0
         """Every frame that was queued before this tick is applied, or was dropped with a leadership."""
         self._followed_at = 0
+        self._followed_in = NO_BALLOT
+        """The ballot of the leadership whose queue took the followed frame."""
         self._followed = 0
         """Number of the frame that was the last one in the queue at the tick ``_followed_at``."""
         self._slot: Slot | None = None
@@ -37,12 +39,16 @@ class Backlog:
 
     def lag_ticks(self, applied_slot: Slot) -> int:
         """Returns for how many ticks a frame may have waited that is not applied yet. Call it on each tick."""
-        proposer, now = self._proposer, self._ticks.now
-        if not proposer.leading or (self._slot is not None and applied_slot >= self._slot):
-            self._applied_until = self._followed_at
-            self._followed_at, self._followed, self._slot = now, proposer.queued_count, None
-        if self._slot is None and proposer.dequeued_count >= self._followed:
-            self._slot = proposer.next_slot - 1 if proposer.leading else 0
+        leading, now = self._proposer.leading, self._ticks.now
+        if leading is None:
+            self._applied_until, self._followed_at, self._slot = self._followed_at, now, 0
+            return now - self._applied_until
+        if self._slot is not None and applied_slot >= self._slot:
+            self._applied_until, self._followed_at, self._slot = self._followed_at, now, None
+            self._followed_in, self._followed = leading.ballot, leading.queued_count
+        was_dropped = leading.ballot != self._followed_in
+        if self._slot is None and (was_dropped or leading.dequeued_count >= self._followed):
+            self._slot = leading.next_slot - 1
         return now - self._applied_until
 
 

@@ -248,14 +248,14 @@ class Replica:
             self._compare()
         # Frames in this server's own queue are not lost: they will be proposed, unless the route changes.
         leading, route = self.node.proposer.leading, self.node.route
-        mine = leading and route == self._frames_sent_by
+        mine = leading is not None and route == self._frames_sent_by
         self.local.tick(self.resend_ticks, mine)
         lag_ticks = self._backlog.lag_ticks(self.machine.applied_slot)
-        expired = self._expiry.tick(leading, self.machine, lag_ticks, self.local)
+        expired = self._expiry.tick(leading is not None, self.machine, lag_ticks, self.local)
         run_out: list[bytes] = []
         if not self.node.log.waits_for_state:
             # While the state is being replaced, the machine must not be used. Timers only run longer.
-            has_recovered = leading and self.machine.applied_slot >= self.node.proposer.recovery_end
+            has_recovered = leading is not None and self.machine.applied_slot >= leading.recovery_end
             run_out = self.timers.tick(route.ballot if route else None, has_recovered, self.machine)
             if has_recovered and is_time_to_compare and self._has_new_form():
                 # not simulated: the store has no versions

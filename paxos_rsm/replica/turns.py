@@ -259,7 +259,7 @@ class Turns:
 
     def _form(self, forming: Configuration | None) -> None:
         if forming is not None:
-            self.replica.node.meet(forming)
+            self.replica.node.set_genesis(forming)
 
     def look_at_configuration(self) -> None:
         """Gives the network the members if they are new or have changed."""

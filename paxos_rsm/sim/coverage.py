@@ -20,6 +20,8 @@ MODULES = (
     "paxos_rsm.paxos.membership",
     "paxos_rsm.paxos.fetch_window",
     "paxos_rsm.paxos.node",
+    "paxos_rsm.paxos.leading",
+    "paxos_rsm.paxos.preparing",
     "paxos_rsm.paxos.proposer",
     "paxos_rsm.paxos.quorum",
     "paxos_rsm.paxos.quorum_reads",

@@ -68,7 +68,9 @@ class ReadLeaseChecks:
         """Checks the holds that a server has confirmed, and the lease that it has if it leads."""
         now = self._stage.now
         holds = self._holds[node.me].values()
-        if any(now < until for _, until in holds) and not (node.acceptor.holds.bind(0) or is_spoilt):
+        if any(now < until for _, until in holds) and not (
+            node.acceptor.holds.forbid_promise_to(0) or is_spoilt
+        ):
             raise Broken("8", f"{node.me:x} has confirmed a read lease, and does not hold any more")
         configuration = node.configuration
         if configuration is None or not node.proposer.leading:

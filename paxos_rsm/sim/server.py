@@ -860,7 +860,7 @@ class SimServer:
     @property
     def leads(self) -> bool:
         """Whether it considers itself the leader."""
-        return self.up and self.replica.node.proposer.leading
+        return self.up and self.replica.node.proposer.leading is not None
 
     def describe(self) -> str:
         if not self.up:

@@ -274,7 +274,7 @@ class _Run:
             fewer, broken = self.contract.fewest(case, seed, broken)
             commands = list(fewer.commands)
             if self.hash_seeds and broken.check in UNEXPLAINED:
-                broken, commands, trace = self._better_word(seed, fewer, case, broken, trace)
+                broken, commands, trace = self._with_precise_cause(seed, fewer, case, broken, trace)
             trace = trace or self._alone(Case(commands))
             raise self._failed(seed, broken, commands, trace) from broken.__cause__
         if subject.wrong is not None:
@@ -282,7 +282,7 @@ class _Run:
             raise self._failed(seed, subject.wrong, trace=trace) from subject.wrong.__cause__
         return [answer(result, digest) for result, digest in zip(results, digests, strict=True)]
 
-    def _better_word(
+    def _with_precise_cause(
         self, seed: int, fewer: Case, case: Case, broken: Breach, trace: list[str]
     ) -> tuple[Breach, list[Command], list[str]]:
         """Looks for a more precise cause in other processes. Returns the error, its commands and any trace of them."""

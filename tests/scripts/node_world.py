@@ -279,7 +279,7 @@ class NodeWorld:
     def do_met(self, rest):
         """``met 1``: this host has connected to all initial members."""
         for number in self._hosts(rest):
-            self.cluster.node(number).meet(self.cluster.configuration)
+            self.cluster.node(number).set_genesis(self.cluster.configuration)
             self.cluster.turn(number)
 
     # ---- clients -----------------------------------------------------------------------------------------------

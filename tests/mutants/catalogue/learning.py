@@ -29,7 +29,7 @@ LEARNING = (
     ),
     Mutant(
         name="watermark-ahead-of-decisions",
-        at="paxos.proposer:Proposer.announce",
+        at="paxos.leading:Leading.announce",
         old="Decide(self.ballot, through)",
         new="Decide(self.ballot, self.next_slot - 1)",
         rule="rule 6",
@@ -113,9 +113,9 @@ LEARNING = (
     Mutant(
         name="lost-accepts-stay-lost",
         at="paxos.node:Node._tick_leading",
-        old="proposer.is_stalled",
+        old="leading.is_stalled",
         new="False",
-        also=(Edit("paxos.node:Node._tick_leading", "proposer.retransmit()", "pass"),),
+        also=(Edit("paxos.node:Node._tick_leading", "leading.retransmit()", "pass"),),
         rule="a write commits soon after the faults are over",
         why="a leader never repeats an Accept",
         core=True,

@@ -133,7 +133,7 @@ LEASES = (
     Mutant(
         name="expiry-by-a-leader-that-has-decided-nothing",
         at="replica.replica:Replica.tick",
-        old="and self.machine.applied_slot >= self.node.proposer.recovery_end",
+        old="and self.machine.applied_slot >= leading.recovery_end",
         new="",
         rule="a renewed lease lives",
         why="a leader that was replaced before it began proposes the expiry of a lease that its successor renews",

@@ -5,7 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 MEMBERS = (
     Mutant(
         name="old-configuration-one-slot-too-long",
-        at="paxos.proposer:Proposer.accepted",
+        at="paxos.leading:Leading.accepted",
         old="governing(slot)",
         new="governing(slot - (slot > 2))",
         rule="rule 10",
@@ -31,8 +31,8 @@ MEMBERS = (
     ),
     Mutant(
         name="change-before-an-entry-of-its-own",
-        at="paxos.proposer:Proposer._conclude",
-        old="max(highest, self.first)",
+        at="paxos.preparing:Preparing.conclude",
+        old="max(highest, first)",
         new="max(highest, 1)",
         rule="rule 10",
         why="a new leader that has found nothing to recover changes the members before it has decided anything",
@@ -40,16 +40,16 @@ MEMBERS = (
     ),
     Mutant(
         name="two-changes-at-once",
-        at="paxos.proposer:Proposer._next_is_barred",
+        at="paxos.leading:Leading._next_is_barred",
         old="self._changed_in > core.log.decided_through",
         new="self._changed_in == 1 > core.log.decided_through",
         also=(
             Edit(
-                "paxos.proposer:Proposer._next_is_barred",
+                "paxos.leading:Leading._next_is_barred",
                 "self.in_flight and type(following) is ConfigChange",
                 "False",
             ),
-            Edit("paxos.proposer:Proposer.may_change", "and self._changed_in <= decided_through", ""),
+            Edit("paxos.leading:Leading.may_change", "and self._changed_in <= decided_through", ""),
         ),
         rule="rule 10",
         why="a change is proposed while the previous one is in flight",
@@ -57,7 +57,7 @@ MEMBERS = (
     ),
     Mutant(
         name="proposed-beyond-a-change",
-        at="paxos.proposer:Proposer._next_is_barred",
+        at="paxos.leading:Leading._next_is_barred",
         old="self._changed_in > core.log.decided_through",
         new="self._changed_in == 1 > core.log.decided_through",
         rule="rule 10",
@@ -84,17 +84,17 @@ MEMBERS = (
     ),
     Mutant(
         name="slots-decided-out-of-order",
-        at="paxos.proposer:Proposer.accepted",
+        at="paxos.leading:Leading.accepted",
         old="proposal.decided = True",
         new="""
             proposal.decided = True
             log.decide_vote(slot)
             del self.in_flight[slot]
-            self.decided_at = core.now
+            self._decided_at = core.now
         """,
         also=(
             Edit(
-                "paxos.proposer:Proposer.accepted",
+                "paxos.leading:Leading.accepted",
                 "while (proposal := self.in_flight.get(log.decided_through + 1)) is not None and proposal.decided:",
                 """
             self._decisions.advance()
@@ -107,7 +107,7 @@ MEMBERS = (
     ),
     Mutant(
         name="new-quorum-has-not-promised",
-        at="paxos.proposer:Proposer._next_is_barred",
+        at="paxos.leading:Leading._next_is_barred",
         old="not configuration.is_phase1_quorum(self._promised_by)",
         new="False",
         rule="rule 10",

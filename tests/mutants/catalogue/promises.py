@@ -21,7 +21,7 @@ PROMISES = (
     ),
     Mutant(
         name="prepare-before-own-promise-durable",
-        at="paxos.proposer:Proposer.prepare",
+        at="paxos.preparing:Preparing.ask_all",
         old="core.out.send_after_writes(node, Prepare(",
         new="core.out.send(node, Prepare(",
         rule="rule 2",
@@ -29,9 +29,9 @@ PROMISES = (
     ),
     Mutant(
         name="prepare-repeated-before-own-promise-durable",
-        at="paxos.proposer:Proposer.ask_again",
-        old="and self._core.me in self._next",
-        new="",
+        at="paxos.preparing:Preparing.ask_again",
+        old="self._core.me in self._covering",
+        new="True",
         rule="rule 2",
         why="the retry timer sends Prepare before the candidate's promise is durable on a slow disk",
     ),
@@ -116,7 +116,7 @@ PROMISES = (
     ),
     Mutant(
         name="genesis-by-majority",
-        at="paxos.membership:ConfigurationHistory.meet",
+        at="paxos.membership:ConfigurationHistory.set_genesis",
         old="replace(forming, quorum=QuorumSizes.unanimous(len(forming.members)))",
         new="forming",
         rule="rule 9",
@@ -132,19 +132,19 @@ PROMISES = (
     ),
     Mutant(
         name="older-votes-counted-for-the-new-ballot",
-        at="paxos.proposer:Proposer.promised",
+        at="paxos.preparing:Preparing.promised",
         old="best = self._best.get(slot)",
         new="""
-            self.__dict__.setdefault("_had", {}).setdefault((slot, entry), set()).add(sender)
+            self._core.__dict__.setdefault("_had", {}).setdefault((slot, entry), set()).add(sender)
             best = self._best.get(slot)
         """,
         also=(
             Edit(
-                "paxos.proposer:Proposer._propose",
+                "paxos.leading:Leading._propose",
                 "core.distances.retransmit_ticks + time)",
                 """
             core.distances.retransmit_ticks + time)
-            self.in_flight[slot].acks |= self.__dict__.get("_had", {}).get((slot, entry), set())
+            self.in_flight[slot].acks |= core.__dict__.get("_had", {}).get((slot, entry), set())
         """,
             ),
         ),

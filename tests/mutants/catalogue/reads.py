@@ -14,8 +14,8 @@ READS = (
     ),
     Mutant(
         name="read-before-entry-of-own-ballot",
-        at="paxos.node:Node._may_serve_reads",
-        old="and self._core.log.decided_through >= self.proposer.recovery_end",
+        at="paxos.leading:Leading.may_serve_reads",
+        old="core.log.decided_through >= self.recovery_end and",
         new="",
         rule="rule 8",
         why="a new leader uses its watermark as a read index before it knows all earlier decisions",

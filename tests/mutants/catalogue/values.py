@@ -10,7 +10,7 @@ SMALL_QUORUMS = (*COUPS, ("servers", 5), ("phase2", 2))
 VALUES = (
     Mutant(
         name="lowest-ballot-chosen",
-        at="paxos.proposer:Proposer.promised",
+        at="paxos.preparing:Preparing.promised",
         old="ballot > best[0]",
         new="ballot < best[0]",
         rule="rule 5",
@@ -19,7 +19,7 @@ VALUES = (
     ),
     Mutant(
         name="own-vote-preferred",
-        at="paxos.proposer:Proposer._choose",
+        at="paxos.preparing:Preparing._choose",
         old="and (state.decided or best is None or state.ballot > best[0])",
         new="",
         rule="rule 5",
@@ -28,7 +28,7 @@ VALUES = (
     ),
     Mutant(
         name="chunk-taken-for-the-whole",
-        at="paxos.proposer:Proposer._cover",
+        at="paxos.preparing:Preparing._cover",
         old="message.last is not None",
         new="False",
         rule="rule 5",
@@ -45,9 +45,9 @@ VALUES = (
     ),
     Mutant(
         name="reported-slots-above-own-ignored",
-        at="paxos.proposer:Proposer._conclude",
-        old="max(highest, self.first)",
-        new="max(core.log.max_slot, self.first)",
+        at="paxos.preparing:Preparing.conclude",
+        old="max(highest, first)",
+        new="max(core.log.max_slot, first)",
         rule="rule 5",
         why="a leader proposes new commands in slots where only others have voted",
         world=SMALL_QUORUMS,
@@ -62,7 +62,7 @@ VALUES = (
     ),
     Mutant(
         name="decided-report-ignored",
-        at="paxos.proposer:Proposer.promised",
+        at="paxos.preparing:Preparing.promised",
         old="self._decisions.learn(slot, entry)",
         new="pass",
         rule="rule 5",
@@ -83,16 +83,19 @@ VALUES = (
     ),
     Mutant(
         name="recovered-entries-survive-the-ballot",
-        at="paxos.proposer:Proposer.give_up",
-        old="self._recovered.clear()",
-        new="pass",
+        at="paxos.leading:Leading.__init__",
+        old="self._recovered = deque(mandate.entries)",
+        new="""
+            self._recovered = core.__dict__.setdefault("_recovered", deque())
+            self._recovered += mandate.entries
+        """,
         world=(("coup", 0.1), ("loss", 0.2)),
         rule="rule 5",
         why="entries that an earlier ballot had to propose stay in the queue, and get wrong slots in the next ballot",
     ),
     Mutant(
         name="retransmitted-accept-differs",
-        at="paxos.proposer:Proposer._send_again",
+        at="paxos.leading:Leading._send_again",
         old="proposal.entry",
         new="Noop()",
         rule="rule 2",
@@ -100,7 +103,7 @@ VALUES = (
     ),
     Mutant(
         name="batch-rebuilt-for-each-member",
-        at="paxos.proposer:Proposer._propose",
+        at="paxos.leading:Leading._propose",
         old="core.out.send_all(core.others, accept)",
         new="""
             for count, node in enumerate(core.others):

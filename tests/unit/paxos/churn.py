@@ -32,7 +32,7 @@ class Churn:
         if not up:
             return
         # A leader that was just elected is still recovering slots. Most errors with changes appear then.
-        busy = [n for n in self._cluster.leaders() if self._cluster.node(n).proposer.in_flight]
+        busy = [n for n in self._cluster.leaders() if self._cluster.node(n).proposer.leading.in_flight]
         number = self._random.choice(busy if busy and self._random.random() < 0.5 else up)
         action: Callable[[int], None] = self._random.choice(
             [

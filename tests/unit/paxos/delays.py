@@ -110,7 +110,7 @@ class DelayedCluster:
         reached = sum(
             {(node.me, n), (n, node.me)}.isdisjoint(self.cut) for n in self.nodes if n not in self.down
         )
-        done = node.decided_through >= node.proposer.recovery_end
+        done = node.decided_through >= node.proposer.leading.recovery_end
         return node.me if done and followers == reached >= self.quorum else 0
 
     def until_led(self, limit: int) -> int:

@@ -153,7 +153,7 @@ class Fuzz:
             if not self._calm and self._chance(world.unruly):
                 self._disturb(number)
             if number <= world.count and (self._calm or self._chance(0.3)):
-                host.node.meet(cluster.configuration)
+                host.node.set_genesis(cluster.configuration)
             if self._chance(world.tick[number % world.count]):
                 cluster.tick(number)
             if host.up:
@@ -314,7 +314,7 @@ class Fuzz:
             if not host.up:
                 cluster.restart(number, meet=False)
             if number <= self.world.count:
-                host.node.meet(cluster.configuration)
+                host.node.set_genesis(cluster.configuration)
             cluster.turn(number)
         for number in cluster.hosts:
             cluster.sync(number)

@@ -141,7 +141,7 @@ class Cluster:
         """Whether a removed server stops once the others do not need it."""
         if met:
             for host in self.hosts.values():
-                host.node.meet(self.configuration)
+                host.node.set_genesis(self.configuration)
 
     def node(self, number: int) -> Node:
         return self.hosts[number].node
@@ -207,7 +207,7 @@ class Cluster:
         host = self.hosts[number]
         host.restart()
         if meet and number in self.configuration.nodes:
-            host.node.meet(self.configuration)
+            host.node.set_genesis(self.configuration)
         self.turn(number)
 
     def add(self, number: int, claims: int = 0) -> Host:
@@ -363,7 +363,7 @@ class Cluster:
         for _ in range(ticks):
             self.run(1)
             leaders = self.leaders()
-            if len(leaders) == 1 and not self.node(leaders[0]).proposer.in_flight:
+            if len(leaders) == 1 and not self.node(leaders[0]).proposer.leading.in_flight:
                 return leaders[0]
         raise AssertionError(f"no single leader after {ticks} ticks: {self.leaders()}")
 
@@ -389,7 +389,7 @@ class Cluster:
         self.stand(number)
         self.settle()
         self.run(2)
-        if self.leaders() != [number] or self.node(number).proposer.in_flight:
+        if self.leaders() != [number] or self.node(number).proposer.leading.in_flight:
             raise AssertionError(f"{number} was not elected: {self.leaders()}")
 
     def propose(self, number: int, *frames: bytes) -> None:

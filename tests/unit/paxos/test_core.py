@@ -52,5 +52,5 @@ def test_the_others_are_the_members_but_this_one():
     core = Core(2, SETTINGS, random.Random(0))
     assert core.others == []
     assert core.configurations.newest is None
-    core.configurations.meet(members(3))
+    core.configurations.set_genesis(members(3))
     assert core.others == [1, 3]

@@ -37,7 +37,7 @@ def test_a_slot_named_twice_in_one_accepted_is_decided_once():
     assert accepted.slots == (2, 2)
     cluster.hand(2, 1, accepted)
     assert cluster.node(1).decided_through == 2
-    assert not cluster.node(1).proposer.in_flight
+    assert not cluster.node(1).proposer.leading.in_flight
 
 
 # ---- the watermark names slots, not values (rule 6) --------------------------------------------------------------

@@ -33,7 +33,7 @@ def test_a_large_entry_is_decided_over_a_slow_link(bytes_per_tick):
     late = []
     for now in range(3_000):
         for leader in cluster.leaders():
-            if not cluster.node(leader).proposer.in_flight:
+            if not cluster.node(leader).proposer.leading.in_flight:
                 cluster.propose(leader, frame)  # the server that received the frame sends it again
         cluster.tick()
         for due, *arrived in [each for each in late if each[0] <= now]:

@@ -82,21 +82,21 @@ def test_a_change_governs_from_the_next_slot_on():
 def test_slot_1_is_governed_by_every_initial_member():
     history = ConfigurationHistory()
     assert history.newest is None
-    history.meet(THREE)
+    history.set_genesis(THREE)
     founders = history.governing(1)
     assert founders.members == THREE.members
     assert founders.quorum == QuorumSizes.unanimous(3)
     assert (history.forming, history.newest) == (THREE, founders)
     history.decided(1, THREE)
     assert history.newest == history.governing(2) == THREE
-    history.meet(replace(THREE, cluster_id=9))
+    history.set_genesis(replace(THREE, cluster_id=9))
     assert history.newest == THREE, "the decided configuration counts, not the initial one"
 
 
 def test_nobody_is_met_anew_once_the_genesis_entry_is_decided():
     cluster = Cluster(3)
     leader = cluster.node(cluster.elect())
-    leader.meet(members(5))
+    leader.set_genesis(members(5))
     assert leader.configuration == THREE
     assert leader.proposer.leading
 

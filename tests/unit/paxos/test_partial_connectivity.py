@@ -115,7 +115,8 @@ def test_a_deposed_end_of_the_chain_does_not_fight_for_its_place():
         cluster = led_by(2, 3, seed)
         cluster.only((1, 3))
         while not cluster.nodes[3].proposer.leading:
-            cluster.nodes[2].proposer.decided_at = cluster.nodes[2].election._linked_at = cluster.now
+            cluster.nodes[2].proposer.leading.restart_time_out()
+            cluster.nodes[2].election.linked()
             cluster.nodes[1].election.start_at = 1 << 40
             cluster.tick()
         assert cluster.nodes[2].proposer.leading

@@ -93,7 +93,9 @@ def leading(**measures):
 
 
 def slots_in_flight(cluster):
-    return [len(list(split_frames(p.entry.data))) for p in cluster.node(1).proposer.in_flight.values()]
+    return [
+        len(list(split_frames(p.entry.data))) for p in cluster.node(1).proposer.leading.in_flight.values()
+    ]
 
 
 def test_a_decision_is_announced_in_the_same_turn_unless_a_proposal_does_so():
@@ -168,7 +170,7 @@ def test_a_slot_reported_as_decided_beyond_a_hole_needs_no_proposal():
     node.step(2, Promise(ballot, 2, None, (), ((3, batch(b"decided")),)))
     assert proposed(node) == {2: Noop()}
     assert node.log.slots[3].entry == batch(b"decided")
-    assert node.proposer.next_slot == 4
+    assert node.proposer.leading.next_slot == 4
 
 
 def test_a_minority_of_promises_does_not_lead():
@@ -193,9 +195,6 @@ def test_check_finds_what_a_proposer_must_not_be():
     node.step(2, Promise(ballot, 2, None, (), ()))
     node.ready()
     node.check()
-    node.proposer.next_slot = 2
+    node.proposer.leading.next_slot = 2
     with pytest.raises(InvariantViolation, match="next slot"):
-        node.check()
-    node.proposer.leading = False
-    with pytest.raises(InvariantViolation, match="without leading"):
         node.check()

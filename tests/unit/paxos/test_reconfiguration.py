@@ -148,7 +148,7 @@ def test_a_new_leader_decides_an_entry_of_its_own_ballot_before_it_changes_anyth
     cluster.settle_but(Accept)
     cluster.change(1, 1, UpdateMember(103, "http://elsewhere:2380"))
     assert cluster.leaders() == [1]
-    assert set(cluster.node(1).proposer.in_flight) == {1}
+    assert set(cluster.node(1).proposer.leading.in_flight) == {1}
     cluster.settle()
     assert cluster.oracle.changes[1][0] == 2
 

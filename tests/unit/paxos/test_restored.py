@@ -93,7 +93,7 @@ def test_a_first_member_that_has_lost_the_restored_state_applies_nothing_before_
 
 def test_whoever_lacks_its_state_asks_nobody_who_has_decided_nothing():
     node = Node(3, SETTINGS, random.Random(0), restored=True, missing=True)
-    node.meet(Cluster(3).configuration)
+    node.set_genesis(Cluster(3).configuration)
     for decided_through, asks in ((0, False), (1, True)):
         node.step(1, Heartbeat(NO_BALLOT, False, False, decided_through, 0, frozenset({1, 2, 3}), NO_BALLOT))
         wanted = None
@@ -106,7 +106,7 @@ def test_whoever_lacks_its_state_asks_nobody_who_has_decided_nothing():
 def test_whoever_lacks_its_state_asks_one_after_the_other():
     """Two servers without their state might ask only each other, and never get an answer."""
     node = Node(3, SETTINGS, random.Random(0), restored=True, missing=True)
-    node.meet(Cluster(3).configuration)
+    node.set_genesis(Cluster(3).configuration)
     asked = set()
     for _ in range(40):
         for sender in (1, 2):

@@ -180,7 +180,7 @@ def test_a_leader_that_cannot_decide_what_another_has_compacted_gives_up_and_tak
     cluster.propose(leader, b"a")
     cluster.wire.clear()
     node = cluster.node(leader)
-    slot = node.proposer.next_slot - 1
+    slot = node.proposer.leading.next_slot - 1
     other = 1 + leader % 3
     patience = SETTINGS.election_ticks
     for _ in range(3 * patience):

@@ -44,7 +44,7 @@ def test_to_nobody_that_could_not_lead():
     cluster.calm(4)
     assert 4 in cluster.node(1).election.links()
     assert cluster.hand_over(1, 4) is None
-    assert not cluster.node(1).proposer.paused
+    assert not cluster.node(1).proposer.leading.is_paused
 
 
 def test_the_word_of_a_leader_that_is_none_any_more_moves_nobody():

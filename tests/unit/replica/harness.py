@@ -109,7 +109,7 @@ class Server:
             ask_turn=lambda: None,
             notices=cast(notices_module.Notices, notices),
         )
-        node.meet(forming)
+        node.set_genesis(forming)
         self.up = True
         self.unsynced: list[Effects] = []
         store = SnapshotStore.open(MemoryFiles(), "/snapshots")

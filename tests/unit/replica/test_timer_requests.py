@@ -210,7 +210,7 @@ def test_a_new_leader_lets_no_timer_run_out_before_it_has_decided_an_entry(serve
     for _ in range(SETTINGS.election_ticks):
         servers.run()
         assert node.proposer.leading
-        assert node.log.max_slot == node.proposer.recovery_end
+        assert node.log.max_slot == node.proposer.leading.recovery_end
     servers.lossy = set()
     servers.run(10)
     assert ended(servers) == [[SHORT]] * 2

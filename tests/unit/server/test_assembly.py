@@ -73,9 +73,9 @@ async def test_who_may_have_held_for_a_leader_follows_nobody_at_first():
         pass
     node = (await made(files)).replica.node
     node.ready(1)
-    assert node.acceptor.holds.bind(7)
+    assert node.acceptor.holds.forbid_promise_to(7)
     node.ready(300_001)
-    assert not node.acceptor.holds.bind(7)
+    assert not node.acceptor.holds.forbid_promise_to(7)
 
 
 async def test_it_starts_from_the_newest_snapshot_that_holds():
