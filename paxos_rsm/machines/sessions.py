@@ -105,7 +105,8 @@ class SessionMachine:
         self._sessions: dict[int, SessionState] = {}
         self._owners: dict[int, str] = {}
         """Users by session, for sessions of clients that were registered while access control was on."""
-        self._applied_slot = 0
+        self.applied_slot = 0
+        """The last applied slot. 0 before the first one. Read-only."""
         self._failure = ""
         self._views: WeakSet[SessionsView] = WeakSet()
         self._views_made = 0
@@ -129,11 +130,6 @@ class SessionMachine:
         self._begin_query: Callable[[bytes], bytes | Iterator[bytes]] = getattr(
             machine, "begin_query", machine.query
         )
-
-    @property
-    def applied_slot(self) -> int:
-        """The last applied slot. 0 before the first one."""
-        return self._applied_slot
 
     @property
     def session_count(self) -> int:
@@ -176,9 +172,9 @@ class SessionMachine:
         failed.
         """
         self.require_sound()
-        if slot != self._applied_slot + 1:
+        if slot != self.applied_slot + 1:
             raise InvariantViolation(
-                f"cannot apply slot {slot} after slot {self._applied_slot}: every slot is applied once, in order. "
+                f"cannot apply slot {slot} after slot {self.applied_slot}: every slot is applied once, in order. "
                 "This is a bug in paxos_rsm; stop this server and keep its data directory"
             )
         # Stays set if an exception leaves half a slot in the state.
@@ -197,7 +193,7 @@ class SessionMachine:
             index += len(frame.commands)
         if not slot % self._digest_slots:
             self._link(slot)
-        self._applied_slot = slot
+        self.applied_slot = slot
         self._failure = ""
         return outcomes
 
@@ -411,7 +407,7 @@ class SessionMachine:
         view = SessionsView(self._views_made, list(self._sessions.items()))
         self._views.add(view)
         known, chain = self._chain is not None, self._chain or CHAIN_START
-        header = stored.HEADER.pack(self._applied_slot, self._results_max, len(view.sessions))
+        header = stored.HEADER.pack(self.applied_slot, self._results_max, len(view.sessions))
         header += stored.RUNNING.pack(known, chain, self._tally, self._sampled())
         header = (
             stored.MAGIC_3 + header + stored.packed_owners(self._owners)
@@ -454,9 +450,9 @@ class SessionMachine:
         if magic != stored.MAGIC_1:
             running = stored.RUNNING.unpack(reader.read(stored.RUNNING.size))
         owners = stored.read_owners(reader) if magic == stored.MAGIC_3 else {}
-        if applied_slot < self._applied_slot:
+        if applied_slot < self.applied_slot:
             raise InvariantViolation(
-                f"a snapshot of slot {applied_slot} cannot replace the later state of slot {self._applied_slot}. "
+                f"a snapshot of slot {applied_slot} cannot replace the later state of slot {self.applied_slot}. "
                 "This is a bug in paxos_rsm"
             )
         if results_max != self._results_max:
@@ -482,7 +478,7 @@ class SessionMachine:
         self._restore_machine(reader)
         self._sessions = sessions
         self._owners = owners
-        self._applied_slot = applied_slot
+        self.applied_slot = applied_slot
         is_known, chain, self._tally, self._checksum = running
         self._chain = chain if is_known else None
         self._sample = []
@@ -509,7 +505,7 @@ class SessionMachine:
         """Returns a hash of the applied slot, the sessions with their results, and the user's state: 16 bytes."""
         self.require_sound()
         digest = blake2b(digest_size=16)
-        digest.update(stored.HEADER.pack(self._applied_slot, self._results_max, len(self._sessions)))
+        digest.update(stored.HEADER.pack(self.applied_slot, self._results_max, len(self._sessions)))
         for number, session in self._sessions.items():
             digest.update(packed(number, session))
             for result in self.encode_results(session.results):

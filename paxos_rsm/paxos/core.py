@@ -49,7 +49,8 @@ class Outbox:
 
     def send_all(self, to: Iterable[NodeId], message: Message) -> None:
         """Sends a message to several nodes. It is encoded only once."""
-        self.ready.messages.extend([Envelope(node, message) for node in to])
+        for node in to:
+            self.ready.messages.append(Envelope(node, message))
 
     def send_after_writes(self, to: NodeId, message: Message) -> None:
         """Sends a message once everything written so far is durable (rule 4)."""
@@ -75,7 +76,7 @@ class Outbox:
                 ready.messages_after_writes.append(Envelope(to, Accepted(ballot, tuple(slots))))
             self._accepted.clear()
         if log.released_through < log.decided_through and not log.waits_for_state:
-            ready.decided.extend(log.release())
+            ready.decided = log.release()
         return ready
 
 

@@ -73,9 +73,9 @@ class Election:
             peer = self.peers[sender] = Peer()
         core = self._core
         if peer.heard_at != core.now:
-            self.has_news |= core.now - peer.alive_at > core.distances.silence_ticks(sender)
+            if core.now - peer.alive_at > core.distances.silence_ticks(sender):
+                self.has_news, self._known_at = True, NEVER
             peer.heard_at = peer.alive_at = core.now
-            self._known_at = NEVER
         return peer
 
     def alive(self, sender: NodeId) -> None:
@@ -93,11 +93,11 @@ class Election:
 
     def heard_leader(self, sender: NodeId, ballot: Ballot) -> None:
         """Records the sender of an Accept or Decide as the leader of ``ballot``, whatever its last heartbeat said."""
-        peer = self.heard(sender)
+        peer = self.peers.get(sender) or self.heard(sender)
         if peer.leads is None or peer.leads < ballot:
             peer.leads, peer.said = ballot, None
             self._known_at = NEVER
-        self.note_round(ballot)
+            self.note_round(ballot)
 
     def heartbeat(self, sender: NodeId, message: Heartbeat) -> None:
         """Records the heartbeat of a member."""
@@ -135,35 +135,35 @@ class Election:
 
     def reach(self) -> frozenset[NodeId]:
         """The nodes that this node hears, itself included."""
-        self._look()
+        if self._known_at != self._core.now or self._known_of is not self._core.configurations.newest:
+            self._find_reach_and_leader()
         return self._reach
 
     def links(self) -> set[NodeId]:
         """The nodes that this node hears and that hear it, itself included."""
         me = self._core.me
-        return {me, *(n for n in self._core.others if self.fresh(n) and me in self.peers[n].reach)}
+        return {node for node in self.reach() if node == me or me in self.peers[node].reach}
 
     def leader(self) -> tuple[NodeId, Ballot] | None:
         """Returns the live leader that this node hears, with its ballot, or None."""
-        self._look()
+        if self._known_at != self._core.now or self._known_of is not self._core.configurations.newest:
+            self._find_reach_and_leader()
         return self._leader
 
-    def _look(self) -> None:
+    def _find_reach_and_leader(self) -> None:
         core = self._core
         configuration = core.configurations.newest
-        if self._known_at != core.now or self._known_of is not configuration:
-            self._known_at, self._known_of = core.now, configuration
-            self._leader = None if configuration is None else self._find_leader(configuration)
-            self._reach = frozenset([core.me, *(n for n in core.others if self.fresh(n))])
+        self._known_at, self._known_of = core.now, configuration
+        heard = list(filter(self.fresh, core.others))
+        self._reach = frozenset([core.me, *heard])
+        self._leader = None if configuration is None else self._find_leader(configuration, heard)
 
-    def _find_leader(self, configuration: Configuration) -> tuple[NodeId, Ballot] | None:
+    def _find_leader(self, configuration: Configuration, heard: list[NodeId]) -> tuple[NodeId, Ballot] | None:
         ballots = [
             peer.leads
-            for node, peer in self.peers.items()
-            if peer.leads is not None
+            for node in heard
+            if (peer := self.peers[node]).leads is not None
             and peer.leads.node == node
-            and node in self._core.others
-            and self.fresh(node)
             and configuration.is_phase2_quorum(peer.reach)
         ]
         best = max(ballots, default=None)
@@ -184,7 +184,7 @@ class Election:
 
     def outranked(self, ballot: Ballot) -> bool:
         """Whether a member that this node hears follows the leader of a ballot above ``ballot``."""
-        return any(self.fresh(n) and self.peers[n].follows > ballot for n in self._core.others)
+        return any(peer.follows > ballot and node in self.reach() for node, peer in self.peers.items())
 
     def quorum_age_ticks(self) -> int | None:  # not simulated: only services use it
         """At a voter: ticks since it last heard a phase-2 quorum, itself included. None if it never did."""

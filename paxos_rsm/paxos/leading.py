@@ -124,8 +124,19 @@ class Leading:
 
     def pump(self) -> None:
         """Proposes queued entries while the window has room. Called once a turn, so that a turn fills one entry."""
-        while self._has_room() and not self._next_is_barred():
-            state = self._core.log.slots.get(self.next_slot)
+        core = self._core
+        # A new configuration is looked at even if nothing is queued, because reads wait for that.
+        while (
+            (
+                self._waiting
+                or self._recovered
+                or self._change
+                or self._governed is not core.configurations.newest
+            )
+            and (not self.in_flight or self._has_room())
+            and not self._next_is_barred()
+        ):
+            state = core.log.slots.get(self.next_slot)
             if state is not None and state.decided:  # not simulated: rare
                 # The slot is beyond a hole, and was learned as decided in phase 1. It needs no proposal.
                 if self._recovered and type(self._recovered.popleft()) is ConfigChange:
@@ -144,14 +155,12 @@ class Leading:
                 return
 
     def _has_room(self) -> bool:
-        """Whether another slot may be opened now.
+        """Whether another slot may be opened beside those in flight.
 
         Every entry costs every server a write. So a short queue waits for the entry in flight, but for at most a tick,
         so that slow links do not keep the window shut.
         """
         settings = self._core.settings
-        if not self.in_flight:
-            return True
         if len(self.in_flight) >= settings.window_slots:
             return False
         if self._recovered or self._waiting_bytes >= settings.pipeline_bytes:

@@ -1,6 +1,6 @@
 """The slots of the log, as one server knows them."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.ground.structs import mutable
@@ -151,11 +151,13 @@ class SlotLog:
             return range(first, self.max_slot + 1)
         return sorted([slot for slot in self.slots if slot >= first])
 
-    def release(self) -> Iterator[tuple[Slot, Entry]]:
-        """Yields the entries that may be applied, in order and each one once (rule 7)."""
+    def release(self) -> list[tuple[Slot, Entry]]:
+        """Returns the entries that may be applied, in order and each one once (rule 7)."""
+        entries = []
         while self.released_through < self.decided_through:
             self.released_through += 1
-            yield self.released_through, self.slots[self.released_through].entry
+            entries.append((self.released_through, self.slots[self.released_through].entry))
+        return entries
 
     def decided_from(self, first: Slot, last: Slot, bytes_max: int) -> tuple[tuple[Slot, Entry], ...]:
         """Returns the decided entries from ``first`` to ``last``, up to a hole or ``bytes_max``. One always fits."""

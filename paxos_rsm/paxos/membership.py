@@ -116,6 +116,8 @@ class ConfigurationHistory:
         self.newest: Configuration | None = None
         """The configuration that governs the slots after the watermark. None before all initial members have
         connected."""
+        self.current: Configuration | None = None
+        """The newest decided configuration. None before the genesis entry."""
         self.forming: Configuration | None = None
         """The content of the genesis entry: the initial members with incarnations, and the quorums from slot 2 on."""
         self._founders: Configuration | None = None
@@ -131,13 +133,13 @@ class ConfigurationHistory:
     def decided(self, slot: int, configuration: Configuration) -> None:
         """Adds the configuration that ``slot`` decided. Must be called in the order of the slots."""
         self._changes.append((slot, configuration))
-        self.newest = configuration
+        self.newest = self.current = configuration
 
     def install(self, base: Base) -> None:
         """Replaces all configurations up to a snapshot's slot with the configuration in the snapshot."""
         later = [(slot, change) for slot, change in self._changes if slot > base.slot]
         self._changes = [(base.changed_in, base.configuration), *later]
-        self.newest = self._changes[-1][1]
+        self.newest = self.current = self._changes[-1][1]
 
     def changed_by(self, slot: int) -> tuple[int, Configuration] | None:
         """Returns the slot and content of the last change up to ``slot``, or None before the genesis entry."""
@@ -154,8 +156,3 @@ class ConfigurationHistory:
     def changed_in(self) -> int:
         """The slot that decided :attr:`current`. 0 before the genesis entry."""
         return self._changes[-1][0] if self._changes else 0
-
-    @property
-    def current(self) -> Configuration | None:
-        """The newest decided configuration. None before the genesis entry."""
-        return self._changes[-1][1] if self._changes else None

@@ -332,9 +332,11 @@ class Node:
         """Ends a turn and returns what the driver must do. The driver reads its clock *after* stepping all inputs."""
         proposer, core = self.proposer, self._core
         self._has_sent_heartbeat = self.election.has_news = False
-        self.acceptor.holds.read_clock(clock_us)
+        if self.acceptor.holds.need_clock:
+            self.acceptor.holds.read_clock(clock_us)
         self.reconfiguration.turn()
-        self.reads.quorum.turn()
+        if core.settings.quorum_reads:
+            self.reads.quorum.turn()
         if proposer.leading:
             self._propose_and_confirm(proposer.leading)
         elif proposer.preparing and proposer.preparing.has_missed_a_change:
@@ -350,11 +352,12 @@ class Node:
             self._start_over()
             if self.proposer.leading is None:
                 return
-        asked = self.reads.begin_poll(leading.may_serve_reads)
-        if asked:
+        reads = self.reads
+        if (reads.arrived or reads.polls) and (asked := reads.begin_poll(leading.may_serve_reads)):
             self._core.out.send_all(asked, self._make_heartbeat())
         leading.announce()
-        self.succession.turn(leading)
+        if leading.is_paused:
+            self.succession.turn(leading)
         if not self.may_lead:
             self.succession.leave(leading)
             self._step_down()
@@ -372,16 +375,16 @@ class Node:
 
         If not, the driver may perform :meth:`answers` at once.
         """
-        core, reads, leading = self._core, self.reads, self.proposer.leading
+        core, reads, holds, leading = self._core, self.reads, self.acceptor.holds, self.proposer.leading
         return (
             core.log.released_through < core.log.decided_through
-            or not core.out.has_only_answers
             or self.election.has_news
-            or reads.has_arrived
+            or bool(reads.arrived)
             or reads.quorum.has_news
-            or self.acceptor.holds.are_new
+            or (holds.need_clock and holds.are_new)
             or self._has_sent_heartbeat
             or (leading is not None and leading.is_paused)
+            or not core.out.has_only_answers
         )
 
     @property
@@ -472,7 +475,7 @@ class Node:
     def idle_ticks(self) -> int:
         """Number of ticks that may pass at once if no message arrives. Nothing is due before the last of them."""
         proposer, leading, election = self.proposer, self.proposer.leading, self.election
-        if leading and (leading.in_flight or leading.is_paused or proposer.is_refused or self.reads.waiting):
+        if leading and (leading.in_flight or leading.is_paused or proposer.is_refused or self.reads.polls):
             return 1
         if proposer.preparing or self._news() != self._sent_news:
             return 1
@@ -620,7 +623,7 @@ class Node:
 
     def _make_heartbeat(self) -> m.Heartbeat:
         leading = self.proposer.leading is not None
-        polls = leading and self.reads.waiting
+        polls = leading and bool(self.reads.polls)
         return m.Heartbeat(
             ballot=self._followed(),
             leading=leading,
@@ -658,7 +661,7 @@ class Node:
     def _accept(self, sender: NodeId, message: m.Accept) -> None:
         if message.ballot.node != sender:  # not simulated: servers are honest
             return
-        if message.slot > 1 and self.configuration is None:
+        if message.slot > 1 and self._core.configurations.current is None:
             # Rule 9: no vote beyond slot 1 before this server knows that the genesis entry is decided. If only a
             # minority knew it and were lost, slot 1 would need every member to be decided again.
             self._follow(sender, message.ballot, message.decided_through)
@@ -697,9 +700,10 @@ class Node:
     def _follow(self, leader: NodeId, ballot: Ballot, decided_through: Slot) -> None:
         """Handles a message of a leader: it is alive, and slots up to its watermark are decided (rule 6)."""
         self.election.heard_leader(leader, ballot)
-        self._overtaken(ballot)
-        if self.proposer.leading:
-            return  # The sender was deposed. This leader decides by its own count only (rule 6).
+        if self.proposer.phase is not Phase.IDLE:
+            self._overtaken(ballot)
+            if self.proposer.leading:
+                return  # The sender was deposed. This leader decides by its own count only (rule 6).
         if self.decisions.watermark(ballot, decided_through):
             self.decisions.ask([(leader, decided_through)])
 

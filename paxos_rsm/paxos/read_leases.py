@@ -82,6 +82,8 @@ class Holds:
         self._core = core
         self._owed_us = owed_us
         """The longest hold that an earlier process of this member may have given."""
+        self.need_clock = bool(owed_us or core.settings.read_lease_us)
+        """Whether there can be holds or leases. If not, :meth:`read_clock` need not be called."""
         self._free_at: int | None = None if owed_us else 0
         """When the holds of an earlier process are over. None until the clock was first read."""
         self._holds: dict[NodeId, tuple[Ballot, int]] = {}
@@ -95,14 +97,10 @@ class Holds:
         return bool(self._new)
 
     def read_clock(self, clock_us: int | None) -> None:
-        """Records a reading of the clock. Raises InvariantViolation if it went back, or is None but needed."""
+        """Records a reading of the clock. Raises InvariantViolation if it went back, or is None."""
         core = self._core
-        if clock_us is None:  # not simulated: wrong use
-            if self._owed_us or core.settings.read_lease_us:
-                raise InvariantViolation(
-                    "leases on reads need a clock, but the driver passed no reading of it"
-                )
-            return
+        if clock_us is None:
+            raise InvariantViolation("leases on reads need a clock, but the driver passed no reading of it")
         if clock_us < core.clock_us:
             raise InvariantViolation(f"the clock went back from {core.clock_us} to {clock_us} microseconds")
         core.clock_us = clock_us

@@ -63,8 +63,10 @@ class Reads:
         """The number of the latest poll. It grows through all ballots of this process."""
         self._begun_at = 0
         """The tick at which the latest poll started."""
-        self._arrived: list[tuple[NodeId, int]] = []
-        self._polls: dict[int, _Poll] = {}
+        self.arrived: list[tuple[NodeId, int]] = []
+        """The reads that wait for the start of a poll: the node that asked, and its number of the read."""
+        self.polls: dict[int, _Poll] = {}
+        """By number: the polls in progress."""
         self._sent_to_all = 0
         """The latest poll that was sent to all members. That confirms earlier ones, too."""
         self._quickest: Sequence[NodeId] = ()
@@ -80,34 +82,24 @@ class Reads:
         self.quorum = QuorumReads(core)
 
     @property
-    def waiting(self) -> bool:
-        """Whether a poll is in progress."""
-        return bool(self._polls)
-
-    @property
     def unconfirmed(self) -> int:
         """The oldest poll in progress that was not sent to all members, or 0. See :meth:`send_to_all`."""
-        for number in self._polls:
+        for number in self.polls:
             if number > self._sent_to_all:
                 return number
         return 0
-
-    @property
-    def has_arrived(self) -> bool:
-        """Whether reads wait for the start of a poll."""
-        return bool(self._arrived)
 
     # ---- at any server ---------------------------------------------------------------------------------------
 
     def arrive(self, asker: NodeId, read_id: int) -> None:
         """Queues a read at this leader, for itself or for another member."""
-        self._arrived.append((asker, read_id))
+        self.arrived.append((asker, read_id))
 
     def confirm(self, told: Callable[[bool], None]) -> None:
         """Checks, as for a read, that this leader's state is up to date. Calls ``told`` once with the result."""
         self._next_id += 1
         self._confirming[self._next_id] = told
-        self._arrived.append((NOBODY, self._next_id))
+        self.arrived.append((NOBODY, self._next_id))
 
     def ask(self, route: NodeId, asker: NodeId, read_id: int, hops: int, promised: Ballot) -> None:
         """Sends a read to the leader, or to a member that reaches it. ``promised`` is this node's promise."""
@@ -167,18 +159,18 @@ class Reads:
 
         ``ready``: this node leads, and has decided what phase 1 obliged it to propose.
         """
-        if self._polls:
+        if self.polls:
             self._renew()
-        if not ready or not self._arrived:
+        if not ready or not self.arrived:
             return ()
         core = self._core
         if self.lease.is_valid_at(core.clock_us):
-            arrived, self._arrived = self._arrived, []
+            arrived, self.arrived = self.arrived, []
             for asker, read_id in arrived:
                 self._grant(asker, read_id, core.log.decided_through)
-            if self._polls or not self.lease.is_old:
+            if self.polls or not self.lease.is_old:
                 return ()
-        elif self._polls and (len(self._polls) >= core.settings.polls_max or core.now <= self._begun_at):
+        elif self.polls and (len(self.polls) >= core.settings.polls_max or core.now <= self._begun_at):
             return ()  # Each poll costs every member that is asked a message and a reply.
         configuration = core.configurations.newest
         is_race = (
@@ -187,19 +179,19 @@ class Reads:
         )
         self.poll += 1
         self._begun_at = core.now
-        self._polls[self.poll] = _Poll(
+        self.polls[self.poll] = _Poll(
             core.log.decided_through,
             configuration,
-            self._arrived,
+            self.arrived,
             core.now,
             core.clock_us,
             {core.me},
             {core.me},
             is_race,
         )
-        self._arrived = []
+        self.arrived = []
         self._conclude()
-        if not self._polls:
+        if not self.polls:
             return ()
         if not is_race:
             return self._quickest
@@ -214,22 +206,22 @@ class Reads:
     def _renew(self) -> None:
         """Restarts polls after a change of the members, which must confirm them with a later index."""
         configuration = self._core.configurations.newest
-        for number in [n for n, r in self._polls.items() if r.configuration is not configuration]:
-            self._arrived += self._polls.pop(number).askers
+        for number in [n for n, r in self.polls.items() if r.configuration is not configuration]:
+            self.arrived += self.polls.pop(number).askers
 
     def repeat(self) -> bool:
         """Whether a poll has waited so long that another heartbeat must be sent for it (on a tick)."""
         core = self._core
-        late = [n for n, r in self._polls.items() if core.now - r.sent_at >= core.distances.retransmit_ticks]
+        late = [n for n, r in self.polls.items() if core.now - r.sent_at >= core.distances.retransmit_ticks]
         for number in late:
-            self._polls[number].sent_at = core.now
+            self.polls[number].sent_at = core.now
         if late:
             self.send_to_all()
         return bool(late)
 
     def confirmed(self, sender: NodeId, message: HeartbeatReply) -> None:
         """Handles a confirmation, which counts for the poll of the reply and all earlier ones."""
-        for number, waiting in self._polls.items():
+        for number, waiting in self.polls.items():
             if number <= message.poll:
                 waiting.acks.add(sender)
                 if message.held:
@@ -237,10 +229,10 @@ class Reads:
         self._conclude()
 
     def _conclude(self) -> None:
-        asked = self._polls.items()
+        asked = self.polls.items()
         done = [n for n, r in asked if r.configuration and r.configuration.is_phase2_quorum(r.acks)]
         for number in done:
-            waiting = self._polls.pop(number)
+            waiting = self.polls.pop(number)
             if waiting.is_race:
                 self._choose(waiting)
             if waiting.configuration and waiting.configuration.is_phase2_quorum(waiting.holders):
@@ -260,8 +252,8 @@ class Reads:
     def step_down(self) -> None:
         """Fails all reads that wait here. They must be asked again."""
         self.lease.step_down()
-        askers = [asker for r in self._polls.values() for asker in r.askers] + self._arrived
-        self._polls = {}
-        self._arrived = []
+        askers = [asker for r in self.polls.values() for asker in r.askers] + self.arrived
+        self.polls = {}
+        self.arrived = []
         for asker, read_id in askers:
             self._grant(asker, read_id, 0)

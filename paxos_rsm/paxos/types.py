@@ -1,6 +1,6 @@
 """Node ids, slots, ballots and entries. Only this module knows the format of a batch of frames."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from struct import Struct, error
 from typing import NamedTuple, TypeAlias
 
@@ -81,9 +81,9 @@ def are_frames(data: bytes) -> bool:
     return at == end
 
 
-def split_frames(data: bytes) -> Iterator[bytes]:
-    """Yields the frames of a batch, in order. Raises ValueError if their lengths do not add up."""
-    at, end = 0, len(data)
+def split_frames(data: bytes) -> list[bytes]:
+    """Returns the frames of a batch, in order. Raises ValueError if their lengths do not add up."""
+    frames, at, end = [], 0, len(data)
     while at < end:
         start = at + 4
         at = start + int.from_bytes(data[at:start], "big")
@@ -91,4 +91,5 @@ def split_frames(data: bytes) -> Iterator[bytes]:
             raise ValueError(
                 f"batch of {end} bytes is cut off inside the frame that starts at byte {start - 4}"
             )
-        yield data[start:at]
+        frames.append(data[start:at])
+    return frames

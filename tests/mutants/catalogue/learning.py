@@ -77,18 +77,18 @@ LEARNING = (
         old="""
             while self.released_through < self.decided_through:
                 self.released_through += 1
-                yield self.released_through, self.slots[self.released_through].entry
+                entries.append((self.released_through, self.slots[self.released_through].entry))
         """,
         new="""
             for slot in range(max(1, self.released_through), self.decided_through + 1):
                 self.released_through = slot
-                yield slot, self.slots[slot].entry
+                entries.append((slot, self.slots[slot].entry))
         """,
         also=(
             Edit(
                 "machines.sessions:SessionMachine.apply_slot",
-                "slot != self._applied_slot + 1",
-                "slot > self._applied_slot + 1",
+                "slot != self.applied_slot + 1",
+                "slot > self.applied_slot + 1",
             ),
         ),
         rule="rule 7",

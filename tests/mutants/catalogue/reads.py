@@ -54,12 +54,12 @@ READS = (
     Mutant(
         name="read-joins-a-round-under-way",
         at="paxos.reads:Reads.arrive",
-        old="self._arrived.append((asker, read_id))",
+        old="self.arrived.append((asker, read_id))",
         new="""
-            if self._polls:
-                self._polls[max(self._polls)].askers.append((asker, read_id))
+            if self.polls:
+                self.polls[max(self.polls)].askers.append((asker, read_id))
             else:
-                self._arrived.append((asker, read_id))
+                self.arrived.append((asker, read_id))
         """,
         rule="rule 8",
         why="a read is given the index of a poll that began before it arrived",

@@ -65,8 +65,8 @@ SNAPSHOTS = (
     Mutant(
         name="restored-state-one-slot-old",
         at="machines.sessions:SessionMachine.restore",
-        old="self._applied_slot = applied_slot",
-        new="self._applied_slot = max(self._applied_slot, applied_slot - 1)",
+        old="self.applied_slot = applied_slot",
+        new="self.applied_slot = max(self.applied_slot, applied_slot - 1)",
         rule="rule 7",
         why="a restored state applies the last slot of the snapshot again",
     ),
