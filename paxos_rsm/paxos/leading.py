@@ -27,8 +27,8 @@ class Proposal:
 
     entry: Entry
     sent_at: int
-    patience: int
-    """Ticks without an answer before it is sent again."""
+    is_repeated: bool = False
+    """Whether it was sent again for lack of an answer."""
     acks: set[NodeId] = field(default_factory=set)
     decided: bool = False
     """Whether it has its votes. It may have to wait for the slots below."""
@@ -175,6 +175,8 @@ class Leading:
         following = self._recovered[0] if self._recovered else self._change
         if self.in_flight and type(following) is ConfigChange:
             return True
+        if self._governed is core.configurations.newest:
+            return False
         configuration = core.configurations.governing(self.next_slot)
         if configuration is not None and configuration is not self._governed:
             if core.me not in configuration.nodes:
@@ -201,8 +203,7 @@ class Leading:
         core = self._core
         slot = self.next_slot
         self.next_slot += 1
-        time = self._ticks_for(entry)
-        self.in_flight[slot] = Proposal(entry, core.now, core.distances.retransmit_ticks + time)
+        self.in_flight[slot] = Proposal(entry, core.now)
         if type(entry) is ConfigChange:
             self._changed_in = slot
         self._proposed_at = core.now
@@ -259,16 +260,19 @@ class Leading:
         """Sends unanswered proposals again. Then waits twice as long, to spare busy disks and links."""
         core = self._core
         for slot, proposal in self.in_flight.items():
-            if core.now - proposal.sent_at >= proposal.patience:
-                proposal.sent_at = core.now
-                time = self._ticks_for(proposal.entry)
-                proposal.patience = 2 * (core.distances.retransmit_ticks + time)
+            if core.now - proposal.sent_at >= self._patience_ticks(proposal):
+                proposal.sent_at, proposal.is_repeated = core.now, True
                 self._send_again(slot, proposal, core.others)
 
-    def _ticks_for(self, entry: Entry) -> int:
-        """Returns the extra ticks that disks and distant links may need for an entry."""
-        size_bytes = entry_bytes(entry)
-        return self._core.ticks_for(size_bytes) + self._core.distances.ticks_for(size_bytes)
+    def _patience_ticks(self, proposal: Proposal) -> int:
+        """Returns how long to wait for an answer. Disks and distant links need extra time for a large entry."""
+        core, size_bytes = self._core, entry_bytes(proposal.entry)
+        ticks = (
+            core.distances.retransmit_ticks
+            + core.ticks_for(size_bytes)
+            + core.distances.ticks_for(size_bytes)
+        )
+        return 2 * ticks if proposal.is_repeated else ticks
 
     def resend_to(self, node: NodeId) -> None:
         """Sends a member that is back every proposal that it has not accepted."""

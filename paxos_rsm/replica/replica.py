@@ -433,7 +433,7 @@ class Replica:
         applied = self.local.applied
         for slot, entry in effects.decided:
             try:
-                frames = list(split_frames(entry.data)) if type(entry) is Batch else ()
+                frames = split_frames(entry.data) if type(entry) is Batch else ()
             except ValueError as error:
                 raise InvariantViolation(
                     f"slot {slot} holds a batch that cannot be split into frames: {error}. This is a bug in paxos_rsm, "

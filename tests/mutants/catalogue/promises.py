@@ -141,9 +141,9 @@ PROMISES = (
         also=(
             Edit(
                 "paxos.leading:Leading._propose",
-                "core.distances.retransmit_ticks + time)",
+                "Proposal(entry, core.now)",
                 """
-            core.distances.retransmit_ticks + time)
+            Proposal(entry, core.now)
             self.in_flight[slot].acks |= core.__dict__.get("_had", {}).get((slot, entry), set())
         """,
             ),
