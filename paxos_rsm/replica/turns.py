@@ -194,10 +194,15 @@ class Turns:
             self.host.apply(effects)
         if effects.decided:
             self.look_at_configuration()
-        if self.passed_ticks:
-            self._tick()  # Nothing was due, so clients and peers came first.
-        if ticks or (self.idle_ticks > 1 and replica.idle_ticks == 1):
+        # Nothing was due in these ticks, so clients and peers came first. So does a vote: its storage thread needs the
+        # interpreter now. The next turn, or the timer, does their work then.
+        if self.passed_ticks and not effects.sync:
+            self._tick()
+        next_tick = self.passed_ticks + 1
+        if ticks and not self.passed_ticks:
             self.idle_ticks = replica.idle_ticks
+        elif self.idle_ticks > next_tick and replica.idle_ticks == 1:
+            self.idle_ticks = next_tick
         if self.polls_all_at == math.inf and reads.unconfirmed:
             self.unconfirmed = reads.unconfirmed
             self.polls_all_at = self.now + self.confirm_delay

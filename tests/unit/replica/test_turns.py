@@ -231,6 +231,23 @@ def test_an_input_between_the_ticks_that_the_timer_waits_for_comes_first():
     assert done == ["it is tick 4", "4 ticks", ["an answer"]]
 
 
+@pytest.mark.parametrize(("is_decided", "later"), [(True, [2]), (False, [3])])
+def test_the_work_of_ticks_does_not_delay_a_vote(is_decided, later):
+    """It follows the turn that applies the entry. Without a decision, the timer fires at the very next tick."""
+    ticks = []
+    stage = Stage(ticks.append, idle_ticks=4)
+    stage.wake(0)
+    ticks.clear()
+    stage.now += 2 * TICK_S
+    stage.effects, stage.turns.replica.idle_ticks = Effects(batch=1, sync=True), 1
+    stage.take()
+    assert not ticks
+    assert stage.due == pytest.approx(stage.now + TICK_S)
+    stage.effects = Effects()
+    stage.take() if is_decided else stage.wake(0)
+    assert ticks == later
+
+
 def test_ticks_that_pass_after_a_pause_miss_nobody():
     """Messages of the pause are still in the sockets. The server reads them only after these ticks."""
     for election_ticks in range(5, 30):
