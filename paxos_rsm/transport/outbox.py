@@ -13,12 +13,23 @@ unbroken run of slots.
 """
 
 from collections import deque
+from dataclasses import field
 
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.transport.options import TransportOptions
-from paxos_rsm.transport.peer_frames import Cutter, Lane, Packed
+from paxos_rsm.transport.peer_frames import Cutter, Packed
 
 OVERHEAD_BYTES = 128
 """Memory that a queued message takes besides its data."""
+
+
+@mutable
+class _LaneQueue:
+    """The messages of one lane."""
+
+    bytes_max: int
+    messages: deque[Packed] = field(default_factory=deque)
+    size_bytes: int = 0
 
 
 class Outbox:
@@ -26,75 +37,71 @@ class Outbox:
 
     def __init__(self, options: TransportOptions) -> None:
         self._part_bytes_max = options.frame_bytes_max
-        self._bytes_max = {
-            Lane.URGENT: options.urgent_bytes_max,
-            Lane.BULK: options.queue_bytes_max,
-            Lane.BACKGROUND: options.background_bytes_max,
-        }
-        self._queues: dict[Lane, deque[Packed]] = {lane: deque() for lane in Lane}
-        self._bytes = dict.fromkeys(Lane, 0)
+        self._urgent = _LaneQueue(options.urgent_bytes_max)
+        self._bulk = _LaneQueue(options.queue_bytes_max)
+        self._background = _LaneQueue(options.background_bytes_max)
+        self._lanes = self._urgent, self._bulk, self._background
+        """In the order of :class:`~paxos_rsm.transport.peer_frames.Lane`."""
         self._cutter: Cutter | None = None
-        """Cuts the first message of the lane ``_cut_lane``."""
-        self._cut_lane = Lane.BULK
+        self._cut_lane: _LaneQueue | None = None
+        """The lane whose first message ``_cutter`` cuts."""
         self._piece_id = 0
         self.waiting_bytes = 0
         """Memory that the queued messages take; 0 only if nothing is queued."""
 
     def put(self, packed: Packed) -> None:
         """Queues a message, or drops one if its lane is full."""
-        lane, size = packed.lane, len(packed.data)
-        if lane is Lane.URGENT and size > self._part_bytes_max:
-            lane = Lane.BULK
-        queue, room = self._queues[lane], self._bytes_max[lane] - size - OVERHEAD_BYTES
-        while queue and self._bytes[lane] > room:
-            if lane is not Lane.URGENT:
+        lane, size = self._lanes[packed.lane], len(packed.data)
+        if size > self._part_bytes_max and lane is self._urgent:
+            lane = self._bulk
+        size += OVERHEAD_BYTES
+        while lane.messages and lane.size_bytes + size > lane.bytes_max:
+            if lane is not self._urgent:
                 return
             self._take(lane)
-        queue.append(packed)
-        self._bytes[lane] += size + OVERHEAD_BYTES
-        self.waiting_bytes += size + OVERHEAD_BYTES
+        lane.messages.append(packed)
+        lane.size_bytes += size
+        self.waiting_bytes += size
 
     def next_frame(self) -> bytes:
         """Returns the next frame. At least one message must be queued."""
         parts: list[bytes] = []
-        self._add_whole(Lane.URGENT, parts)
-        if self._cutter is None or self._cut_lane is not Lane.BULK:
-            self._add_whole(Lane.BULK, parts)
-        if self._cutter is None and self.waiting_bytes:
-            self._cut_next()
-        if self._cutter is not None:
-            parts.append(self._cutter.next_frame())
-            if self._cutter.done:
-                self._cutter = None
-                self._take(self._cut_lane)
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        for lane in (self._urgent, self._bulk):
+            room = self._part_bytes_max
+            while lane.messages and lane is not self._cut_lane and len(lane.messages[0].data) <= room:
+                parts.append(self._take(lane))
+                room -= len(parts[-1])
+        if self.waiting_bytes:
+            parts.append(self._next_piece())
+        return b"".join(parts)
 
     def clear(self) -> None:
         """Deletes all messages, because they were meant for an earlier incarnation of the peer."""
-        for lane, queue in self._queues.items():
-            queue.clear()
-            self._bytes[lane] = 0
+        for lane in self._lanes:
+            lane.messages.clear()
+            lane.size_bytes = 0
         self.waiting_bytes = 0
-        self._cutter = None
+        self._cutter = self._cut_lane = None
 
-    def _take(self, lane: Lane) -> bytes:
-        data = self._queues[lane].popleft().data
+    def _take(self, lane: _LaneQueue) -> bytes:
+        data = lane.messages.popleft().data
         size = len(data) + OVERHEAD_BYTES
-        self._bytes[lane] -= size
+        lane.size_bytes -= size
         self.waiting_bytes -= size
         return data
 
-    def _add_whole(self, lane: Lane, parts: list[bytes]) -> None:
-        queue, room = self._queues[lane], self._part_bytes_max
-        while queue and (size := len(queue[0].data)) <= room:
-            parts.append(self._take(lane))
-            room -= size
-
-    def _cut_next(self) -> None:
-        for lane in (Lane.BULK, Lane.BACKGROUND):
-            queue = self._queues[lane]
-            if queue and (lane is Lane.BACKGROUND or len(queue[0].data) > self._part_bytes_max):
-                self._piece_id += 1
-                self._cutter = Cutter(queue[0], self._piece_id, self._part_bytes_max)
-                self._cut_lane = lane
-                return
+    def _next_piece(self) -> bytes:
+        """Returns the next piece of a message that has to be cut. Empty if there is none."""
+        lane, cutter = self._cut_lane, self._cutter
+        if lane is None or cutter is None:
+            is_large = self._bulk.messages and len(self._bulk.messages[0].data) > self._part_bytes_max
+            lane = self._bulk if is_large else self._background
+            if not lane.messages:
+                return b""
+            self._piece_id += 1
+            cutter = Cutter(lane.messages[0], self._piece_id, self._part_bytes_max)
+        piece = cutter.next_frame()
+        if cutter.done:
+            self._take(lane)
+        self._cut_lane, self._cutter = (None, None) if cutter.done else (lane, cutter)
+        return piece

@@ -7,7 +7,6 @@ frame. :func:`pack` therefore encodes a message once, for any number of peers an
 import struct
 from enum import IntEnum
 from functools import partial
-from typing import NamedTuple
 
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.messages import (
@@ -17,6 +16,7 @@ from paxos_rsm.codec.messages import (
     message_from_pb,
     parse,
 )
+from paxos_rsm.ground.structs import mutable
 from paxos_rsm.ground.varint import length_prefix
 from paxos_rsm.paxos.messages import Accept, CatchUpReply, Forward, Message, SnapshotChunk
 from paxos_rsm.transport.handshake import (
@@ -46,7 +46,8 @@ LANES: dict[type, Lane] = {
 """All others are urgent."""
 
 
-class Packed(NamedTuple):
+@mutable
+class Packed:
     """An encoded message, to be put into any number of frames."""
 
     data: bytes
@@ -137,7 +138,7 @@ def decode_frame(data: bytes, assembler: Assembler) -> tuple[int, list[Message]]
     Raises MalformedMessage, and UnknownEntry.
     """
     frame = parse(pb.PeerFrame, data)
-    messages = [message_from_pb(message) for message in frame.messages]
+    messages = list(map(message_from_pb, frame.messages))
     if frame.HasField("piece"):
         whole = assembler.add(frame.piece)
         if whole is not None:

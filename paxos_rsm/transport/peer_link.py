@@ -23,7 +23,7 @@ from paxos_rsm.transport.handshake import Hello, Reason, Refusal
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.options import TransportOptions, wire_limits
 from paxos_rsm.transport.outbox import Outbox
-from paxos_rsm.transport.peer_frames import Packed, decode_reply, encode_durable_record, encode_hello
+from paxos_rsm.transport.peer_frames import decode_reply, encode_durable_record, encode_hello
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.transport.round_trips import RoundTrips
 from paxos_rsm.wire.channel import Call, Channel
@@ -82,6 +82,7 @@ class PeerLink:
     """Gets an exception raised by a callback, after which the link is dead."""
     log: RepeatLog
     outbox: Outbox = field(init=False)
+    """Takes the messages for the next :meth:`flush`, while ``node`` is set."""
     node: NodeId | None = None
     traffic: PeerTraffic = field(default_factory=PeerTraffic)
     refusal: Refusal | None = None
@@ -102,11 +103,6 @@ class PeerLink:
     def start(self) -> None:
         """Begins to connect. Needs a running event loop."""
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer-link {self.url}")
-
-    def send(self, packed: Packed) -> None:
-        """Queues a message for the next :meth:`flush`. Drops it if there is no stream."""
-        if self.node is not None:
-            self.outbox.put(packed)
 
     def flush(self) -> None:
         """Writes queued messages to the socket until it is full. The rest follows when it has room."""

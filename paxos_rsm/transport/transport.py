@@ -54,7 +54,7 @@ from paxos_rsm.transport.lookout import (
     is_not_reached,
 )
 from paxos_rsm.transport.options import TransportOptions, wire_limits
-from paxos_rsm.transport.peer_frames import Packed, pack
+from paxos_rsm.transport.peer_frames import pack
 from paxos_rsm.transport.peer_link import PeerLink, PeerTraffic
 from paxos_rsm.transport.peer_port import peer_server
 from paxos_rsm.transport.peer_service import SERVICE, PeerService
@@ -210,23 +210,25 @@ class Transport:
 
     def send(self, envelopes: Iterable[Envelope]) -> None:
         """Sends messages to connected peers. Never blocks. Call it once a turn, so that each peer gets one frame."""
-        packed: dict[int, tuple[Message, Packed | None]] = {}
+        message = packed = None
         for envelope in envelopes:
             link = self._by_node.get(envelope.to)
             if link is None:
                 self._count_unsent(envelope.to)
                 continue
-            message = envelope.message
-            if type(message) in LEVEL_OF and self._level_of(envelope.to) < LEVEL_OF[type(message)]:
+            kind = type(envelope.message)
+            if kind in LEVEL_OF and self._level_of(envelope.to) < LEVEL_OF[kind]:
                 continue
-            # Kept with its key: the id of an object that is gone may be another's.
-            known = packed.get(id(message))
-            if known is None:
-                known = packed[id(message)] = message, self._pack(message)
-            if known[1] is not None:
-                link.send(known[1])
+            if packed is None or envelope.message is not message:  # the envelopes of a broadcast are adjacent
+                message = envelope.message
+                packed = pack(message)
+            if len(packed.data) <= self.options.message_bytes_max:
+                link.outbox.put(packed)
+            else:
+                self._say_too_large(kind.__name__, len(packed.data))
         for link in self._by_node.values():
-            link.flush()
+            if link.outbox.waiting_bytes:
+                link.flush()
 
     def _count_unsent(self, node: NodeId) -> None:
         for member in self._members.values():
@@ -518,19 +520,13 @@ class Transport:
     def _describe(self) -> bytes:
         return encode_description(Description(self.hello().cluster_id, self._configuration))
 
-    def _pack(self, message: Message) -> Packed | None:
-        packed = pack(message)
-        bytes_max = self.options.message_bytes_max
-        if len(packed.data) <= bytes_max:
-            return packed
-        kind = type(message).__name__
+    def _say_too_large(self, kind: str, size_bytes: int) -> None:
         self._log.say(
             logging.ERROR,
             f"size of {kind}",
-            f"a message ({kind}) of {len(packed.data)} bytes was not sent: the limit of the peers is "
-            f"{bytes_max}",
+            f"a message ({kind}) of {size_bytes} bytes was not sent: the limit of the peers is "
+            f"{self.options.message_bytes_max}",
         )
-        return None
 
     def _received(self, node: NodeId, durable_record: int, messages: list[Message]) -> None:
         if self._closed:
