@@ -61,7 +61,8 @@ VOTE = 7
 """Index of the follower's vote."""
 
 RARE_TICKS = {"tick-ms": 250, "heartbeat-interval": 250, "election-timeout": 1500}
-OUTSIDE, CORE, OTHERS = "calls of ours", "of paxos, machines", "of others"
+OUTSIDE, CORE, OTHERS = "calls outside the core", "in the core", "in Python's library"
+"""Calls of Python functions. The core is ``paxos`` and ``machines``, without the constructors of their records."""
 BUILT_INS = {"poll": "iterations", "send": "writes", "monotonic": "clock", "clock_gettime": "clock"}
 """The steps that a call of a built-in function stands for."""
 

@@ -4,6 +4,7 @@ from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.errors import ConfigError, UnknownEntry
+from paxos_rsm.ground.varint import length_prefix, varint
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.paxos.types import Ballot, Batch, ConfigChange, Entry, Noop
@@ -16,6 +17,11 @@ CHANGED_CONFIG = int(pb.ENTRY_KIND_CHANGED_CONFIG)
 MEMBERS_MAX = 1_024
 """Maximum number of members in a configuration: more than any cluster has, and few enough for an error message."""
 REASON_CHARS_MAX = 500
+
+_KIND_FIELDS = {
+    int(kind): varint(pb.Entry.KIND_FIELD_NUMBER << 3) + varint(kind) for kind in pb.EntryKind.values()
+}
+"""The encoded field ``Entry.kind`` for each kind."""
 
 
 def ballot_to_pb(ballot: Ballot) -> pb.Ballot:
@@ -96,6 +102,12 @@ def entry_to_kind(entry: Entry) -> tuple[int, bytes]:
         is_changed = learners or configuration.removed or configuration.changes
         return (CHANGED_CONFIG if is_changed else CONFIG), data
     return NOOP, b""
+
+
+def entry_parts(entry: Entry) -> tuple[bytes, bytes]:
+    """Serializes an ``Entry`` without copying its data. Returns what precedes the data, and the data."""
+    kind, data = entry_to_kind(entry)
+    return _KIND_FIELDS[kind] + (length_prefix(pb.Entry.DATA_FIELD_NUMBER, len(data)) if data else b""), data
 
 
 def entry_from_kind(kind: int, data: bytes) -> Entry:

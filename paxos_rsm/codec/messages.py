@@ -18,13 +18,13 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.codec.entries import (
     ballot_to_pb,
     entry_from_pb,
-    entry_to_kind,
+    entry_parts,
     entry_to_pb,
     member_from_pb,
     member_to_pb,
 )
 from paxos_rsm.errors import ConfigError, PaxosRsmError
-from paxos_rsm.ground.varint import length_prefix, varint
+from paxos_rsm.ground.varint import length_prefix
 from paxos_rsm.paxos import configuration_changes as c
 from paxos_rsm.paxos import messages as m
 from paxos_rsm.paxos.membership import Member
@@ -349,27 +349,15 @@ _CONVERTERS = (
 # ---- by hand: these append their data, which saves two copies ---------------------------------------------
 
 
-_ENTRY_HEAD = {
-    int(kind): varint(pb.Entry.KIND_FIELD_NUMBER << 3) + varint(kind)
-    for kind in pb.EntryKind.values()
-    if kind
-}
-
-
-_ACCEPT, _ENTRY, _DATA = (
-    pb.PeerMessage.ACCEPT_FIELD_NUMBER,
-    pb.Accept.ENTRY_FIELD_NUMBER,
-    pb.Entry.DATA_FIELD_NUMBER,
-)
+_ACCEPT, _ENTRY = pb.PeerMessage.ACCEPT_FIELD_NUMBER, pb.Accept.ENTRY_FIELD_NUMBER
 
 
 def _accept(message: m.Accept) -> bytes:
     fixed = pb.Accept(slot=message.slot, decided_through=message.decided_through)
     ballot = fixed.ballot
     ballot.round, ballot.node = message.ballot
-    kind, data = entry_to_kind(message.entry)
+    entry_head, data = entry_parts(message.entry)
     size = len(data)
-    entry_head = _ENTRY_HEAD[kind] + length_prefix(_DATA, size)
     head = fixed.SerializeToString() + length_prefix(_ENTRY, len(entry_head) + size) + entry_head
     return length_prefix(_ACCEPT, len(head) + size) + head + data
 

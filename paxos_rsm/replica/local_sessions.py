@@ -345,7 +345,7 @@ class LocalSessions:
         """Handles the outcome of a frame. Ignores it if the session is not attached here."""
         if type(outcome) is Registered:
             self._registered(outcome)
-        elif isinstance(outcome, Executed | Gap | Overloaded | Expired):
+        elif isinstance(outcome, (Executed, Gap, Overloaded, Expired)):
             session = self._by_number.get(outcome.session)
             if session is None:
                 return

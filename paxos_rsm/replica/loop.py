@@ -210,7 +210,8 @@ class ReplicaLoop:
             self._is_timing_reads = False
             if not self._running:
                 return
-            self._catch_up()
+            if self.turns.catch_up():
+                self._note_tick()
             self.turns.take()
         except Exception as error:
             self.on_failed(error)
@@ -233,9 +234,8 @@ class ReplicaLoop:
 
     # ---- ticks -----------------------------------------------------------------------------------------------
 
-    def _catch_up(self) -> None:
-        if not self._running or not self.turns.catch_up():
-            return
+    def _note_tick(self) -> None:
+        """Records the time of a tick, and a pause before it."""
         now = self.turns.now
         if now - self._last_tick_at >= PAUSE_TICKS_MIN * self._tick_s:
             self._paused_s = self._pause_s(now) + now - self._last_tick_at
@@ -372,7 +372,8 @@ class ReplicaLoop:
         if not self._running:
             return
         try:
-            self._catch_up()
+            if self.turns.catch_up():
+                self._note_tick()
             needs_turn = take(*arguments)
         except Exception as error:
             self.on_failed(error)

@@ -227,7 +227,7 @@ class OwnSessions:
 
     def answered(self, count: int) -> None:
         self.in_flight -= count
-        if not self.in_flight:
+        if self._closed and not self.in_flight:
             self._idle.set()
 
 
@@ -250,17 +250,17 @@ class _OwnSender:
     def send(self, calls: list[Call]) -> None:
         """Sends a frame. If it is refused, its calls fail and nothing was executed."""
         first_seq, count = self._next_seq, len(calls)
-        commands = [command for command, _, _ in calls]
-        frame = commands_frame(self.number, first_seq, self._received_below, commands, calls[0][2])
+        commands, waiters, callers = zip(*calls, strict=True)
+        frame = commands_frame(self.number, first_seq, self._received_below, commands, callers[0])
         try:
             self.handle.submit(frame, first_seq, count)
         except PaxosRsmError as error:  # not simulated: few frames are in flight
             self._owner.answered(count)
-            for _, waiter, _ in calls:
+            for waiter in waiters:
                 fail(waiter, error)
             return
         self._next_seq += count
-        self.waiting.update(enumerate([waiter for _, waiter, _ in calls], first_seq))
+        self.waiting.update(enumerate(waiters, first_seq))
 
     def fail(self, error: PaxosRsmError) -> None:
         """Tells all waiters of sent commands that there is no result."""

@@ -380,7 +380,8 @@ class Replica:
                 self._again = True
         if self.released:
             effects.messages += self.take_released()
-        self._grant(ready.reads)
+        if ready.reads:
+            self._grant(ready.reads)
         return effects
 
     def _send_frames(self) -> None:

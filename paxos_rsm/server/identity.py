@@ -142,7 +142,7 @@ class Identities:
 
     @property
     def is_on(self) -> bool:
-        return self.access.is_enabled
+        return self._machine.access.is_enabled
 
     @property
     def access(self) -> AccessControl:

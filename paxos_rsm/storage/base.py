@@ -6,6 +6,7 @@ change (rule 1). So a log that a bug has written stops the server.
 
 from collections.abc import Callable, Sequence
 from dataclasses import field
+from itertools import chain
 from typing import NamedTuple, Protocol, TypeAlias
 
 from paxos_rsm.errors import InvariantViolation
@@ -33,8 +34,8 @@ WriteBatch: TypeAlias = tuple[int, Sequence[Write], bool]
 
 def as_group(batches: Sequence[WriteBatch]) -> WriteBatch:
     """Joins batches, to be written and synced together. The result has the last number."""
-    writes = [write for _, batch_writes, _ in batches for write in batch_writes]
-    return batches[-1][0], writes, any(must_sync for _, _, must_sync in batches)
+    numbers, writes, syncs = zip(*batches, strict=True)
+    return numbers[-1], list(chain.from_iterable(writes)), any(syncs)
 
 
 class RecoveredSlot(NamedTuple):

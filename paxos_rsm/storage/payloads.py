@@ -9,13 +9,12 @@ A row of an unknown kind stops the server (rule 12), because it may be a vote.
 from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import paxos_pb2, storage_pb2
-from paxos_rsm.codec.entries import ballot_from_pb, entry_from_pb, entry_to_kind
+from paxos_rsm.codec.entries import ballot_from_pb, entry_from_pb, entry_parts
 from paxos_rsm.codec.messages import NUMBER_MAX
 from paxos_rsm.errors import ConfigError, InvariantViolation, UnknownEntry
 from paxos_rsm.paxos.ready import (
     Write,
     WriteAccepted,
-    WriteCompacted,
     WriteDecided,
     WriteDecidedThrough,
     WritePromise,
@@ -31,17 +30,16 @@ Lost = tuple[Slot, Ballot | None]
 
 def encode_write(write: Write) -> Row:
     """Converts a write to a row. Raises InvariantViolation for a WriteCompacted, which is not stored."""
-    match write:
-        case WriteAccepted(slot, ballot, entry):
-            return Row(_ACCEPTED, slot, *ballot, _payload(entry))
-        case WritePromise(ballot):
-            return Row(_PROMISE, 0, *ballot, b"")
-        case WriteDecided(slot, entry):
-            return Row(_DECIDED, slot, *NO_BALLOT, _payload(entry))
-        case WriteDecidedThrough(slot):
-            return Row(_DECIDED_THROUGH, slot, *NO_BALLOT, b"")
-        case WriteCompacted(slot):
-            raise InvariantViolation(f"a record cannot say that slot {slot} is compacted")
+    # Not ``match``, whose class patterns take several times as long.
+    if isinstance(write, WriteAccepted):
+        return Row(_ACCEPTED, write.slot, *write.ballot, b"".join(entry_parts(write.entry)))
+    if isinstance(write, WriteDecidedThrough):
+        return Row(_DECIDED_THROUGH, write.slot, *NO_BALLOT, b"")
+    if isinstance(write, WritePromise):
+        return Row(_PROMISE, 0, *write.ballot, b"")
+    if isinstance(write, WriteDecided):
+        return Row(_DECIDED, write.slot, *NO_BALLOT, b"".join(entry_parts(write.entry)))
+    raise InvariantViolation(f"a record cannot say that slot {write.slot} is compacted")
 
 
 def decode_write(row: Row) -> Write:
@@ -98,14 +96,6 @@ def _decode_version_1(payload: bytes) -> Write:
             return WriteDecidedThrough(_slot(record.decided_through, lowest=0))
         case _:
             raise _unknown()
-
-
-def _payload(entry: Entry) -> bytes:
-    # Filled in place: passing one message to the constructor of another copies the entry twice.
-    message = paxos_pb2.Entry()
-    kind, message.data = entry_to_kind(entry)
-    message.kind = paxos_pb2.EntryKind.ValueType(kind)
-    return message.SerializeToString()
 
 
 def _entry(payload: bytes) -> Entry:

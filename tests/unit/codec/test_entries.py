@@ -10,6 +10,7 @@ from paxos_rsm.codec.entries import (
     configuration_to_pb,
     entry_from_kind,
     entry_from_pb,
+    entry_parts,
     entry_to_kind,
     entry_to_pb,
 )
@@ -35,6 +36,14 @@ def test_round_trip():
         # Servers compare the bytes of entries to check rule 1, so the bytes must not depend on the server.
         assert entry_to_kind(copy) == (kind, data)
     assert entry_from_pb(entry_to_pb(Batch(b""))) != Noop()
+
+
+def test_entries_are_serialized_as_protobuf_does():
+    """Logs contain these bytes."""
+    rng = Random(1)
+    batches = [Batch(b"x" * size) for size in (0, 127, 128, 70_000)]
+    for entry in (Noop(), *batches, *(values.entry(rng) for _ in range(50))):
+        assert b"".join(entry_parts(entry)) == entry_to_pb(entry).SerializeToString()
 
 
 def test_an_unknown_kind_stops_the_server():
