@@ -25,7 +25,7 @@ METHODS = ("apply", "query", "snapshot", "restore", "digest")
 def load_machine(name: str) -> StateMachine:
     """Creates a ``package.module:Class``, also from the working directory. Raises ConfigError."""
     module_name, _, class_name = name.partition(":")
-    module = _import(name, module_name)
+    module = import_named(f"--machine {name}", module_name)
     found = getattr(module, class_name, None)
     if found is None:
         classes = [
@@ -134,7 +134,8 @@ def check_source(classes: Iterable[type], *, is_alone: bool) -> None:
             log.warning("%s. %s", possible, remedy)
 
 
-def _import(name: str, module_name: str) -> Any:
+def import_named(option: str, module_name: str) -> Any:
+    """Imports a module, also from the working directory. Raises ConfigError, which starts with ``option``."""
     if "" not in sys.path:
         sys.path.insert(0, "")  # the working directory
     try:
@@ -142,14 +143,14 @@ def _import(name: str, module_name: str) -> Any:
     except ModuleNotFoundError as error:
         if error.name is not None and (module_name + ".").startswith(error.name + "."):
             raise ConfigError(
-                f"--machine {name}: there is no module {error.name!r} in the working directory or where Python looks "
+                f"{option}: there is no module {error.name!r} in the working directory or where Python looks "
                 "(PYTHONPATH)"
             ) from None
         remedy = ": pip install 'paxos-rsm[objects]'" if error.name == "msgspec" else ""
         raise ConfigError(
-            f"--machine {name}: the module {module_name} needs {error.name!r}, which is not installed{remedy}"
+            f"{option}: the module {module_name} needs {error.name!r}, which is not installed{remedy}"
         ) from error
     except Exception as error:
         raise ConfigError(
-            f"--machine {name}: importing {module_name} raised {type(error).__name__}: {error}"
+            f"{option}: importing {module_name} raised {type(error).__name__}: {error}"
         ) from error

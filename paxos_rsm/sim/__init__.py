@@ -5,7 +5,8 @@ machine. ``run_seed(n)`` simulates one seed, ``paxos-rsm sim`` many.
 """
 
 from paxos_rsm.sim.failure import Broken, SimFailure, SimResult
-from paxos_rsm.sim.scenario import FAULTS, Scenario
+from paxos_rsm.sim.faults import FAULTS
+from paxos_rsm.sim.scenario import Scenario
 from paxos_rsm.sim.simulation import Simulation, run_seed
 from paxos_rsm.sim.workload import KvWorkload, Workload
 

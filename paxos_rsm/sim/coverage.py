@@ -6,7 +6,7 @@ reached, even if all seeds pass.
 
 from collections.abc import Mapping
 
-from paxos_rsm.sim.scenario import FAULTS
+from paxos_rsm.sim.faults import MEMBER_FAULTS
 
 MODULES = (
     "paxos_rsm.paxos.acceptor",
@@ -44,7 +44,7 @@ MODULES = (
 """Modules whose branches must all be reached, unless they are marked (`branches.py`)."""
 
 REQUIRED = (
-    *FAULTS,
+    *MEMBER_FAULTS,
     "a peer asks for a snapshot that is gone",
     "added again",
     "cannot start now",

@@ -1,6 +1,7 @@
-"""The result of a simulation and its failure."""
+"""The result of a run of either kind, and its failure."""
 
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import field
 
 from paxos_rsm.ground.structs import frozen, mutable
@@ -18,24 +19,35 @@ class Broken(Exception):
 @frozen
 class SimFailure:
     rule: str
+    """Identifies the kind of failure: the broken rule, or the exception of a program and its line."""
     message: str
-    event: int
-    """Number of the event after which the failure was detected."""
-    tick: int
+    event: int = 0
+    """Number of the event after which a run of members detected the failure."""
+    tick: int = 0
+
+    @property
+    def headline(self) -> str:
+        return str(self).partition("\n")[0]
 
     def __str__(self) -> str:
-        return f"{self.message} (after event {self.event}, tick {self.tick})"
+        return f"{self.message} (after event {self.event}, tick {self.tick})" if self.event else self.message
 
 
 @mutable
 class SimResult:
     seed: int
-    events: int
-    trace_hash: str
-    """Hash of everything that happened, in order. The same on every machine."""
+    events: int = 0
+    trace_hash: str = ""
+    """Hash of everything that happened in a run of members, in order. The same on every machine."""
     failure: SimFailure | None = None
     fired: Counter[str] = field(default_factory=Counter)
     """Number of occurrences of each fault and each kind of event."""
     healed_in_ticks: int = 0
     """Ticks from the end of the faults until the cluster had recovered. 0 if it did not."""
     trace: list[str] = field(default_factory=list)
+    simulated_s: float = 0.0
+    """Simulated seconds that a program took."""
+    begun_s: Mapping[str, float] = field(default_factory=dict)
+    """Simulated time of the last start of each fault in a program."""
+    branches: Mapping[str, int] = field(default_factory=dict)
+    """Number of times that each branch was reached, if a campaign counts them."""

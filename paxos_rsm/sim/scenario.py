@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
 from itertools import cycle, islice
 from random import Random
-from types import MappingProxyType
 from typing import Annotated, Any, TypeAlias, get_args, get_origin
 
 from paxos_rsm.errors import ConfigError
@@ -17,6 +16,7 @@ from paxos_rsm.machines.sessions import DIGEST_SLOTS
 from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.replica.replica_settings import ReplicaSettings
+from paxos_rsm.sim.faults import MEMBER_FAULTS, name_for_members
 from paxos_rsm.storage.segments import SEGMENT_BYTES_MIN
 
 TICK_UNITS = 1000
@@ -28,50 +28,6 @@ ELECTION_TICKS = 8
 ENTRY_BYTES = Settings().entry_bytes_max
 SMALL_ENTRY_BYTES = 300
 """Larger than any frame of a simulated client, but smaller than the data that may wait at a server after losses."""
-
-FAULTS: Mapping[str, tuple[float, ...]] = MappingProxyType(
-    {
-        # Servers.
-        "crash": (0.0, 0.002, 0.01, 0.03),
-        "kill": (0.0, 0.002, 0.01),
-        "blackout": (0.0, 0.0, 0.002, 0.005),
-        "pause": (0.0, 0.0, 0.005, 0.02),
-        "usurp": (0.0, 0.0, 0.01, 0.05, 0.1),
-        # Disks.
-        "slow-disk": (0.0, 0.005, 0.02),
-        "sync-error": (0.0, 0.0, 0.005),
-        "full-disk": (0.0, 0.0, 0.005),
-        "flip": (0.0, 0.0, 0.05, 0.2),
-        "wipe": (0.0, 0.0, 0.01),
-        "delete": (0.0, 0.0, 0.0, 0.02),
-        # Links.
-        "isolate": (0.0, 0.005, 0.02),
-        "one-way": (0.0, 0.005, 0.02),
-        "partition": (0.0, 0.005, 0.02),
-        "ragged": (0.0, 0.005, 0.01),
-        "quorum-loss": (0.0, 0.0, 0.005),
-        "chain": (0.0, 0.0, 0.005),
-        "constrained": (0.0, 0.0, 0.02),
-        "coup": (0.0, 0.02, 0.05, 0.2),
-        "streams": (0.0, 0.0, 0.01),
-        "reconnect": (0.0, 0.02, 0.05),
-        # Snapshots.
-        "snapshot": (0.0, 0.01, 0.05),
-        "absence": (0.0, 0.01, 0.03),
-        "interrupt": (0.0, 0.02, 0.1),
-        "rot": (0.0, 0.0, 0.05, 0.2),
-        "old-copy": (0.0, 0.0, 0.01, 0.04),
-        "clone": (0.0, 0.0, 0.02),
-        # Operators.
-        "change": (0.0, 0.0, 0.0, 0.04),
-        "hand-over": (0.0, 0.0, 0.02),
-        # Memory.
-        "diverge": (0.0, 0.0, 0.0, 0.01, 0.04),
-        # Sessions.
-        "expire": (0.0, 0.02, 0.1),
-    }
-)
-"""All kinds of random faults, with the rates (per tick of the cluster) from which a world draws."""
 
 _DRAWN_LAST = frozenset({"snapshot", "absence", "interrupt", "rot", "old-copy", "change", "hand-over"})
 
@@ -138,7 +94,7 @@ class Scenario:
     patience_ticks: Annotated[int, 1, 100_000]
     # faults
     rates: Mapping[str, float] = field(default_factory=dict)
-    """Rate of each of ``FAULTS`` per tick."""
+    """Rate of each of ``MEMBER_FAULTS`` per tick."""
     forms_first: bool = False
     """Whether faults of servers, disks and links, and the count of events, start only once the cluster has formed."""
     calm: Share = 0.5
@@ -182,10 +138,12 @@ class Scenario:
         storm = rnd.choice((1, 1, 4, 12)) * (not fair)
 
         def draw_rates(names: Iterable[str]) -> dict[str, float]:
-            return {name: min(0.3, rnd.choice(FAULTS[name]) * storm) for name in names}
+            return {name: min(0.3, rnd.choice(MEMBER_FAULTS[name]) * storm) for name in names}
 
         rates = draw_rates(
-            name for name in FAULTS if name not in _DRAWN_LAST | {"diverge", "expire", "clone", "delete"}
+            name
+            for name in MEMBER_FAULTS
+            if name not in _DRAWN_LAST | {"diverge", "expire", "clone", "delete"}
         )
         phase2 = rnd.choice((0, 0, 0, rnd.randint(1, servers)))
         settings = Settings(
@@ -245,7 +203,7 @@ class Scenario:
             snapshot_part_bytes=part_bytes,
             snapshot_rate_bytes_per_s=parts_per_tick * part_bytes * 1000 // replica.tick_ms,
         )
-        rates |= draw_rates(name for name in FAULTS if name in _DRAWN_LAST)
+        rates |= draw_rates(name for name in MEMBER_FAULTS if name in _DRAWN_LAST)
         drawn["old_server"] = rnd.choice((0, 0, 0, 0, rnd.randint(1, servers))) if rates["change"] else 0
         drawn["restored"] = rnd.random() < (0.4 if rates["change"] else 0.15)
         rates |= draw_rates(["diverge"])
@@ -267,7 +225,7 @@ class Scenario:
         return COMPARED_SLOTS if self.rates.get("diverge") or self.old_server else DIGEST_SLOTS
 
     def with_reads(self, rnd: Random) -> "Scenario":
-        """Returns this world with ways of reading, drawn from ``rnd``. All other parameters stay the same."""
+        """Returns this scenario with ways of reading, drawn from ``rnd``. All other parameters stay the same."""
         hold_ticks = rnd.choice((0, 0, 0, ELECTION_TICKS // 2, ELECTION_TICKS))
         by_quorum = rnd.random() < 0.3
         siege = rnd.choice((0.0, 0.1, 0.3, 0.3))
@@ -281,16 +239,16 @@ class Scenario:
         )
 
     def with_users(self, rnd: Random) -> "Scenario":
-        """Returns this world with or without access control, drawn from ``rnd``. The rest stays the same."""
+        """Returns this scenario with or without access control, drawn from ``rnd``. The rest stays the same."""
         return replace(self, users=rnd.choice((0.0, 0.0, 0.0, 0.0, 0.05, 0.2)))
 
     def with_unary_clients(self, rnd: Random) -> "Scenario":
-        """Returns this world with or without clients that make unary calls, drawn from ``rnd``."""
+        """Returns this scenario with or without clients that make unary calls, drawn from ``rnd``."""
         clients = rnd.choice((0, 0, 0, 1, 2))
         return replace(self, unary_clients=clients, rules=rnd.choice((0.0, 0.0, 0.1)) if clients else 0.0)
 
     def with_distances(self, rnd: Random) -> "Scenario":
-        """Returns this world in one rack, in one region or on several continents, drawn from ``rnd``."""
+        """Returns this scenario in one rack, in one region or on several continents, drawn from ``rnd``."""
         return replace(self, distance_units=rnd.choice((4, 4, 16, 16, 200, 1500)))
 
     def settings_at_start(self, rnd: Random) -> Settings:
@@ -328,9 +286,9 @@ class Scenario:
         return self.servers - max(self.quorum.phase1, self.quorum.phase2)
 
     def but(self, changes: Mapping[str, Any]) -> "Scenario":
-        """Returns this world with other values for fields, or for rates by the name of a fault. Raises ConfigError."""
-        fields = dict(changes)
-        rates = {name: fields.pop(name) for name in changes if name in FAULTS}
+        """Returns this scenario with other values for fields, or for the rates of faults. Raises ConfigError."""
+        fields = {name_for_members(name): value for name, value in changes.items()}
+        rates = {name: fields.pop(name) for name in list(fields) if name in MEMBER_FAULTS}
         for name, value in [*fields.items(), *rates.items()]:
             _check(name, value)
         servers = fields.get("servers", self.servers)
@@ -348,11 +306,11 @@ class Scenario:
 
 def _check(name: str, value: Any) -> None:
     declared = Scenario.__dataclass_fields__
-    if name not in FAULTS and name not in declared:
+    if name not in MEMBER_FAULTS and name not in declared:
         raise ConfigError(
-            f"a simulated world has no parameter {name!r}; it has {', '.join([*declared, *FAULTS])}"
+            f"a simulated world has no parameter {name!r}; it has {', '.join([*declared, *MEMBER_FAULTS])}"
         )
-    hint: Any = Share if name in FAULTS else declared[name].type
+    hint: Any = Share if name in MEMBER_FAULTS else declared[name].type
     kind, *bounds = get_args(hint) if get_origin(hint) is Annotated else (get_origin(hint) or hint,)
     if not _is_a(kind, value):
         raise ConfigError(f"{name} of a simulated world must be of the type {kind.__name__}, not {value!r}")
@@ -360,8 +318,10 @@ def _check(name: str, value: Any) -> None:
         value.validate()
     elif name == "rates":
         for fault, rate in value.items():
-            if fault not in FAULTS:
-                raise ConfigError(f"rates has an unknown fault {fault!r}; choose from {', '.join(FAULTS)}")
+            if fault not in MEMBER_FAULTS:
+                raise ConfigError(
+                    f"rates has an unknown fault {fault!r}; choose from {', '.join(MEMBER_FAULTS)}"
+                )
             _check(fault, rate)
     elif name == "tick_units":
         for units in value:

@@ -12,6 +12,7 @@ from random import Random
 from struct import Struct
 from typing import Any
 
+from paxos_rsm.sim.faults import chance
 from paxos_rsm.sim.scenario import TICK_UNITS
 
 _RECORD = Struct("<qHHqq").pack
@@ -31,7 +32,7 @@ class Stage:
         self._hash = hashlib.blake2b(digest_size=16)
 
     def chance(self, purpose: str) -> Random:
-        return Random(f"{self.seed}/{purpose}")
+        return chance(self.seed, purpose)
 
     def schedule(self, delay: int, action: Callable[..., None], *args: Any) -> None:
         """Schedules ``action`` in ``delay`` units, after all actions that are already scheduled for that time."""

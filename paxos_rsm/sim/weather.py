@@ -1,4 +1,4 @@
-"""Starts and ends the random faults, each of :data:`~paxos_rsm.sim.scenario.FAULTS` at its own rate."""
+"""Starts and ends the random faults of a run of members (faults.py), each at its own rate."""
 
 import errno
 from collections.abc import Callable

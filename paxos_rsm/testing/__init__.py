@@ -17,8 +17,7 @@ if TYPE_CHECKING:
     from paxos_rsm.local.links import CLIENTS, Links
     from paxos_rsm.local.ports import PortHolder, port_is_free
     from paxos_rsm.testing.simulation import CommandWorkload, SimulationFailed, SimulationReport, simulate
-    from paxos_rsm.testing.world.program import World, simulate_program
-    from paxos_rsm.testing.world.seeds import ProgramFailed
+    from paxos_rsm.testing.world.program import ProgramFailed, World, simulate_program
 
 __all__ = [
     "CLIENTS",
@@ -46,8 +45,7 @@ _NAMES = {
     "paxos_rsm.local.links": ("CLIENTS", "Links"),
     "paxos_rsm.local.ports": ("PortHolder", "port_is_free"),
     "paxos_rsm.testing.simulation": ("CommandWorkload", "SimulationFailed", "SimulationReport", "simulate"),
-    "paxos_rsm.testing.world.program": ("World", "simulate_program"),
-    "paxos_rsm.testing.world.seeds": ("ProgramFailed",),
+    "paxos_rsm.testing.world.program": ("ProgramFailed", "World", "simulate_program"),
 }
 
 

@@ -18,6 +18,7 @@ from random import Random
 from typing import NamedTuple, TypeVar
 
 from paxos_rsm.machines.base import BatchStateMachine, Position, StateMachine
+from paxos_rsm.sim.faults import chance
 from paxos_rsm.testing.another_day import another_day
 from paxos_rsm.testing.shared_state import changed_values, shared_values
 
@@ -232,10 +233,10 @@ class Contract:
     def check(self, case: Case, seed: int = 0) -> tuple[list[bytes], list[bytes]]:
         """Checks all clauses. Returns the result of each command and the digest after it. Raises Breach."""
         commands = case.commands
-        rnd = Random(f"{seed}/contract")
+        rnd = chance(seed, "contract")
         everywhere = range(len(commands))
         points = set(everywhere if len(commands) <= POINTS_MAX else rnd.sample(everywhere, POINTS_MAX))
-        run = _Run(self, case, points, rnd)
+        run = _Trial(self, case, points, rnd)
         for during in (run.alone, run.twin, run.restored, run.bad_input):
             try:
                 during()
@@ -294,7 +295,7 @@ def fewest(items: Sequence[T], breaks: Callable[[Sequence[T]], bool], trials: in
     return kept
 
 
-class _Run:
+class _Trial:
     def __init__(self, contract: Contract, case: Case, points: set[int], rnd: Random) -> None:
         self._contract = contract
         self._commands = case.commands

@@ -18,6 +18,7 @@ from paxos_rsm.machines.base import (
 )
 from paxos_rsm.server.machine_loading import is_replicated
 from paxos_rsm.sim.failure import Broken
+from paxos_rsm.sim.faults import chance
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.testing.contract import Breach, Command, Guarded, raised, short
 
@@ -90,7 +91,7 @@ class Subject:
     def draw(self, seed: int) -> None:
         """Has one machine execute more commands than a seed does, without a cluster, until one fails."""
         machine = self.machine()
-        rnd = Random(f"{seed}/drawn")
+        rnd = chance(seed, "drawn")
         made: Counter[int] = Counter()
         slot, index = 1, 0
         for _ in range(DRAWN):

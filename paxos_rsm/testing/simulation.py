@@ -32,7 +32,8 @@ from paxos_rsm.errors import ConfigError, PaxosRsmError
 from paxos_rsm.machines.base import Position, StateMachine
 from paxos_rsm.server.machine_loading import as_machine, check_machine
 from paxos_rsm.sim.failure import SimFailure
-from paxos_rsm.sim.scenario import FAULTS, TICK_UNITS
+from paxos_rsm.sim.faults import MEMBER_FAULTS
+from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.testing.another_day import OFFSET_S
 from paxos_rsm.testing.contract import Breach, Case, Command, Contract, fewest, short
@@ -155,7 +156,7 @@ def simulate(
     methods of a replicated object.
     :param seeds: the seeds to simulate. A number n means 0 to n-1.
     :param events: length of each simulation: messages delivered, disk writes completed, calls of clients.
-    :param changes: values of the world that are not drawn from the seed, as in ``paxos_rsm.sim``: ``{"servers": 5}``.
+    :param changes: values that replace what the seed draws, as in ``paxos-rsm sim --set``: ``{"servers": 5}``.
     :param hash_seeds: values of PYTHONHASHSEED to compare. Machine and workload must then be importable.
     :param trace: file for the complete trace of a failed seed.
     :raises SimulationFailed: if the machine or the workload is wrong.
@@ -163,12 +164,12 @@ def simulate(
     """
     __tracebackhide__ = True  # pytest: show the caller's line, because the error is in the machine
     try:
-        return _Run(machine, workload, seeds, events, changes or {}, hash_seeds, trace).run()
+        return _Examination(machine, workload, seeds, events, changes or {}, hash_seeds, trace).run()
     except SimulationFailed as failed:
         raise failed.with_traceback(None) from failed.__cause__
 
 
-class _Run:
+class _Examination:
     def __init__(
         self,
         machine: "Callable[[], StateMachine | Replicated]",
@@ -246,7 +247,7 @@ class _Run:
         if not traced:
             self.report.seeds += 1
             self.report.events += result.events
-            self.report.faults.update({name: n for name, n in result.fired.items() if name in FAULTS})
+            self.report.faults.update({name: n for name, n in result.fired.items() if name in MEMBER_FAULTS})
         return subject, simulation, result.failure, result.trace_hash
 
     def _play(self, seed: int) -> Played:

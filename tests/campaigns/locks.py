@@ -210,6 +210,11 @@ async def observe(cluster, number, office):
             seen.append((leader.fencing_token, leader.value.decode()))  # noqa: PERF401
 
 
+def are_in_order(leaders):
+    """A candidate that repeats its call writes its key again, so observers are told of it again."""
+    return leaders == sorted(leaders)
+
+
 async def elections(world, work_s):
     """Each candidate and observer of the election is a separate process."""
     cluster = await world.cluster(3, tuning=draw_tuning(world))
@@ -222,9 +227,7 @@ async def elections(world, work_s):
             world.process(observe, cluster, number, office)
         await world.sleep(work_s)
         await office.finish(world, kv, candidates, first_revision, 2 * CONTENDERS)
-    for told in office.seen:
-        # A candidate that repeats its call writes its key again, so observers are told of it again.
-        seen = [leader for leader, _ in itertools.groupby(told)]
-        assert seen == sorted(set(seen)), f"observed leaders are out of order: {told}"
+    for seen in office.seen:
+        assert are_in_order(seen), f"observed leaders are out of order: {seen}"
         assert all(office.holds[token].owner == owner for token, owner in seen if token in office.holds)
     assert any(office.seen)

@@ -29,7 +29,7 @@ async def seats(world, work_s):
 
     async def work(endpoint):
         async with AsyncClient(endpoint, timeout_s=CLIENT_TIMEOUT_S) as client:
-            while world.now < work_s:
+            while world.now < work_s or not guests:
                 wish = next(wishes)
                 seat, guest = wish // 2, f"guest {wish}"
                 try:

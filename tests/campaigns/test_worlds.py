@@ -2,16 +2,17 @@
 
 import pytest
 
-from tests.campaigns.worlds import PROGRAMS, play
-from tests.forms import long_only, of_form
+from tests.campaigns.locks import are_in_order
+from tests.campaigns.worlds import PROGRAMS, play, told
+from tests.forms import of_form
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_what_clients_see_under_faults_is_right(name):
-    play(name, [0], work_s=of_form(1.0, 3.0))
+    failures = play([name], [0], work_s=of_form(1.0, 3.0)).failures
+    assert not failures, told(failures)
 
 
-@long_only
-@pytest.mark.parametrize(("name", "seed"), [("elections", 500_031)])
-def test_seeds_that_once_failed_pass(name, seed):
-    play(name, [seed])
+def test_an_observer_may_be_told_of_the_same_leader_twice_but_not_of_a_former_one():
+    assert are_in_order([(3, "a"), (3, "a"), (5, "b")])
+    assert not are_in_order([(3, "a"), (5, "b"), (3, "a")])

@@ -5,21 +5,23 @@
     python -m tests.campaigns.worlds 100-200 watches locks  # of these programs
     WORLD_SECONDS=6 python -m tests.campaigns.worlds 1-1000 jobs  # shorter ones
 
-It prints the seeds that fail, and ends with 1 if there are any. The last line has the number of seeds that passed,
-their simulated time, and how much of it was played in a second of processor time.
+It prints the seeds that fail, each with the options of ``paxos-rsm sim`` that examine it, and then ends with 1.
 """
 
 import io
 import os
-import resource
 import sys
-import tempfile
 import time
 from contextlib import redirect_stdout
 from functools import partial
+from math import inf
+from types import SimpleNamespace
 
-from paxos_rsm.testing import ProgramFailed, simulate_program
-from paxos_rsm.testing.world.random_faults import FAULTS
+import paxos_rsm.server.etcd.gateway_http  # noqa: F401  servers import it late, which would take 0.3 s in every seed
+from paxos_rsm.sim.campaign import play_campaign
+from paxos_rsm.sim.runner import cores
+from paxos_rsm.testing.world.program import player
+from paxos_rsm.testing.world.program_run import ProgramRun
 from tests.campaigns import examples
 from tests.campaigns.cancellations import cancellations
 from tests.campaigns.gateway import gateway
@@ -36,6 +38,7 @@ from tests.campaigns.watches import watches
 
 WORK_S = float(os.environ.get("WORLD_SECONDS", "30"))
 """Simulated seconds with faults."""
+PROGRESS_RUNS = 100
 
 PROGRAMS = {
     program.__name__: program
@@ -57,67 +60,48 @@ PROGRAMS = {
     )
 }
 
-WITHOUT_FAULTS = {"locks": {"drift"}, "object_leases": {"drift"}}
+CHANGES = {"locks": {"drift": 0}, "object_leases": {"drift": 0}}
 """If clocks run at different speeds, two processes may both believe for a moment that they hold a lock."""
 
 
-async def run(world, name, work_s, passed):
-    """Runs a program, and appends its simulated seconds to the file ``passed``."""
+async def quietly(program, world, work_s=WORK_S):
     with redirect_stdout(io.StringIO()):
-        await PROGRAMS[name](world, work_s)
-    _add_line(passed, f"{world.now}\n")
+        await program(world, work_s)
 
 
-def _add_line(path, line):
-    with open(path, "a", encoding="ascii") as file:
-        file.write(line)
+programs = SimpleNamespace(**{name: partial(quietly, program) for name, program in PROGRAMS.items()})
+"""For the command line: ``paxos-rsm sim --program tests.campaigns.worlds:programs.store``."""
 
 
-def play(name, seeds, work_s=WORK_S, passed=os.devnull):
-    """Plays a program. Raises ProgramFailed."""
-    import paxos_rsm.server.etcd.gateway_http  # noqa: F401  servers import it late, which would take 0.3 s in every seed
+def play(names, seeds, work_s=WORK_S, progress=lambda campaign: None):
+    """Plays each seed of each of these programs. Returns the campaign."""
+    paths = {name: f"tests.campaigns.worlds:programs.{name}" for name in names}
+    runs = (
+        ProgramRun(seed, program=paths[name]).but(CHANGES.get(name, {})) for seed in seeds for name in names
+    )
+    plays = player({paths[name]: partial(quietly, PROGRAMS[name], work_s=work_s) for name in names})
+    return play_campaign(plays, runs, jobs=cores(), failures_max=inf, progress=progress)
 
-    faults = [fault for fault in FAULTS if fault not in WITHOUT_FAULTS.get(name, ())]
-    program = partial(run, name=name, work_s=work_s, passed=passed)
-    # No minimizing: it plays the seed with fewer faults, and a run that passes would be counted as passed.
-    simulate_program(program, seeds=seeds, faults=faults, minimize_s=0)
 
-
-def failures(name, seeds, passed):
-    failed = []
-    while seeds:
-        try:
-            play(name, seeds, passed=passed)
-            break
-        except ProgramFailed as error:
-            sys.stdout.write(f"{name}: {error}\n\n")
-            seed = int(str(error).split()[1].rstrip(":"))
-            failed.append(f"{name} {seed}")
-            seeds = seeds[seeds.index(seed) + 1 :]
-    return failed
+def told(failures):
+    return "".join(f"paxos-rsm sim {run.options}\n{failure}\n\n" for run, failure in failures)
 
 
 def main(asked, *names):
-    """Plays seeds, and prints which fail."""
+    """Plays seeds, and prints each failure as soon as it is known."""
     first, _, last = asked.partition("-")
-    seeds = range(int(first), int(last or first) + 1)
-    began, failed = time.monotonic(), []
-    at_once = 4 * (os.cpu_count() or 1)
-    with tempfile.NamedTemporaryFile("r", encoding="ascii") as passed:
-        for start in range(0, len(seeds), at_once):
-            some = seeds[start : start + at_once]
-            for name in names or PROGRAMS:
-                failed += failures(name, some, passed.name)
-            sys.stdout.write(f"up to seed {some[-1]}: {time.monotonic() - began:.0f} s\n")
-            sys.stdout.flush()
-        # After a failure a seed may be played again. Both runs take exactly the same simulated time.
-        simulated_s = {float(line) for line in passed}
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    sys.stdout.write(
-        f"{len(simulated_s)} seeds passed, with {sum(simulated_s):,.0f} simulated seconds, "
-        f"{sum(simulated_s) / (usage.ru_utime + usage.ru_stime):.1f} in a second of processor time; "
-        f"failed: {', '.join(failed) or 'none'}\n"
-    )
+    began, shown = time.monotonic(), 0
+
+    def show(campaign):
+        nonlocal shown
+        sys.stdout.write(told(campaign.failures[shown:]))
+        shown = len(campaign.failures)
+        if campaign.seeds % PROGRESS_RUNS == 0:
+            sys.stdout.write(f"{campaign.seeds} seeds in {time.monotonic() - began:.0f} s\n")
+
+    campaign = play(names or PROGRAMS, range(int(first), int(last or first) + 1), progress=show)
+    failed = [f"{run.program.rpartition('.')[2]} {run.seed}" for run, _ in campaign.failures]
+    sys.stdout.write(f"{campaign.summary(time.monotonic() - began)}; failed: {', '.join(failed) or 'none'}\n")
     return int(bool(failed))
 
 

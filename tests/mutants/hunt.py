@@ -104,14 +104,10 @@ def play(seed, events, world=MappingProxyType({})):
 
 def play_program(name, seed):
     """Plays one seed of a whole program. Returns the failure, or an empty string."""
-    from paxos_rsm.testing import ProgramFailed
     from tests.campaigns import worlds
 
-    try:
-        worlds.play(name, [seed])
-    except ProgramFailed as error:
-        return str(error).partition("\nrepeat it")[0]
-    return ""
+    failures = worlds.play([name], [seed]).failures
+    return failures[0][1].headline if failures else ""
 
 
 class _Failures:

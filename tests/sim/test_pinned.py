@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.minimize import Pinned, pin, read_pin
+from paxos_rsm.sim.member_run import MemberRun, pin, read_pin
 from paxos_rsm.sim.workload import KvWorkload
 
 PINNED = Path(__file__).parent / "pinned"
@@ -14,11 +14,9 @@ def failures(directory):
     told = []
     for path in sorted(directory.glob("*.json")):
         pinned = read_pin(path)
-        failure = pinned.run().failure
+        failure = pinned.play().failure
         if failure is not None:
-            changed = "".join(f" --set {name}={value}" for name, value in pinned.changes.items()).lower()
-            again = f"paxos-rsm sim --seed {pinned.seed} --events {pinned.events}{changed} --trace"
-            told.append(f"{path.name}: {failure}\n  repeat it with: {again}")
+            told.append(f"{path.name}: {failure}\n  repeat it with: paxos-rsm sim {pinned.options} --trace")
     return told
 
 
@@ -31,10 +29,10 @@ def test_what_fails_is_told_with_the_command_that_repeats_it(tmp_path, monkeypat
     def executed(workload, command, result):
         raise Broken("11", "a planted bug")
 
-    pinned = Pinned(3, 200, {"loss": 0.0, "fifo": True})
+    pinned = MemberRun(3, 200, {"loss": 0.0, "fifo": True})
     with monkeypatch.context() as planted:
         planted.setattr(KvWorkload, "executed", executed)
-        failure = pinned.run().failure
+        failure = pinned.play().failure
         assert failure is not None
         pin(tmp_path, pinned, failure)
         (told,) = failures(tmp_path)

@@ -3,6 +3,7 @@
 It runs on ``sim/engine``, which has the event loop, processes, machines and disks. In reading order::
 
     program        simulate_program, and the world that it passes to a program
+    program_run    the parameters of a run
     scene          what all parts of a world use
     network        connections between machines, and their faults
     sockets        sockets that programs pass to the event loop
@@ -11,10 +12,10 @@ It runs on ``sim/engine``, which has the event loop, processes, machines and dis
     not_played     the error for what is refused
     servers        a cluster of real servers
     rules          checks the rules of the protocol on them
-    random_faults  the faults, drawn from the seed
+    random_faults  injects the faults
     rot            flipped bits on the disks of servers
-    seeds          runs each seed in a separate process
     event_log      the events before a failure
     explain        the message of a failure
-    minimize       reduces a failing run
+
+The table of faults, the runner of many seeds and the reduction of a failing one are in ``paxos_rsm.sim``.
 """

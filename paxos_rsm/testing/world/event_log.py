@@ -2,7 +2,6 @@
 
 import logging
 import re
-from collections import deque
 from collections.abc import Sequence
 
 from paxos_rsm.ground.structs import frozen
@@ -29,7 +28,7 @@ class _Event:
 
 
 class Timeline(logging.Handler):
-    """The last events of a world: faults, and log messages of processes in quotation marks."""
+    """The events of a world: faults, and log messages of processes in quotation marks."""
 
     def __init__(self, network: Network) -> None:
         super().__init__(logging.INFO)
@@ -37,8 +36,7 @@ class Timeline(logging.Handler):
         """Names of servers by incarnation, which is in their messages."""
         self._network = network
         self._began = network.loop.now
-        self._events: deque[_Event] = deque(maxlen=EVENTS_MAX)
-        self._left_out = 0
+        self._events: list[_Event] = []
         self._timeouts: set[Timeout] = set()
 
     @property
@@ -52,7 +50,6 @@ class Timeline(logging.Handler):
             if event.what == what:
                 event.who.extend({who}.difference(event.who))
                 return
-        self._left_out += len(self._events) == EVENTS_MAX
         self._events.append(_Event(self.now, [who], what))
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -77,11 +74,17 @@ class Timeline(logging.Handler):
 
     @property
     def lines(self) -> list[str]:
-        left_out = [f"({self._left_out} earlier events are not shown)"] if self._left_out else []
-        return left_out + [
-            f"{event.at_s:9.3f} s  {', '.join(sorted(event.who)):<12} {self.readable(event.what)}"
-            for event in self._events
-        ]
+        """The last events."""
+        count = len(self._events) - EVENTS_MAX
+        left_out = [f"({count} earlier events are not shown)"] if count > 0 else []
+        return left_out + [self._line(event) for event in self._events[-EVENTS_MAX:]]
+
+    @property
+    def all_lines(self) -> list[str]:
+        return [self._line(event) for event in self._events]
+
+    def _line(self, event: _Event) -> str:
+        return f"{event.at_s:9.3f} s  {', '.join(sorted(event.who)):<12} {self.readable(event.what)}"
 
     @property
     def wrong_clocks(self) -> list[str]:

@@ -7,22 +7,27 @@ simulated, and all random choices are drawn from the seed. So the same seed give
 import asyncio
 import gc
 import logging
-import random
+import os
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
-from functools import partial
+from contextlib import closing
+from dataclasses import replace
 from math import inf
 from typing import Any
 
 from paxos_rsm.config import Tuning
+from paxos_rsm.errors import ConfigError, PaxosRsmError
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.local.in_process import Maker, maker
 from paxos_rsm.sim.engine.loop import Process
 from paxos_rsm.sim.engine.machine import Machine
-from paxos_rsm.testing.world.explain import call_of, explain
-from paxos_rsm.testing.world.minimize import minimize
-from paxos_rsm.testing.world.random_faults import FAULTS, Faults, check_faults
+from paxos_rsm.sim.failure import SimResult
+from paxos_rsm.sim.faults import PROGRAM_FAULTS, chance
+from paxos_rsm.sim.minimize import minimize
+from paxos_rsm.sim.runner import Play, cores, results
+from paxos_rsm.testing.world.explain import explain
+from paxos_rsm.testing.world.program_run import TIMEOUT_S, ProgramRun, program_faults
+from paxos_rsm.testing.world.random_faults import Faults
 from paxos_rsm.testing.world.scene import Scene
-from paxos_rsm.testing.world.seeds import TIMEOUT_S, Failure, ProgramFailed, Run, first_failure
 from paxos_rsm.testing.world.servers import PlayedCluster
 from paxos_rsm.testing.world.sockets import WorldLoop
 from paxos_rsm.testing.world.supervised import Main, Supervised
@@ -43,11 +48,15 @@ CHATTER = (
 Program = Callable[["World"], Coroutine[Any, Any, Any]]
 
 
+class ProgramFailed(PaxosRsmError, AssertionError):
+    """A simulated program has failed. The message has the seed, the reason, and the events before the failure."""
+
+
 class World(Scene):
     """The simulated world, which is passed to the program."""
 
-    def __init__(self, loop: WorldLoop, drawn: random.Random, run: Run) -> None:
-        super().__init__(loop, drawn)
+    def __init__(self, loop: WorldLoop, run: ProgramRun) -> None:
+        super().__init__(loop, run.seed)
         self.processes: list[Supervised] = []
         self._faults = Faults(self, self.processes, run.faults, run.faults_end_s)
         self._faults.start()
@@ -109,7 +118,7 @@ def simulate_program(
     program: Program,
     *,
     seeds: int | Iterable[int] = 20,
-    faults: Collection[str] = tuple(FAULTS),
+    faults: Collection[str] = PROGRAM_FAULTS,
     faults_end_s: float = inf,
     timeout_s: float = TIMEOUT_S,
     minimize_s: float = MINIMIZE_S,
@@ -117,38 +126,46 @@ def simulate_program(
     """Runs ``program(world)`` once for each seed, in a separate operating-system process.
 
     ``seeds`` is their number, or a list of them. ``faults`` has the names of the faults that may happen, by default all
-    (random_faults.py). ``()`` means none. No fault starts after ``faults_end_s`` of simulated time. A program fails if
-    it takes longer than ``timeout_s`` of simulated time.
+    (``paxos-rsm sim --faults``). ``()`` means none. No fault starts after ``faults_end_s`` of simulated time. A program
+    fails if it takes longer than ``timeout_s`` of simulated time.
 
     Raises ProgramFailed for the first seed that fails. Before that, it looks for fewer faults that cause the same
     failure, for up to ``minimize_s`` of real time. Raises ConfigError for an unknown fault.
     """
-
-    check_faults(faults)
-    play = partial(_play, program, find_places())
-    chosen = range(seeds) if isinstance(seeds, int) else seeds
     name = getattr(program, "__name__", "program")
-    runs = [Run(seed, tuple(faults), faults_end_s, timeout_s, name) for seed in chosen]
-    found = first_failure(play, runs)
-    if found is None:
+    first = ProgramRun(0, program_faults(faults), faults_end_s, timeout_s, name)
+    runs = (replace(first, seed=seed) for seed in (range(seeds) if isinstance(seeds, int) else seeds))
+    play = player({name: program})
+    with closing(results(play, runs, jobs=cores())) as played:
+        failed = next(((run, result) for run, result in played if result.failure is not None), None)
+    if failed is None:
         return
-    whole, failure = found
-    message = minimize(play, whole, failure, minimize_s).message
-    if (call := call_of(whole)) not in message:
-        message += f"\nafter a fix, also run the seed with all its faults: {call}"
+    whole, result = failed
+    _, smallest = minimize(play, whole, result, jobs=cores(), seconds=minimize_s)
+    message = f"seed {whole.seed} {smallest.failure}"
+    if whole.call not in message:
+        message += f"\nafter a fix, also run the seed with all its faults: {whole.call}"
     raise ProgramFailed(message)
 
 
-def _play(program: Program, places: Places, run: Run) -> Failure | None:
+def player(programs: Mapping[str, Program], *, traced: bool = False) -> Play[ProgramRun]:
+    """Returns the function with which ``sim/runner.py`` plays runs of these programs. Raises ConfigError."""
+    if not hasattr(os, "fork"):
+        raise ConfigError("programs can only be simulated on Linux and macOS: this system has no fork")
+    places = find_places()
+    return lambda run: _play(programs[run.program], places, run, traced)
+
+
+def _play(program: Program, places: Places, run: ProgramRun, traced: bool) -> SimResult:
     """Runs one seed. Must be called in a process that ends afterwards."""
     # The loop collects at fixed times, because finalizers may have effects. Garbage from before the fork is never
     # collected: that of grpcio would wait for a thread that is not here. So the collector was off at the fork.
-    loop = WorldLoop(random.Random(run.seed))
+    loop = WorldLoop(chance(run.seed, "loop"))
     asyncio.events._set_running_loop(None)
     asyncio.set_event_loop(loop)
     machine = loop.network.add_machine("program")
-    world = World(loop, random.Random(run.seed + 1), run)
-    play_surroundings(loop, random.Random(run.seed + 2), places)
+    world = World(loop, run)
+    play_surroundings(loop, chance(run.seed, "surroundings"), places)
     gc.freeze()
     logging.getLogger().addHandler(world.events)
     logging.getLogger().setLevel(logging.INFO)
@@ -166,8 +183,11 @@ def _play(program: Program, places: Places, run: Run) -> Failure | None:
             world.failed.result()
         running.result()
 
+    result = SimResult(run.seed, fired=world._faults.fired, begun_s=world.faults_begun)
     try:
         loop.run_until_complete(Process(loop, "program", machine).run(main()))
     except Exception as error:
-        return explain(run, error, world.events, world.faults_begun)
-    return None
+        result.failure = explain(run.before(result.begun_s), error, world.events)
+    result.simulated_s = world.now
+    result.trace = world.events.all_lines if traced else []
+    return result

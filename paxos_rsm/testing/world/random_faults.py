@@ -1,14 +1,14 @@
-"""Injects random faults into a simulated world until it is healed."""
+"""Injects the faults of a run of a program (``sim/faults.py``) until the world is healed."""
 
+from collections import Counter
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from random import Random
 
-from paxos_rsm.errors import ConfigError
 from paxos_rsm.ground.kept_alive import KeptAlive
 from paxos_rsm.sim.engine.disk import SYNC_S
 from paxos_rsm.sim.engine.loop import CURRENT, Process
 from paxos_rsm.sim.engine.machine import Machine
+from paxos_rsm.sim.faults import PROGRAM_FAULTS, chance
 from paxos_rsm.testing.world.network import DELAY_S, End
 from paxos_rsm.testing.world.rot import rot
 from paxos_rsm.testing.world.scene import Scene
@@ -36,26 +36,30 @@ class Faults:
     ) -> None:
         self._scene = scene
         self._processes = processes
-        self._names = [name for name in FAULTS if name in names]
+        self._names = names
         self._end_s = end_s
         self._is_over = not self._names
-        self._pauses = Random(scene.random.random())
+        self._schedule = chance(scene.seed, "schedule of faults")
+        self._random = chance(scene.seed, "faults")
+        self._clocks = chance(scene.seed, "clocks")
+        self._pauses = chance(scene.seed, "long pauses")
         """Random numbers for pauses that outlive leases. Without these pauses, the other faults are the same."""
         self.begun: dict[str, float] = {}
         """Time of the last start of each kind of fault."""
+        self.fired: Counter[str] = Counter()
 
     def start(self) -> None:
-        self._later(PAUSE_S, self._next)
+        self._plan_next()
         self._outlive_lease()
 
     def prepare(self, machine: Machine) -> None:
-        random = self._scene.random
+        drift, offset_s = (self._clocks.uniform(-most, most) for most in (DRIFT, WALL_OFFSET_S))
         if "drift" in self._names:
             self.begun.setdefault("drift", 0.0)
-            machine.set_clock_rate(1 + random.uniform(-DRIFT, DRIFT), now=0.0)
+            machine.set_clock_rate(1 + drift, now=0.0)
         if "clocks" in self._names:
             self.begun.setdefault("clocks", 0.0)
-            machine.wall_offset_s = random.uniform(-WALL_OFFSET_S, WALL_OFFSET_S)
+            machine.wall_offset_s = offset_s
 
     def heal(self) -> None:
         """Ends all faults permanently. Clocks keep their speed and offset."""
@@ -70,12 +74,12 @@ class Faults:
             supervised.thaw()
             supervised.start()
 
-    def _later(self, average_s: float, callback: Callable[[], None]) -> None:
+    def _at_the_end(self, callback: Callable[[], None]) -> None:
         def unless_over() -> None:
             if not self._is_over:
                 callback()
 
-        self._scene.loop.after(self._scene.random.expovariate(1 / average_s), unless_over)
+        self._scene.loop.after(self._random.expovariate(1 / LASTS_S), unless_over)
 
     def _recover(self, who: str, what: str, undo: Callable[[], object]) -> None:
 
@@ -83,14 +87,17 @@ class Faults:
             self._scene.note(who, what)
             undo()
 
-        self._later(LASTS_S, recover)
+        self._at_the_end(recover)
+
+    def _plan_next(self) -> None:
+        self._scene.loop.after(self._schedule.expovariate(1 / PAUSE_S), self._next)
 
     def _next(self) -> None:
-        if self._scene.now > self._end_s:
+        if self._is_over or self._scene.now > self._end_s:
             return
-        random = self._scene.random
         # Drawn from all kinds, so that removing some of them does not change when the others happen.
-        name = next(each for each in random.sample(list(FAULTS), len(FAULTS)) if each in self._names)
+        drawn = self._schedule.sample(PROGRAM_FAULTS, len(PROGRAM_FAULTS))
+        name = next(each for each in drawn if each in self._names)
         self.begun[name] = self._scene.now
         victims = [
             each
@@ -98,8 +105,9 @@ class Faults:
             if each.is_running and (each.machine.cluster is not None or name not in ON_DISKS)
         ]
         if victims:
-            FAULTS[name](self, random.choice(victims))
-        self._later(PAUSE_S, self._next)
+            self.fired[name] += 1
+            _STRIKES[name](self, self._random.choice(victims))
+        self._plan_next()
 
     def _outlive_lease(self) -> None:
         """Freezes a process for longer than its lease lives. If it does not notice, it works with a lost lock."""
@@ -112,6 +120,7 @@ class Faults:
             holder = self._pauses.choice(holders)
             lasts_s = leases[holder.process] * self._pauses.uniform(1, LEASES_MAX)
             self.begun["freeze"] = self._scene.now
+            self.fired["freeze"] += 1
             holder.freeze()
             self._scene.loop.after(lasts_s, holder.thaw)
         # One at a time, and not always, so that the others can take the lock and work.
@@ -138,12 +147,12 @@ class Faults:
         self, victim: Supervised, stop: Callable[[Supervised], None], go_on: Callable[[Supervised], None]
     ) -> None:
         stop(victim)
-        self._later(LASTS_S, partial(go_on, victim))
+        self._at_the_end(partial(go_on, victim))
 
     def _cut(self, victim: Supervised) -> None:
         network, machine = self._scene.network, victim.machine
         others = [each for each in network.machines.values() if each is not machine]
-        way = self._scene.random.choice(("nothing reaches it", "nothing leaves it", "both ways"))
+        way = self._random.choice(("nothing reaches it", "nothing leaves it", "both ways"))
         cuts = {(each, machine) for each in others if way != "nothing leaves it"}
         cuts |= {(machine, each) for each in others if way != "nothing reaches it"}
         self._scene.note(victim.name, f"cut off: {way}")
@@ -152,7 +161,7 @@ class Faults:
 
     def _connection(self, victim: Supervised) -> End | None:
         ends = [end for end in self._scene.network.ends if end.process is victim.process]
-        return self._scene.random.choice(ends) if ends else None
+        return self._random.choice(ends) if ends else None
 
     def _reset(self, victim: Supervised) -> None:
         if end := self._connection(victim):
@@ -171,17 +180,17 @@ class Faults:
             peer, silent = end.peer.machine.name, self._scene.network.silent
             self._scene.note(victim.name, f"loses its connection with {peer}, which does not notice")
             end.vanish()
-            self._later(LASTS_S, lambda: silent.discard(end))
+            self._at_the_end(lambda: silent.discard(end))
 
     def _narrow_link(self, victim: Supervised) -> None:
         narrow, machine = self._scene.network.narrow, victim.machine
-        narrow[machine] = self._scene.random.uniform(*NARROW_BYTES_PER_S)
+        narrow[machine] = self._random.uniform(*NARROW_BYTES_PER_S)
         self._scene.note(victim.name, f"has a slow link: {narrow[machine] / 1000:.0f} kB/s")
         self._recover(victim.name, "has a fast link again", partial(narrow.pop, machine, None))
 
     def _slow_disk(self, victim: Supervised) -> None:
         disk = victim.machine.disk
-        disk.sync_s = self._scene.random.uniform(0.01, 0.3)
+        disk.sync_s = self._random.uniform(0.01, 0.3)
         self._scene.note(victim.name, f"has a slow disk: {disk.sync_s * 1000:.0f} ms for a sync")
         self._recover(victim.name, "has a fast disk again", partial(setattr, disk, "sync_s", SYNC_S))
 
@@ -199,11 +208,11 @@ class Faults:
                 self._scene.note(victim.name, f"has a flipped bit in {path}")
             victim.start()
 
-        self._later(LASTS_S, start)
+        self._at_the_end(start)
 
     def _slow_network(self, victim: Supervised) -> None:
         network = self._scene.network
-        network.delay_s = self._scene.random.uniform(0.001, 0.05)
+        network.delay_s = self._random.uniform(0.001, 0.05)
         self._scene.note("network", f"is slow: {network.delay_s * 1000:.0f} ms for every message")
         self._recover("network", "is fast again", partial(setattr, network, "delay_s", DELAY_S))
 
@@ -211,19 +220,19 @@ class Faults:
         """Makes the wall clock jump. The steady clock never jumps."""
         machine = victim.machine
         before_s = machine.wall_offset_s
-        offset_s = machine.wall_offset_s = self._scene.random.uniform(-WALL_OFFSET_S, WALL_OFFSET_S)
+        offset_s = machine.wall_offset_s = self._random.uniform(-WALL_OFFSET_S, WALL_OFFSET_S)
         way, jump = "ahead" if offset_s > 0 else "behind", f"a jump of {offset_s - before_s:+.0f} s"
         self._scene.note(victim.name, f"has a wall clock that is {abs(offset_s):.0f} s {way}, after {jump}")
 
     def _drift(self, victim: Supervised) -> None:
-        drift = self._scene.random.uniform(-DRIFT, DRIFT)
+        drift = self._random.uniform(-DRIFT, DRIFT)
         self._scene.loop.set_clock_rate(victim.machine, 1 + drift)
         self._scene.note(
             victim.name, f"has clocks that run {abs(drift):.1%} too {'fast' if drift > 0 else 'slow'}"
         )
 
 
-FAULTS: dict[str, Callable[[Faults, Supervised], None]] = {
+_STRIKES: dict[str, Callable[[Faults, Supervised], None]] = {
     "kill": partial(Faults._stop, stop=Supervised.kill, go_on=Supervised.start),
     "power": partial(Faults._stop, stop=Supervised.lose_power, go_on=Supervised.start),
     "freeze": Faults._freeze,
@@ -239,9 +248,3 @@ FAULTS: dict[str, Callable[[Faults, Supervised], None]] = {
     "clocks": Faults._wrong_clocks,
     "drift": Faults._drift,
 }
-
-
-def check_faults(names: Collection[str]) -> None:
-    unknown = set(names) - set(FAULTS)
-    if unknown:
-        raise ConfigError(f"unknown faults: {', '.join(sorted(unknown))}; choose from {', '.join(FAULTS)}")

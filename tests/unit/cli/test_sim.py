@@ -1,25 +1,18 @@
 """``paxos-rsm sim``: campaigns, single seeds, changed settings, and invalid options."""
 
-from concurrent.futures import ThreadPoolExecutor
+import asyncio
 
 import pytest
 
 from paxos_rsm._version import __version__
 from paxos_rsm.cli import sim as sim_module
 from paxos_rsm.cli.failures import EXIT_ERROR
-from paxos_rsm.sim import campaign
 from paxos_rsm.sim.campaign import Campaign
 from paxos_rsm.sim.failure import Broken, SimFailure
-from paxos_rsm.sim.minimize import read_pin
+from paxos_rsm.sim.member_run import MemberRun, read_pin
 from paxos_rsm.sim.simulation import run_seed
 from paxos_rsm.sim.workload import KvWorkload
 from tests.unit.cli.helpers import check_refused, run, shown
-
-
-@pytest.fixture(autouse=True)
-def one_process(monkeypatch):
-    """Plays campaigns in threads. tests/unit/sim/test_campaign.py starts processes."""
-    monkeypatch.setattr(campaign, "ProcessPoolExecutor", lambda jobs, mp_context: ThreadPoolExecutor(jobs))
 
 
 class TestOneSeed:
@@ -108,7 +101,10 @@ class TestCampaign:
         assert "faults or branches never occurred in 1 seeds" in result.stderr
 
     def test_failures_are_told_with_the_command_that_looks_at_one(self, monkeypatch):
-        failed = [(4, SimFailure("7", "rule 7: a hole", 12, 3)), (9, SimFailure("8", "rule 8: stale", 2, 1))]
+        failed = [
+            (MemberRun(4, 100, {"loss": 0.5}), SimFailure("7", "rule 7: a hole", 12, 3)),
+            (MemberRun(9, 100, {"loss": 0.5}), SimFailure("8", "rule 8: stale", 2, 1)),
+        ]
         played = Campaign(seeds=20, events=100, failures=failed)
         monkeypatch.setattr(sim_module, "play_campaign", lambda *args, **kwargs: played)
         result = run("sim", "--seeds", "20", "--events", "100")
@@ -117,7 +113,8 @@ class TestCampaign:
         assert "seed 9: rule 8: stale" in result.stdout
         assert "all seeds passed" not in result.stdout
         assert result.stderr.startswith(
-            "Error: 2 of 20 seeds failed; to examine one: `paxos-rsm sim --events 100 --seed 4 --minimize --trace`"
+            "Error: 2 of 20 seeds failed; to examine one: "
+            "`paxos-rsm sim --seed 4 --events 100 --set loss=0.5 --minimize --trace`"
         )
 
     def test_a_large_one_is_to_reach_everything_unless_told_otherwise(self, monkeypatch):
@@ -127,6 +124,50 @@ class TestCampaign:
         assert (small.exit_code, small.stderr) == (0, "")
         assert "never occurred" not in small.stdout
         assert run("sim", "--seeds", "2000", "--no-coverage").exit_code == 0
+
+
+async def steady(world):
+    world.process(asyncio.sleep, 60)
+    for number in range(100):
+        world.note("test", f"step {number}.")
+        await world.sleep(0.2)
+
+
+async def fragile(world):
+    await steady(world)
+    assert "kill" not in world.faults_begun, "cannot bear a kill"
+
+
+class TestProgram:
+    def test_a_campaign_counts_faults_and_simulated_time(self):
+        words = ("sim", "--program", f"{__name__}:steady", "--seeds", "3", "--set", "crash=0")
+        told = shown(*words)
+        assert (told["seeds"], told["failures"], round(told["simulated_s"])) == (3, [], 60)
+        assert told["fired"]
+        assert "power" not in told["fired"]
+        assert "3 seeds, 60 simulated seconds in " in run(*words).stdout
+
+    def test_the_trace_has_all_events(self):
+        result = run("sim", "--program", f"{__name__}:steady", "--seed", "1", "--trace")
+        assert result.stdout.count(" step ") == 100
+        assert result.stdout.endswith("passed\n")
+
+    def test_a_failure_is_minimized_and_told_with_commands_that_repeat_it(self):
+        many = run("sim", "--program", f"{__name__}:fragile", "--seeds", "5")
+        assert many.exit_code == EXIT_ERROR
+        assert "AssertionError: cannot bear a kill\n" in many.stdout
+        small = run(*many.stderr.split("`")[1].split()[1:])
+        assert "repeat it: simulate_program(fragile, seeds=[" in small.stdout
+        assert "faults=['kill'], faults_end_s=" in small.stdout
+        again = run(*small.stdout.partition(f"paxos-rsm {__version__}, ")[2].splitlines()[0].split())
+        assert (again.exit_code, again.stderr) == (EXIT_ERROR, small.stderr.splitlines(keepends=True)[-1])
+
+
+def test_the_table_of_faults():
+    lines = run("sim", "--faults").stdout.splitlines()
+    for name, kind in (("crash, power", "both"), ("wipe", "members"), ("drift", "programs")):
+        assert any(name in line and kind in line for line in lines)
+    assert shown("sim", "--faults")["faults"][0]["alias"] == "power"
 
 
 def test_invalid_usage():
@@ -141,5 +182,13 @@ def test_invalid_usage():
             "sim --seed 1 --minimize --set =1": "no parameter ''",
             "sim --seed 1 --set settings=1": "settings of a simulated world must be of the type",
             "sim --seeds 1 --jobs 1 --set lost=0.1": "no parameter 'lost'",
+            "sim --program shop": "--program shop: write package.module:function",
+            "sim --program no_shop:main": "--program no_shop:main: there is no module 'no_shop'",
+            "sim --program json:main": "the module json has no 'main'",
+            "sim --program json:__name__": "__name__ is a str, not a function",
+            "sim --program a:b --events 9": "--events, --coverage and --pin do not work with --program",
+            "sim --program a:b --set kill=0.1": "cannot set 'kill' to 0.1; set faults_end_s or timeout_s, or turn",
+            "sim --program a:b --set wipe=0": "cannot set 'wipe' to 0",
+            "sim --program a:b --set timeout_s=-1": "timeout_s is -1; give simulated seconds",
         }
     )

@@ -8,11 +8,12 @@ import pytest
 
 from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.replica.replica_settings import ReplicaSettings
-from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.minimize import QUIET
-from paxos_rsm.sim.scenario import ELECTION_TICKS, FAULTS, TICK_UNITS, Scenario
+from paxos_rsm.sim.failure import Broken, SimResult
+from paxos_rsm.sim.faults import MEMBER_FAULTS
+from paxos_rsm.sim.member_run import QUIET, MemberRun
+from paxos_rsm.sim.runner import cores, results
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, Scenario
 from paxos_rsm.sim.simulation import Simulation
-from paxos_rsm.testing.world.seeds import Run, first_failure
 from tests.forms import of_form
 
 
@@ -51,7 +52,7 @@ def quiet(servers=3, **changes):
         "digest_slots": 8,
         "drift_percent": 0,
     }
-    return calm | dict.fromkeys(FAULTS, 0.0) | changes
+    return calm | dict.fromkeys(MEMBER_FAULTS, 0.0) | changes
 
 
 def calm(servers=3, *, seed=1, workload=None, traced=False, **changes):
@@ -152,8 +153,9 @@ def busy_follower(**changes):
 
 def continue_with(cases, play):
     """Continues a simulation in several ways, each in a copy of this process. The short form plays every second one."""
-    found = first_failure(lambda run: play(run.seed), map(Run, cases[:: of_form(2, 1)]))
-    assert found is None, found
+    runs = [MemberRun(case, 0, {}) for case in cases[:: of_form(2, 1)]]
+    for run, result in results(lambda run: play(run.seed) or SimResult(run.seed), runs, jobs=cores()):
+        assert result.failure is None, f"case {run.seed} {result.failure}"
 
 
 def start_again(simulation, server):

@@ -9,7 +9,7 @@ import paxos_rsm
 from paxos_rsm.sim import branches
 from paxos_rsm.sim.branches import MARK, BranchCounter
 from paxos_rsm.sim.coverage import MODULES, REQUIRED, unreached
-from paxos_rsm.sim.scenario import FAULTS
+from paxos_rsm.sim.faults import MEMBER_FAULTS
 from paxos_rsm.sim.simulation import run_seed
 
 ALL_FIRED = dict.fromkeys(REQUIRED, 1)
@@ -39,7 +39,7 @@ def test_only_modules_that_are_counted_have_marks():
 
 
 def test_all_faults_are_required_once():
-    assert set(FAULTS) < set(REQUIRED)
+    assert set(MEMBER_FAULTS) < set(REQUIRED)
     assert len(set(REQUIRED)) == len(REQUIRED)
 
 

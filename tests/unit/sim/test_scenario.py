@@ -7,7 +7,8 @@ import pytest
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.settings import Settings
-from paxos_rsm.sim.scenario import FAULTS, TICK_UNITS, TICK_US, Scenario
+from paxos_rsm.sim.faults import MEMBER_FAULTS
+from paxos_rsm.sim.scenario import TICK_UNITS, TICK_US, Scenario
 from paxos_rsm.sim.stage import Stage
 
 SEEDS = range(400)
@@ -36,7 +37,7 @@ def test_whatever_is_drawn_is_sound(worlds):
         world.quorum.validate()
         assert len(world.tick_units) == world.servers
         assert min(world.tick_units) > TICK_UNITS // 2
-        assert world.rates.keys() == FAULTS.keys()
+        assert world.rates.keys() == MEMBER_FAULTS.keys()
         chances = [world.loss, world.duplicate, world.late, world.lazy, world.reads, world.moves]
         assert all(0 <= chance < 1 for chance in [*chances, world.calm, *world.rates.values()])
 
@@ -44,7 +45,7 @@ def test_whatever_is_drawn_is_sound(worlds):
 def test_each_size_each_fault_and_no_fault_at_all_are_drawn(worlds):
     assert {world.servers for world in worlds} == set(range(1, 8))
     assert any(world.phase2 for world in worlds)
-    for fault in FAULTS:
+    for fault in MEMBER_FAULTS:
         assert {bool(world.rates[fault]) for world in worlds} == {True, False}, fault
     fair = [world for world in worlds if not any(world.rates.values())]
     assert any(not (w.loss or w.duplicate or w.late) and set(w.tick_units) == {TICK_UNITS} for w in fair)

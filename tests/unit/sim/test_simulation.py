@@ -11,7 +11,8 @@ from paxos_rsm.checker import Verdict
 from paxos_rsm.errors import ConfigError, InvariantViolation, MachineFailed
 from paxos_rsm.sim import simulation as simulation_module
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.scenario import ELECTION_TICKS, FAULTS
+from paxos_rsm.sim.faults import MEMBER_FAULTS
+from paxos_rsm.sim.scenario import ELECTION_TICKS
 from paxos_rsm.sim.simulation import HEAL_ELECTIONS, Simulation, run_seed
 from paxos_rsm.sim.weather import Weather
 from paxos_rsm.sim.workload import KvWorkload
@@ -80,7 +81,7 @@ class TestGreen:
     def test_without_faults_the_events_are_those_after_the_cluster_has_formed(self, forms_first):
         result = run_seed(3, events=400, changes=quiet(3, forms_first=forms_first), traced=True)
         assert result.failure is None
-        assert not [name for name in FAULTS if result.fired[name]]
+        assert not [name for name in MEMBER_FAULTS if result.fired[name]]
         clears = next(line for line in result.trace if "all faults end" in line)
         assert float(clears.split()[0]) > 5
         assert result.events >= 400

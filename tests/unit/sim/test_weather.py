@@ -4,7 +4,8 @@ import errno
 
 import pytest
 
-from paxos_rsm.sim.scenario import ELECTION_TICKS, FAULTS, TICK_UNITS
+from paxos_rsm.sim.faults import MEMBER_FAULTS
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.sim.server import DIRECTORY
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.storage.memory import MemoryFiles
@@ -76,7 +77,7 @@ class TestServers:
     def test_nothing_happens_to_nobody(self):
         servers = {"slow-disk", "sync-error", "full-disk", "crash", "kill", "pause", "usurp", "wipe", "flip"}
         links = {"isolate", "one-way", "coup", "constrained", "streams", "reconnect"}
-        for name, _, make in calm(3, **dict.fromkeys(FAULTS, 1.0)).weather._faults:
+        for name, _, make in calm(3, **dict.fromkeys(MEMBER_FAULTS, 1.0)).weather._faults:
             if name in servers | links:
                 assert not make(), name
 
@@ -300,7 +301,7 @@ def test_but_for_disks_that_are_lost():
     assert not server.up
 
 
-@pytest.mark.parametrize("name", FAULTS)
+@pytest.mark.parametrize("name", MEMBER_FAULTS)
 def test_every_fault_comes_and_a_cluster_survives_it(name):
     """Each fault alone and at a high rate. Faults of links need five servers to differ from each other."""
     rates = {name: 0.2 if name == "blackout" else 0.3}

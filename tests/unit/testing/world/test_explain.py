@@ -4,20 +4,17 @@ import asyncio
 import re
 import time
 from contextlib import closing
-from math import inf
 from random import Random
 
 import pytest
 
 from paxos_rsm.errors import Unavailable
+from paxos_rsm.sim.faults import PROGRAM_FAULTS
 from paxos_rsm.testing.world.event_log import Timeline
-from paxos_rsm.testing.world.explain import call_of, explain
-from paxos_rsm.testing.world.random_faults import FAULTS
-from paxos_rsm.testing.world.seeds import Run
+from paxos_rsm.testing.world.explain import explain
+from paxos_rsm.testing.world.program_run import ProgramRun
 from paxos_rsm.testing.world.sockets import WorldLoop
 from tests.unit.testing.world.worlds import failure_of
-
-ALL = tuple(FAULTS)
 
 
 async def fail_late(world):
@@ -32,7 +29,8 @@ def test_the_call_repeats_all_that_happened():
     def told(_program, **options):
         return failure_of(fail_late, minimize_s=0, **options).splitlines()
 
-    first = told(fail_late, seeds=[5], faults=ALL)
+    first = told(fail_late, seeds=[5], faults=PROGRAM_FAULTS)
+    assert first[0].startswith("seed 5 failed after ")
     assert first[0].endswith(" s of simulated time: ValueError: the program is wrong")
     assert (
         first[-1]
@@ -63,7 +61,7 @@ def test_clocks_that_are_wrong_from_the_start_are_named():
 
 
 def test_the_smallest_failure_is_told():
-    told = failure_of(fail_late, seeds=[5], faults=ALL)
+    told = failure_of(fail_late, seeds=[5], faults=PROGRAM_FAULTS)
     assert "repeat it: simulate_program(program, seeds=[5], faults=[])" in told
 
 
@@ -81,15 +79,5 @@ def test_the_first_line_says_what_went_wrong(kind, text, headline):
         text = text.format(loop.network.add_machine("n1").address)
         with pytest.raises(kind) as raised:
             raise kind(*[text] * bool(text))
-        told = explain(Run(0), raised.value, Timeline(loop.network), {}).message
-    assert told.splitlines()[0] == f"seed 0 failed after 0.000 s of simulated time: {headline}"
-
-
-def test_a_call_names_what_is_not_usual():
-    assert call_of(Run(7, ALL)) == "simulate_program(program, seeds=[7])"
-    assert call_of(Run(7, ())) == "simulate_program(program, seeds=[7], faults=[])"
-    assert call_of(Run(7, ("kill",), 2.5, 60)) == (
-        "simulate_program(program, seeds=[7], faults=['kill'], faults_end_s=2.5, timeout_s=60)"
-    )
-    assert call_of(Run(7, ALL, program="books")) == "simulate_program(books, seeds=[7])"
-    assert call_of(Run(7, ("kill",), inf)) == "simulate_program(program, seeds=[7], faults=['kill'])"
+        told = explain(ProgramRun(0), raised.value, Timeline(loop.network))
+    assert told.headline == f"failed after 0.000 s of simulated time: {headline}"

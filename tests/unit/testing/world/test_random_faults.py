@@ -9,8 +9,9 @@ import pytest
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.errors import ClientError, ConfigError
+from paxos_rsm.sim.faults import PROGRAM_FAULTS
 from paxos_rsm.testing.world import random_faults
-from paxos_rsm.testing.world.random_faults import FAULTS, Faults
+from paxos_rsm.testing.world.random_faults import Faults
 from tests.unit.testing.world.worlds import play
 
 TOLD = {
@@ -40,7 +41,7 @@ def test_each_fault_is_told_and_healed(monkeypatch):
     async def program(world):
         cluster = await world.cluster(3)
         async with cluster.client() as kv:
-            for name in FAULTS:
+            for name in PROGRAM_FAULTS:
                 world.note("test", f"waits for {name}")
                 faults = Faults(world, world.processes, (name,), inf)
                 faults.start()
@@ -120,5 +121,5 @@ def test_an_unknown_fault_is_refused():
     async def program(_world):
         """Does nothing."""
 
-    with pytest.raises(ConfigError, match="unknown faults: fire; choose from kill, power"):
+    with pytest.raises(ConfigError, match="unknown faults: fire; choose from power, kill"):
         play(program, faults=("fire",))

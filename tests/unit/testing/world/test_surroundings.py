@@ -109,7 +109,8 @@ def test_a_machine_has_its_own_clocks():
         assert 1 < abs(world.now - began - 3_600) < 3_600 * 0.05
         assert abs(its_today - today) > 1
 
-    play(program, faults=("clocks", "drift"), timeout_s=4_000)
+    # Later changes of the speed would cancel each other out.
+    play(program, faults=("clocks", "drift"), faults_end_s=0, timeout_s=4_000)
 
 
 def test_chance_is_drawn_from_the_seed(tmp_path):

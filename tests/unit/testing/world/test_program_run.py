@@ -1,0 +1,67 @@
+"""A failing run of a program becomes smaller, and can be written down."""
+
+from math import inf
+
+import pytest
+
+from paxos_rsm.sim.failure import SimFailure, SimResult
+from paxos_rsm.sim.minimize import minimize
+from paxos_rsm.testing.world.program_run import ProgramRun
+
+HAPPENS_S = {"kill": 1.0, "freeze": 3.2, "cut": 8.0}
+WHOLE = ProgramRun(7, ("kill", "reset", "freeze", "cut"))
+
+
+def smallest(rule_of, seconds=inf):
+    """Returns the smallest failing run. Each fault happens once, and ``rule_of`` says how they make the run fail."""
+
+    def play(run):
+        begun_s = {
+            kind: at_s for kind, at_s in HAPPENS_S.items() if kind in run.faults and at_s <= run.faults_end_s
+        }
+        rule = rule_of(begun_s)
+        return SimResult(run.seed, failure=SimFailure(rule, "") if rule else None, begun_s=begun_s)
+
+    return minimize(play, WHOLE, play(WHOLE), jobs=2, seconds=seconds)[0]
+
+
+def test_what_the_failure_needs_is_left():
+    assert smallest(lambda begun_s: "lock lost" if "freeze" in begun_s else "") == ProgramRun(
+        7, ("freeze",), 3.2
+    )
+
+
+def test_a_failure_that_needs_no_faults_has_none():
+    assert smallest(lambda begun_s: "a bug") == ProgramRun(7, ())
+
+
+def test_another_failure_is_not_taken_for_it():
+    assert smallest(lambda begun_s: "lock lost" if len(begun_s) == 3 else "another") == WHOLE
+
+
+def test_without_time_the_failure_stays_as_it_is():
+    assert smallest(lambda begun_s: "a bug", seconds=0.0) == WHOLE
+
+
+def test_faults_that_did_not_happen_are_left_out_of_a_run():
+    begun_s = {"cut": 1.0, "kill": 3.21}
+    assert ProgramRun(7, ("kill", "cut", "reset")).before(begun_s) == ProgramRun(7, ("kill", "cut"))
+    assert ProgramRun(7, ("kill", "reset"), 5.0).before(begun_s) == ProgramRun(7, ("kill",), 3.3)
+    assert ProgramRun(7, ("reset",), 2.0).before(begun_s) == ProgramRun(7, (), 2.0)
+
+
+@pytest.mark.parametrize(
+    ("run", "arguments"),
+    [
+        (ProgramRun(7), "program, seeds=[7]"),
+        (ProgramRun(7, (), 2.5), "program, seeds=[7], faults=[]"),
+        (ProgramRun(7, program="shop.test:books"), "books, seeds=[7]"),
+        (ProgramRun(7, ("kill",)), "program, seeds=[7], faults=['kill']"),
+        (
+            ProgramRun(7, ("kill",), 2.5, 60),
+            "program, seeds=[7], faults=['kill'], faults_end_s=2.5, timeout_s=60",
+        ),
+    ],
+)
+def test_a_call_names_what_is_not_usual(run, arguments):
+    assert run.call == f"simulate_program({arguments})"
