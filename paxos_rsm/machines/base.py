@@ -190,9 +190,33 @@ class TimedStateMachine(StateMachine, Protocol):
         """Executes time-outs in order, deterministically. Ignores outdated ones (see :class:`Timeout`)."""
 
 
-CLOCK, VERSION = -1, -2
-"""Timers that no machine can set; see :class:`VersionedStateMachine`."""
+# Time-outs also carry the time of day and the version of the code. Their timers are numbers that no machine can set.
+#
+# An example: the servers A, B and C replicate one object. A new release of its class adds a command with ``since=2``.
+# Before its commands, each server logs a *notice*: ``Timeout(CLOCK, its time)``, and then these time-outs:
+#
+#     the servers                  the time-out                          its effect, on every server
+#     ---------------------------  ------------------------------------  ----------------------------------------------
+#     start with the old class     NewForm(VERSION, FORMED + 1, form 1)  the old class counts: its form is in the log
+#     all run it                   Timeout(VERSION, 1)                   none
+#     A stops                      Timeout(VERSION, NO_VERSION)          none
+#     A runs the new class         Timeout(VERSION, 1), also from A      none, so A refuses the new command, too
+#     B and C run it, too          NewForm(VERSION, FORMED + 2, form 2)  the new command works; the old class would stop
+#     all have executed that       Timeout(VERSION, 2)                   none
+#
+# The form alone decides what an object executes, so the same happens without ``since``, with version 1 throughout.
+# Without forms, the new command would work from the first ``Timeout(VERSION, 2)`` on. A ``BeginStrict(VERSION,
+# STRICT)`` is added to the notices until it is executed. FORMED and STRICT are in object_machine.py. Beside a store,
+# each object has its own timer in the place of VERSION (kv/with_objects.py).
 
+CLOCK = -1
+"""The timer whose time-outs have the time of day in ``armed``; see :class:`VersionedStateMachine`."""
+VERSION = -2
+"""The timer whose time-outs have the lowest version of all members in ``armed``."""
+NO_VERSION = 0
+"""In the place of a version: a member is not connected, or does not have the machine. Versions start at 1."""
+NO_FORM = 0
+"""In the place of the hash of a form: the member does not have the machine, or its release knows no forms."""
 
 TWIN = 1 << 64
 """Clients choose the numbers of leases, so a lease may have the negative number of an object's timer. Servers know such
@@ -208,8 +232,8 @@ class VersionedStateMachine(TimedStateMachine, Protocol):
     A server puts time-outs of these timers into the log, before its commands:
 
     - CLOCK: ``armed`` is the server's time in milliseconds since 1970. Clocks differ, so keep the highest one.
-    - Each timer in :attr:`versions`: ``armed`` is the lowest version of all members, or 0 while one is not connected.
-      After version n, all members can execute what version n has introduced.
+    - Each timer in :attr:`versions`: ``armed`` is the lowest version of all members, or NO_VERSION (0) while one is not
+      connected. After version n, all members can execute what version n has introduced.
     """
 
     versions: Mapping[int, int]
@@ -234,15 +258,15 @@ class FormedStateMachine(VersionedStateMachine, Protocol):
     """A VersionedStateMachine that compares its code with that of the other members."""
 
     forms: Mapping[int, int]
-    """A hash of the form of this code, by the timer that reports it. Never 0."""
+    """A hash of the form of this code, by the timer that reports it. Never NO_FORM."""
 
     def announcements(
         self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
     ) -> Sequence[Timeout]:
         """Returns the time-outs to put before a server's commands: a version, or a new form if all members have it.
 
-        ``versions`` are the lowest ones of all members. ``others`` returns the hashes of the other members: 0 from one
-        without forms, and None while one is not connected.
+        ``versions`` are the lowest ones of all members. ``others`` returns the hashes of the other members: NO_FORM (0)
+        from one without forms, and None while one is not connected.
         """
 
 

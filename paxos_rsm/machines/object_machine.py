@@ -17,7 +17,18 @@ from zlib import crc32
 import msgspec
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.base import CLOCK, VERSION, BeginStrict, NewForm, OneShot, Position, Timeout, Timer
+from paxos_rsm.machines.base import (
+    CLOCK,
+    NO_FORM,
+    NO_VERSION,
+    VERSION,
+    BeginStrict,
+    NewForm,
+    OneShot,
+    Position,
+    Timeout,
+    Timer,
+)
 from paxos_rsm.objects.accidents import CONCERNS_SERVER, fatal_in, is_plain, may_be_accident, noticing
 from paxos_rsm.objects.advice import advice_in
 from paxos_rsm.objects.caches import Caches
@@ -49,6 +60,8 @@ FORMED = 1 << 31
 """Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
 STRICT = 1 << 30
 """Stands for a version in the notice that begins the strict rules."""
+FIRST_VERSION = 1
+"""The version of a class, and of each of its methods, unless ``since`` says otherwise."""
 FIRST_BYTES_MAX = 64 * 1024
 """Largest first value of an attribute in the log. For a larger one, each server takes the value in its class."""
 DECODE_NEW_FORM = msgspec.msgpack.Decoder(tuple[int, Form, dict[str, list[bytes]]]).decode
@@ -63,7 +76,7 @@ class ObjectMachine:
     """Implements CheckedStateMachine, ClockStateMachine, FormedStateMachine and ObservableStateMachine.
 
     The log says which form of the class counts (``forms.py``). This machine does what all servers can do that have this
-    form: it refuses other commands, and its state has no other attributes and fields.
+    form: it refuses other commands, and its state has no other attributes and fields. base.py has an example.
 
     No result depends on the process. A call first runs in place. If its outcome may be an accident (``accidents.py``),
     its changes are undone, and it is repeated on another stack (``stack.py``). The *strict rules* change results, so
@@ -92,7 +105,7 @@ class ObjectMachine:
         """Why this class cannot continue a state of which the log does not say the form. Empty: it can."""
         self.withheld: Collection[str] = ()
         """New commands of this class. They are refused while the log does not say the form: others may lack them."""
-        self._activate(0)
+        self._activate(NO_VERSION)
         self._reported: set[tuple[str, str]] = set()
         self.packing_error = ""
         """Why the last snapshot does not have the form that the class declares."""
@@ -127,13 +140,13 @@ class ObjectMachine:
         """Tells the journal what all servers can do, so that the object does not do more."""
         self._journal.narrowing = self._narrowing
         # Servers of the first release have no forms.
-        self._journal.all_are_newest = self._form is not None or not self._active
+        self._journal.all_are_newest = self._form is not None or not self.exists
         self._journal.is_strict = self._is_strict
 
     @property
     def _is_strict(self) -> bool:
         """Whether the strict rules hold. They also do for a machine without notices, which has no other servers."""
-        return self._has_strict_notice or not self._active
+        return self._has_strict_notice or not self.exists
 
     # ---- calls ---------------------------------------------------------------------------------------------
 
@@ -313,11 +326,11 @@ class ObjectMachine:
     @property
     def exists(self) -> bool:
         """Whether the log says that all members have the class."""
-        return self._active > 0
+        return self._log_version > NO_VERSION
 
     def clear(self) -> None:
         """Resets the state, as if the object had never been created."""
-        self._activate(0)
+        self._activate(NO_VERSION)
         self._has_strict_notice = False
         self._replace(type(self.object)())
         self._journal.checksum = 0
@@ -399,7 +412,7 @@ class ObjectMachine:
                 self._begin_strict()
             elif timer == VERSION:
                 if self._form is None:
-                    self._activate(max(self._active, armed, 1))
+                    self._activate(max(self._log_version, armed, FIRST_VERSION))
                     self._tell_journal()
             elif self.is_armed(timer) and armed == self._arming(timer) and not self._is_early(timer):
                 call = self._end_timer(timer)
@@ -442,7 +455,7 @@ class ObjectMachine:
                 )
             log.error("%s. Nothing is executed", told)
 
-    def _activate(self, version: int, form: Form | None = None, number: int = 0) -> None:
+    def _activate(self, version: int, form: Form | None = None, forms_begun: int = 0) -> None:
         """Begins to do what all servers with a form can do. Without one, they have at least this version."""
         definition = self._definition
         if form is None:
@@ -451,14 +464,15 @@ class ObjectMachine:
                     f"the cluster uses version {version} of {self._name}, and this server has version {self.version}; "
                     "install the newer code on it"
                 )
-            if version and self.changed:
+            is_in_log = version != NO_VERSION
+            if is_in_log and self.changed:
                 raise MachineFailed(self.changed)
             attributes: Collection[str] = definition.shapes
             names = {
                 name
                 for name, method in definition.calls.items()
-                if method.since <= (version or self.version)
-                and not (version and method.since == 1 and name.decode() in self.withheld)
+                if method.since <= (version if is_in_log else self.version)
+                and not (is_in_log and method.since == FIRST_VERSION and name.decode() in self.withheld)
             }
             self._narrowing = None
         else:
@@ -467,11 +481,13 @@ class ObjectMachine:
             attributes = form.attributes
             names = {name.encode() for name in form.commands}
             self._narrowing = self._own.narrowing(form)
-        self._form, self._number = form, number
+        self._form = form
+        self._forms_begun = forms_begun
+        """Number of forms that the log has begun. A NewForm counts only if it has the next number."""
         self._is_current = form == self._own.content
         self.accepts_changes &= not self._is_current
-        self._active = version
-        """The version that all servers had when the last command was sent. 0 if the log does not say it."""
+        self._log_version = version
+        """The version that all servers had when the last command was sent. NO_VERSION before the first notice."""
         self._shapes = {name: shape for name, shape in definition.shapes.items() if name in attributes}
         """The attributes that all servers have."""
         self._commands = {
@@ -489,9 +505,9 @@ class ObjectMachine:
     def _begin_form(self, data: bytes) -> None:
         """Begins to execute another form of the class, unless another server was faster."""
         number, form, first = DECODE_NEW_FORM(data)
-        if number != self._number + 1:
+        if number != self._forms_begun + 1:
             return
-        known = self._shapes if self._active else {}
+        known = self._shapes if self.exists else {}
         self._activate(form.version, form, number)
         self._tell_journal()
         if ended := known.keys() - self._shapes.keys():
@@ -546,7 +562,7 @@ class ObjectMachine:
         if self._is_current:
             return Timeout(timer, version)
         hashes = set(others()[timer])
-        is_first = not self.exists and 0 not in hashes
+        is_first = not self.exists and NO_FORM not in hashes
         if hashes <= {self._own.number} or (is_first and is_alone):
             own = self._own.content
             new = own.attributes.keys() - (self._shapes.keys() if self.exists else ())
@@ -555,8 +571,8 @@ class ObjectMachine:
                 for name, parts in self._first_values(new).items()
                 if _size(parts) < FIRST_BYTES_MAX
             }
-            return NewForm(timer, FORMED + own.version, ENCODE((self._number + 1, own, first)))
-        return Timeout(timer, 0 if is_first else version)
+            return NewForm(timer, FORMED + own.version, ENCODE((self._forms_begun + 1, own, first)))
+        return Timeout(timer, NO_VERSION if is_first else version)
 
     # ---- snapshots -----------------------------------------------------------------------------------------
 
@@ -569,7 +585,7 @@ class ObjectMachine:
             computed = self._form.computed and [
                 name for name in self._form.computed if name in packing.computed
             ]
-        elif packing.since > (self._active or self.version):
+        elif packing.since > (self._log_version if self.exists else self.version):
             computed = None
         if packing.only_read or computed is None:
             return self._parts(self._view(), header)
@@ -581,12 +597,16 @@ class ObjectMachine:
 
     def _header(self) -> dict[str, Any]:
         journal = self._journal
-        header = {"version": self._active, "time_ms": journal.time_ms, "checksum": journal.checksum}
+        header = {"version": self._log_version, "time_ms": journal.time_ms, "checksum": journal.checksum}
         if self._has_strict_notice:
             header["strict"] = True
         if self._form is None:
             return header
-        return header | {"version": FORMED + self._active, "form": self._form, "number": self._number}
+        return header | {
+            "version": FORMED + self._log_version,
+            "form": self._form,
+            "number": self._forms_begun,
+        }
 
     def _unless_wrong(self, automatic: T, pack: Callable[..., T], *arguments: Any) -> T:
         """Returns the result of ``pack``, or ``automatic`` if the author of the class has made a mistake."""

@@ -101,6 +101,11 @@ class Played:
     trace_hash: str = ""
     """Hash of everything that happened in the simulation. Empty if the commands were not simulated."""
 
+    @property
+    def is_simulated(self) -> bool:
+        """Whether a simulated cluster executed the commands. If not, they were drawn for single machines."""
+        return bool(self.trace_hash)
+
 
 @dataclass(frozen=True)
 class Process:

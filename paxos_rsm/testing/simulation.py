@@ -217,7 +217,7 @@ class _Examination:
         except Breach as broken:
             raise self._failed(None, broken) from None
         if self.hash_seeds:
-            self._compare(played)
+            self._compare_with_other_processes(played)
         return self.report
 
     def _first(self) -> StateMachine:
@@ -348,20 +348,23 @@ class _Examination:
         machine, workload = self.references
         return Job(machine, workload, self.events, self.changes, played, whole)
 
-    def _compare(self, played: Sequence[Played]) -> None:
+    def _compare_with_other_processes(self, played: Sequence[Played]) -> None:
+        """Raises SimulationFailed if the machine or the workload depends on the hash seed or on the clock."""
         processes = [Process(each, OFFSET_S * nth) for nth, each in enumerate(self.hash_seeds)]
-        simulated = [each for each in played if each.trace_hash][:WHOLE_SEEDS]
-        drawn = [each for each in played if not each.trace_hash][:WHOLE_SEEDS]
+        simulated = [each for each in played if each.is_simulated][:WHOLE_SEEDS]
+        drawn = [each for each in played if not each.is_simulated][:WHOLE_SEEDS]
         job = self._job(played, [each.seed for each in simulated])
         for process, found in zip(processes, run_processes(job, processes), strict=True):
-            for each, rows in zip(played, found["answers"], strict=True):
-                where = first_difference(each.answers, rows)
+            # 1. The machine: the process has executed the commands of this one, and must give the same answers.
+            for each, answers in zip(played, found["answers"], strict=True):
+                where = first_difference(each.answers, answers)
                 if where is not None:
-                    raise self._other_process(each, process, where, rows)
-            for each, alone, whole in zip(simulated, drawn, found["whole"], strict=True):
-                self._compare_commands(alone, process, whole["drawn"])
-                if whole["trace_hash"] != each.trace_hash:
-                    self._compare_commands(each, process, whole["commands"], differs=True)
+                    raise self._other_process(each, process, where, answers)
+            # 2. The workload: the process has repeated a few seeds from the start, without a cluster and with one.
+            for in_cluster, alone, repeated in zip(simulated, drawn, found["whole"], strict=True):
+                self._compare_commands(alone, process, repeated["drawn"])
+                if repeated["trace_hash"] != in_cluster.trace_hash:
+                    self._compare_commands(in_cluster, process, repeated["commands"], differs=True)
 
     def _other_process(
         self, played: Played, process: Process, where: int, rows: Sequence[Answer]
@@ -370,7 +373,7 @@ class _Examination:
         told = f"{_difference(commands, played.answers, rows, where)} in another process"
         broken = Breach("depends on the process", told, commands[-1].at)
         broken, commands = self._explained(commands, process.hash_seed) or (broken, commands)
-        trace = self._trace(played.seed) if played.trace_hash else self._alone(Case(commands))
+        trace = self._trace(played.seed) if played.is_simulated else self._alone(Case(commands))
         return self._failed(played.seed, broken, commands, trace)
 
     def _explained(self, commands: Sequence[Command], hash_seed: int) -> tuple[Breach, list[Command]] | None:

@@ -10,6 +10,10 @@ No encoded message begins with a zero byte, so servers without objects refuse th
 all members have its class, which the log says (``VersionedStateMachine``). Until then this machine does what the store
 does, and its snapshots are those of the store.
 
+The store and the objects share the numbers of timers. Each object has a range of negative numbers, which its name
+determines. The highest one stands for the object's VERSION (see the example in base.py). The object's own timers 1, 2,
+... count down from there.
+
 With access control, calls need the permission for the key ``objects/NAME``.
 """
 
@@ -26,6 +30,7 @@ from paxos_rsm.errors import ConfigError, MachineFailed
 from paxos_rsm.machines.base import (
     CLOCK,
     FOR_TWIN,
+    NO_VERSION,
     NOT_FOR_TWIN,
     TWIN,
     VERSION,
@@ -48,6 +53,7 @@ from paxos_rsm.machines.slices import SliceReader, Slices
 from paxos_rsm.objects.methods import Outcome, refusal
 
 TIMER_BITS = 31
+"""The range of an object has 2 ** TIMER_BITS timers."""
 
 
 class StoreWithObjects(KeyValueMachine):
@@ -232,8 +238,10 @@ class StoreWithObjects(KeyValueMachine):
             return super().is_armed(timer - TWIN)
         if not self._is_reserved(timer) and super().is_armed(timer):
             return True
-        machine, number = self._timer(timer)
-        return machine is not None and (not number or machine.is_armed(number))  # 0 reports the version
+        if (found := self._owner_of(timer)) is None:
+            return False
+        machine, own_timer = found
+        return own_timer == VERSION or machine.is_armed(own_timer)
 
     def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
         """See TimedStateMachine and VersionedStateMachine."""
@@ -241,13 +249,15 @@ class StoreWithObjects(KeyValueMachine):
         # The time comes last, because an object that begins to exist here needs it. Earlier times must not count:
         # a server that was started later does not know them.
         for timeout in sorted(timeouts, key=lambda each: each.timer == CLOCK):
-            machine, number = self._timer(timeout.timer)
             if timeout.timer == CLOCK:
                 for each in self._existing().values():
                     each.time_out([timeout], at)
-            elif machine is not None and (number or 0 < timeout.armed < FOR_TWIN):  # 0: not all have it
-                is_form, armed = isinstance(timeout, NewForm), timeout.armed & ~NOT_FOR_TWIN
-                machine.time_out([timeout if is_form else Timeout(number or VERSION, armed)], at)
+            elif (found := self._owner_of(timeout.timer)) is not None:
+                machine, own_timer = found
+                if own_timer == VERSION and not NO_VERSION < timeout.armed < FOR_TWIN:
+                    continue  # Not all members have the object, or a lease with this number ends.
+                own = Timeout(own_timer, timeout.armed & ~NOT_FOR_TWIN)
+                machine.time_out([timeout if isinstance(timeout, NewForm) else own], at)
 
     def announcements(
         self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
@@ -266,11 +276,13 @@ class StoreWithObjects(KeyValueMachine):
         """Whether an object may give this number to a timer."""
         return -(-timer >> TIMER_BITS << TIMER_BITS) in self._by_timer
 
-    def _timer(self, timer: int) -> tuple[ObjectMachine | None, int]:
-        """Returns the object that has a timer, and the number that the object has given it."""
+    def _owner_of(self, timer: int) -> tuple[ObjectMachine, int] | None:
+        """Returns the object that has a timer, and the object's own number for it. None if it is above all ranges."""
         # An object with more than 2**TIMER_BITS timers continues in the unused numbers before the next object's.
-        timers = min((each for each in self._by_timer if each >= timer), default=None)
-        return (None, 0) if timers is None else (self._by_timer[timers], timers - timer)
+        highest = min((each for each in self._by_timer if each >= timer), default=None)
+        if highest is None:
+            return None
+        return self._by_timer[highest], VERSION if timer == highest else highest - timer
 
     # ---- the whole state -----------------------------------------------------------------------------------
 

@@ -54,7 +54,7 @@ FORMS = (
     Mutant(
         name="late-forms-count",
         at="machines.object_machine:ObjectMachine._begin_form",
-        old="number != self._number + 1",
+        old="number != self._forms_begun + 1",
         new="False",
         rule="a form counts only if its number follows that of the active one",
         why="a form that an earlier leader has proposed replaces a later one",

@@ -115,7 +115,7 @@ PROCESSES = (
     Mutant(
         name="old-logs-get-the-strict-rules",
         at="machines.object_machine:ObjectMachine._is_strict",
-        old="self._has_strict_notice or not self._active",
+        old="self._has_strict_notice or not self.exists",
         new="True",
         rule=THROUGH_LOG,
         why="the log of an earlier release replays to other results",

@@ -6,9 +6,9 @@ import pytest
 
 from paxos_rsm.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
-from paxos_rsm.machines.base import VERSION, Position, Timeout
+from paxos_rsm.machines.base import NO_VERSION, VERSION, NewForm, Position, Timeout
 from paxos_rsm.machines.object_folder import ObjectFolder
-from paxos_rsm.machines.object_machine import ObjectMachine
+from paxos_rsm.machines.object_machine import FORMED, ObjectMachine
 from paxos_rsm.objects import Leased, Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
 from tests.campaigns.class_versions import SAFE, UNION, made
@@ -23,10 +23,10 @@ def server(cls):
     return ObjectMachine(cls())
 
 
-def proposal(machine, *others):
+def proposal(machine, *others, lowest=1):
     """Returns what a server puts before its commands, while the others have these forms."""
     hashes = {other if other is None else other.forms[VERSION] for other in others}
-    [found] = machine.announcements({VERSION: 1}, lambda: {VERSION: hashes})
+    [found] = machine.announcements({VERSION: lowest}, lambda: {VERSION: hashes})
     [sent] = decode_frame(timeouts_frame([found])).timeouts
     return sent
 
@@ -68,6 +68,41 @@ def test_new_code_does_the_same_as_old_code_until_all_servers_have_it():
         MachineFailed, match=r"^Jobs.mark is missing; Jobs.marks is missing; Job.priority is missing"
     ):
         old.time_out([form], AT)
+
+
+def test_the_upgrade_that_the_interface_gives_as_its_example():
+    class Shop(Replicated):
+        @command
+        def sell(self) -> None: ...
+
+    old = Shop
+
+    class Shop(old):
+        @command(since=2)
+        def refund(self) -> None: ...
+
+    def restarted(machine):
+        new = server(Shop)
+        new.restore(machine.snapshot())
+        return new
+
+    def logged(timeout):
+        for machine in (a, b, c):
+            machine.time_out([timeout], AT)
+        return type(timeout), *timeout
+
+    a, b, c = server(old), server(old), server(old)
+    assert logged(proposal(a, b, c)) == (NewForm, VERSION, FORMED + 1)
+    assert logged(proposal(b, a, c)) == (Timeout, VERSION, 1)
+    assert logged(proposal(b, None, c, lowest=NO_VERSION)) == (Timeout, VERSION, NO_VERSION)
+    a = restarted(a)
+    assert logged(proposal(a, b, c)) == (Timeout, VERSION, 1)
+    with pytest.raises(InvalidArgument, match="not all servers have the command 'refund@2'"):
+        call(a, "refund")
+    b, c = restarted(b), restarted(c)
+    assert logged(proposal(c, a, b, lowest=2)) == (NewForm, VERSION, FORMED + 2)
+    assert call(a, "refund") is None
+    assert logged(proposal(a, b, c, lowest=2)) == (Timeout, VERSION, 2)
 
 
 class Reminders(Replicated):
