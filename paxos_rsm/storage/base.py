@@ -6,7 +6,6 @@ change (rule 1). So a log that a bug has written stops the server.
 
 from collections.abc import Callable, Sequence
 from dataclasses import field
-from itertools import chain
 from typing import NamedTuple, Protocol, TypeAlias
 
 from paxos_rsm.errors import InvariantViolation
@@ -34,8 +33,12 @@ WriteBatch: TypeAlias = tuple[int, Sequence[Write], bool]
 
 def as_group(batches: Sequence[WriteBatch]) -> WriteBatch:
     """Joins batches, to be written and synced together. The result has the last number."""
-    numbers, writes, syncs = zip(*batches, strict=True)
-    return numbers[-1], list(chain.from_iterable(writes)), any(syncs)
+    writes: list[Write] = []
+    must_sync = False
+    for _, batch_writes, sync in batches:
+        writes += batch_writes
+        must_sync |= sync
+    return batches[-1][0], writes, must_sync
 
 
 class RecoveredSlot(NamedTuple):

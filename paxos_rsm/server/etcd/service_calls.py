@@ -163,12 +163,13 @@ class EtcdCalls:
         if not self._leadership.has_leader:
             self._once_led(call, partial(self.change, command, call))
             return
-        if not has_waited and self.identities.is_on and self.identities.is_unknown(claim_of(call)):
+        has_callers = self.identities.is_on
+        if has_callers and not has_waited and self.identities.is_unknown(claim_of(call)):
             self._replica.when_readable(lambda _: self.change(command, call, has_waited=True))
             return
         waiter = _Change(call, self)
         try:
-            self._own.send(command, waiter, self.identities.caller(call) if self.identities.is_on else None)
+            self._own.send(command, waiter, self.identities.caller(call) if has_callers else None)
         except (PaxosRsmError, StatusError) as error:
             self.fail(call, error)
         else:
