@@ -6,6 +6,8 @@ LogRecord of ``storage.proto`` with the whole content.
 A row of an unknown kind stops the server (rule 12), because it may be a vote.
 """
 
+from typing import NamedTuple
+
 from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import paxos_pb2, storage_pb2
@@ -24,8 +26,13 @@ from paxos_rsm.storage.log_records import Record, Row
 
 _LOG_RECORD, _PROMISE, _ACCEPTED, _DECIDED, _DECIDED_THROUGH = range(5)
 
-Lost = tuple[Slot, Ballot | None]
-"""Slot of a damaged entry, and the ballot of the vote; None if the entry was learned as decided."""
+
+class LostEntry(NamedTuple):
+    """The entry of a damaged record."""
+
+    slot: Slot
+    ballot: Ballot | None
+    """Ballot of the vote; None if the entry was learned as decided."""
 
 
 def encode_write(write: Write) -> Row:
@@ -59,13 +66,13 @@ def decode_write(row: Row) -> Write:
     return write
 
 
-def left_of(record: Record) -> Write | Lost | None:
+def left_of(record: Record) -> Write | LostEntry | None:
     """Returns what the header of a damaged record says: the write, the lost entry, or None. Raises ValueError."""
     kind, slot, round_, node, _ = record.row
     if kind == _ACCEPTED:
-        return _slot(slot), _ballot(Ballot(round_, node))
+        return LostEntry(_slot(slot), _ballot(Ballot(round_, node)))
     if kind == _DECIDED:
-        return _slot(slot), None
+        return LostEntry(_slot(slot), None)
     return _without_payload(kind, slot, round_, node) if record.length == 0 else None
 
 

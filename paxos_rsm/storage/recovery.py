@@ -21,7 +21,9 @@ have failed. So :class:`Tail` says what to write again and sync before the log i
 """
 
 import contextlib
+from collections import deque
 from dataclasses import field
+from itertools import zip_longest
 
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
 from paxos_rsm.ground.structs import mutable
@@ -40,7 +42,8 @@ from paxos_rsm.storage.headers import (
     segment_sequence,
 )
 from paxos_rsm.storage.log_records import Record, RecordFormat
-from paxos_rsm.storage.payloads import decode_write, left_of
+from paxos_rsm.storage.payloads import LostEntry, decode_write, left_of
+from paxos_rsm.storage.segment_walk import SegmentDamaged, SegmentWalk
 from paxos_rsm.storage.start import START_NAME, WHOLE, LogStart, decode_start
 
 LOG_NAME = "log"
@@ -51,6 +54,7 @@ WHAT_TO_DO = (
 )
 
 _EMPTY_BLOCK = bytes(4096)
+_WITH_ENTRY = WriteAccepted | WriteDecided | LostEntry
 
 
 @mutable
@@ -112,156 +116,89 @@ def read_log(
             raise _damaged(path, 0, None, f"the segment is missing, although {segment_name(sequence)} exists")
     headers = [_read_header(files, directory, sequence, owner) for sequence in sequences]
     left_over = [sequence for sequence in everything if sequence < first]
-    return _Reader(files, directory, headers, start or WHOLE, repair).read(left_over)
+    replay = _Replay(start or WHOLE, headers[0], repair)
+    for header, following in zip_longest(headers, headers[1:]):
+        path = f"{directory}/{segment_name(header.sequence)}"
+        try:
+            walk = replay.read(files.read(path), header, following)
+        except SegmentDamaged as error:
+            raise _damaged(path, error.offset, error.number, error.why) from error
+    return replay.recovered, replay.tail(walk, headers[-1], left_over)
 
 
-class _Reader:
-    def __init__(
-        self,
-        files: FileSystem,
-        directory: str,
-        headers: list[SegmentHeader],
-        start: LogStart,
-        repair: bool,
-    ) -> None:
-        self._files = files
-        self._directory = directory
-        self._headers = headers
-        self._format = RecordFormat(headers[0].salt, headers[0].version)
+class _Replay:
+    """Applies the records of all segments, in order."""
+
+    def __init__(self, start: LogStart, first: SegmentHeader, repair: bool) -> None:
         self._start = start
         self._repair = repair
-        self._recovered = Recovered(
+        self.recovered = Recovered(
             start.promised, decided_through=start.compacted_through, compacted_through=start.compacted_through
         )
         self._contents: list[SegmentContent] = []
         is_whole = start.first_segment == 1
-        self._next_number = 1 if is_whole else headers[0].first_number
-        self._previous_crc = self._format.seed if is_whole else headers[0].previous_crc
-        self._believes_any_crc = False  # whether the record before is damaged: its checksum is unknown
+        self._next_number = 1 if is_whole else first.first_number
+        self._previous_crc: int | None = RecordFormat(first.salt).seed if is_whole else first.previous_crc
+        """Checksum of the last record of the segments so far; None if that record is damaged."""
         self._ends_in_mark = False
-        self._proven = 0  # records up to this number were synced, according to a later one
+        self._unproven: deque[tuple[int, int]] = deque()
+        """Numbers and offsets of the records in the present segment that may not have been synced."""
 
-    def read(self, left_over: list[int]) -> tuple[Recovered, Tail]:
-        for header, following in zip(self._headers, self._headers[1:], strict=False):
-            self._read_full(header, following)
-        return self._recovered, self._read_last(self._headers[-1], left_over)
+    def read(self, data: bytes, header: SegmentHeader, following: SegmentHeader | None) -> SegmentWalk:
+        """Replays the next segment. Raises SegmentDamaged."""
+        if header.first_number != self._next_number or self._previous_crc not in (None, header.previous_crc):
+            why = f"it starts with record {header.first_number}, which does not follow the segment before"
+            raise SegmentDamaged(0, self._next_number, why)
+        walk = SegmentWalk(
+            data, header, following, repair=self._repair, is_crc_known=self._previous_crc is not None
+        )
+        walk.check_size()
+        if following is None and any(data[SEAL_START : SEAL_START + SEAL_BYTES]):
+            why = f"it was sealed, but the next segment, {segment_name(header.sequence + 1)}, is missing"
+            raise SegmentDamaged(SEAL_START, None, why)
+        content = SegmentContent(header.sequence, self.recovered.promised)
+        unproven = self._unproven = deque()
+        for record in walk.records():
+            content.newest_slot = max(content.newest_slot, self._take(record, walk))
+            self._ends_in_mark = record.is_mark
+            unproven.append((record.number, walk.end))
+            while unproven and unproven[0][0] <= record.durable_through:
+                unproven.popleft()
+        content.end = walk.end
+        self._contents.append(content)
+        self._next_number = walk.next_number
+        self._previous_crc = walk.previous_crc if walk.is_crc_known else None
+        return walk
 
-    def _read_full(self, header: SegmentHeader, following: SegmentHeader) -> None:
-        path, data = self._load(header)
-        at = RECORDS_START
-        while self._next_number < following.first_number:
-            end = self._next(path, data, at, is_proven=True)
-            if end is None:
-                why = self._format.damage(data, at) or "it is missing"
-                why += f", although {segment_name(following.sequence)} goes on after it"
-                raise _damaged(path, at, self._next_number, why)
-            at = end
-        self._proven = self._next_number - 1
-        self._contents[-1].end = at
+    def _take(self, record: Record, walk: SegmentWalk) -> Slot:
+        """Applies a record. Returns the slot of its entry, or 0 if it has none."""
+        if record.is_valid and record.is_mark:
+            return 0
+        try:
+            write = decode_write(record.row) if record.is_valid else left_of(record)
+        except ValueError as error:
+            raise walk.damaged(str(error)) from error
+        if isinstance(write, LostEntry):
+            self.recovered.lose(*write)
+        elif write is not None:
+            self.recovered.apply(write)
+        return write.slot if isinstance(write, _WITH_ENTRY) else 0
 
-    def _read_last(self, header: SegmentHeader, left_over: list[int]) -> Tail:
-        path, data = self._load(header)
-        if any(data[SEAL_START : SEAL_START + SEAL_BYTES]):
-            missing = segment_name(header.sequence + 1)
-            raise _damaged(
-                path, SEAL_START, None, f"it was sealed, but the next segment, {missing}, is missing"
-            )
-        at = RECORDS_START
-        unproven: list[tuple[int, int]] = []  # numbers and offsets of records that may not have been synced
-        while (end := self._next(path, data, at, is_proven=False)) is not None:
-            unproven.append((self._next_number - 1, at))
-            at = end
-            if self._proven >= unproven[0][0]:
-                unproven = [each for each in unproven if each[0] > self._proven]
-        if (why := self._format.loss(data, at, self._next_number)) is not None:
-            raise _damaged(path, at, self._next_number, why)
-        self._contents[-1].end = at
-        torn_bytes = _torn_bytes(data, at)
-        start = unproven[0][1] if unproven else at
+    def tail(self, walk: SegmentWalk, header: SegmentHeader, left_over: list[int]) -> Tail:
+        """Returns how to continue after the last segment, through which ``walk`` has gone."""
+        start = self._unproven[0][1] if self._unproven else walk.end
         return Tail(
             header=header,
             start=self._start,
-            end=at,
-            next_number=self._next_number,
-            previous_crc=self._previous_crc,
+            end=walk.end,
+            next_number=walk.next_number,
+            previous_crc=walk.previous_crc,
             ends_in_mark=self._ends_in_mark,
-            rewrite=data[start:at] + bytes(torn_bytes),
+            rewrite=walk.data[start : walk.end] + bytes(_torn_bytes(walk.data, walk.end)),
             rewrite_start=start,
             contents=self._contents,
             left_over=left_over,
         )
-
-    def _next(self, path: str, data: bytes, at: int, *, is_proven: bool) -> int | None:
-        """Replays the record at ``at``. Returns where it ends, or None if there is no next record.
-
-        ``is_proven``: the record was synced, so only damage can have changed it.
-        """
-        record = self._format.read(data, at)
-        if record is not None and record.is_valid:
-            return self._take(path, at, record)
-        if record is None or not self._repair or record.end > len(data) or not self._follows(record):
-            return None
-        if not is_proven and self._format.loss(data, at, record.number) is None:
-            return None
-        try:
-            left = left_of(record)
-        except ValueError as error:
-            raise _damaged(path, at, record.number, str(error)) from error
-        if left is None and not record.is_mark:
-            return None
-        if isinstance(left, tuple):
-            self._recovered.lose(*left)
-            self._contents[-1].newest_slot = max(self._contents[-1].newest_slot, left[0])
-        elif left is not None:
-            self._recovered.apply(left)
-        self._step(record)
-        self._believes_any_crc = True
-        return record.end
-
-    def _take(self, path: str, at: int, record: Record) -> int:
-        if not self._follows(record):
-            why = f"its record {record.number} does not follow the previous one"
-            raise _damaged(path, at, self._next_number, why)
-        if not record.is_mark:
-            try:
-                write = decode_write(record.row)
-            except ValueError as error:
-                raise _damaged(path, at, record.number, str(error)) from error
-            self._recovered.apply(write)
-            if isinstance(write, WriteAccepted | WriteDecided):
-                content = self._contents[-1]
-                content.newest_slot = max(content.newest_slot, write.slot)
-        self._step(record)
-        return record.end
-
-    def _follows(self, record: Record) -> bool:
-        is_chained = self._believes_any_crc or record.previous_crc == self._previous_crc
-        return record.number == self._next_number and is_chained
-
-    def _step(self, record: Record) -> None:
-        self._next_number += 1
-        self._previous_crc = record.crc
-        self._believes_any_crc = False
-        self._ends_in_mark = record.is_mark
-        self._proven = max(self._proven, record.durable_through)
-
-    def _load(self, header: SegmentHeader) -> tuple[str, bytes]:
-        path = f"{self._directory}/{segment_name(header.sequence)}"
-        self._format = RecordFormat(header.salt, header.version)
-        is_chained = self._believes_any_crc or header.previous_crc == self._previous_crc
-        if header.first_number != self._next_number or not is_chained:
-            why = f"it starts with record {header.first_number}, which does not follow the segment before"
-            raise _damaged(path, 0, self._next_number, why)
-        self._contents.append(SegmentContent(header.sequence, self._recovered.promised))
-        data = self._files.read(path)
-        if len(data) < header.capacity:
-            raise _damaged(
-                path,
-                len(data),
-                None,
-                f"it is shorter than the {header.capacity} bytes that it was created with",
-            )
-        return path, data[: header.capacity]
 
 
 def _torn_bytes(data: bytes, at: int) -> int:

@@ -22,9 +22,9 @@ from paxos_rsm.storage.files import FileSystem, names_in, storage_error
 from paxos_rsm.storage.headers import RECORDS_START, SegmentHeader, decode_header, segment_name
 from paxos_rsm.storage.identity import IDENTITY_NAME, NEXT_IDENTITY_NAME, Identity, read_identity
 from paxos_rsm.storage.initial import INITIAL_NAME, read_initial
-from paxos_rsm.storage.log_records import Record, RecordFormat
-from paxos_rsm.storage.payloads import left_of
+from paxos_rsm.storage.payloads import LostEntry, left_of
 from paxos_rsm.storage.recovery import LOG_NAME, read_log, segment_sequences
+from paxos_rsm.storage.segment_walk import SegmentDamaged, SegmentWalk
 from paxos_rsm.storage.snapshot_files import SNAPSHOTS_NAME, snapshot_slot
 from paxos_rsm.storage.snapshot_format import SnapshotScan
 from paxos_rsm.storage.start import START_NAME, WHOLE, LogStart, decode_start
@@ -210,9 +210,7 @@ class _Verifier:
             elif header is None:
                 self._note(name, len(data), "", "its header does not match its checksum", 0)
             else:
-                walk = _Walk(data, header, following)
-                walk.run()
-                self._note(name, len(data), walk.content(), walk.problem, walk.offset)
+                self._reports.append(_segment_report(name, data, header, following))
 
     def _header(self, sequence: int) -> SegmentHeader | None:
         with contextlib.closing(self._files.open(f"{self._log}/{segment_name(sequence)}")) as file:
@@ -305,60 +303,31 @@ class _Verifier:
         return Verdict.SOUND, tuple(meaning)
 
 
-class _Walk:
-    """Reads the records of a segment, past damaged ones. Keeps the first problem."""
-
-    def __init__(self, data: bytes, header: SegmentHeader, following: SegmentHeader | None) -> None:
-        self._data = data
-        self._header = header
-        self._following = following
-        self._format = RecordFormat(header.salt, header.version)
-        self._number = header.first_number
-        self._end = RECORDS_START
-        self._slots: list[Slot] = []
-        self._lost: list[Slot] = []
-        self.problem: str | None = None
-        self.offset: int | None = None
-
-    def run(self) -> None:
-        while (record := self._format.read(self._data, self._end)) is not None:
-            if record.number != self._number or not (record.is_valid or self._can_skip(record)):
-                break
-            if record.is_valid and record.row.slot:
-                self._slots.append(record.row.slot)
-            self._end = record.end
-            self._number += 1
-        if (why := self._format.damage(self._data, self._end)) is not None:
-            self._found(why, self._end)
-        if len(self._data) < self._header.capacity:
-            why = f"it is shorter than the {self._header.capacity} bytes that it was created with"
-            self._found(why, len(self._data))
-        if self._following is not None and self._number < self._following.first_number:
-            self._found(f"record {self._number} is missing", self._end)
-
-    def _found(self, problem: str, offset: int) -> None:
-        if self.problem is None:
-            self.problem, self.offset = problem, offset
-
-    def _can_skip(self, record: Record) -> bool:
-        """Whether a record with a damaged payload was synced, so that others may follow."""
-        if record.end > len(self._data):
-            return False
-        if self._following is None and self._format.loss(self._data, self._end, self._number) is None:
-            return False
-        self._found(f"record {record.number} does not match its checksum", self._end)
-        with contextlib.suppress(ValueError):
-            if isinstance(left_of(record), tuple):
-                self._lost.append(record.row.slot)
-        return True
-
-    def content(self) -> str:
-        first = self._header.first_number
-        if self._number == first:
-            return "no records"
-        text = f"records {first} to {self._number - 1}"
-        if self._slots:
-            text += f", slots {min(self._slots)} to {max(self._slots)}"
-        if self._lost:
-            text += f"; {len(self._lost)} of them cannot be read"
-        return text
+def _segment_report(
+    name: str, data: bytes, header: SegmentHeader, following: SegmentHeader | None
+) -> FileReport:
+    """Reads a segment as a start would, but without the segments before it. Reports the first problem."""
+    walk = SegmentWalk(data, header, following, repair=True, is_crc_known=False)
+    problems: list[tuple[str, int]] = []
+    slots: list[Slot] = []
+    lost = 0
+    try:
+        for record in walk.records():
+            if not record.is_valid:
+                problems.append((f"record {record.number} does not match its checksum", walk.end))
+                lost += isinstance(left_of(record), LostEntry)
+            elif record.row.slot:
+                slots.append(record.row.slot)
+    except SegmentDamaged as error:
+        problems.append((f"record {error.number}: {error.why}", error.offset))
+    try:
+        walk.check_size()
+    except SegmentDamaged as error:
+        problems.insert(0, (error.why, error.offset))
+    first, last = header.first_number, walk.next_number - 1
+    content = f"records {first} to {last}" if first <= last else "no records"
+    if slots:
+        content += f", slots {min(slots)} to {max(slots)}"
+    if lost:
+        content += f"; {lost} of them cannot be read"
+    return FileReport(name, len(data), content, *(problems[0] if problems else (None, None)))

@@ -438,7 +438,7 @@ TARGETS = (
     ),
     Target(
         "log-rows",
-        ("storage.payloads:decode_write", "storage.recovery:_Reader._take"),
+        ("storage.payloads:decode_write", "storage.recovery:_Replay._take"),
         _make_rows,
         _recover_rows,
         (LogDamaged, UnknownEntry, InvariantViolation, ValueError),

@@ -16,12 +16,12 @@ DISK = (
     ),
     Mutant(
         name="last-record-not-replayed",
-        at="storage.recovery:_Reader._take",
-        old="self._recovered.apply(write)",
+        at="storage.recovery:_Replay._take",
+        old="self.recovered.apply(write)",
         new="""
             held, self._held = getattr(self, "_held", None), write
             if held is not None:
-                self._recovered.apply(held)
+                self.recovered.apply(held)
         """,
         rule="rule 9",
         why="recovery ignores the last record",
@@ -45,8 +45,8 @@ DISK = (
     ),
     Mutant(
         name="corruption-taken-for-a-torn-tail",
-        at="storage.recovery:_Reader._read_last",
-        old="(why := self._format.loss(data, at, self._next_number)) is not None",
+        at="storage.segment_walk:SegmentWalk._check_end",
+        old="(why := self._format.loss(self.data, self.end, self.next_number)) is not None",
         new="False",
         rule="rule 9",
         why="recovery stops at a damaged record without an error, and drops the synced records after it",
