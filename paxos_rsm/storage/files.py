@@ -104,6 +104,12 @@ def names_in(files: FileSystem, directory: str) -> list[str]:
         return []
 
 
+def discard(files: FileSystem, path: str) -> None:
+    """Removes an incomplete file if it can. The file would take up the space that becomes free."""
+    with contextlib.suppress(OSError):
+        files.remove(path)
+
+
 def is_lost(is_whole: Callable[..., bool], *arguments: object) -> bool:
     """Whether ``is_whole(*arguments)`` finds a file changed or missing. Other errors, such as EMFILE, prove nothing."""
     try:

@@ -1,4 +1,4 @@
-"""What the log must contain, kept in memory so that the log can be written anew if its files are lost (segments.py).
+"""What the log must contain, kept in memory so that it can be written anew if its files are lost (lost_files.py).
 
 The entries are the same objects that the protocol keeps until it compacts them, so they take no further memory.
 """

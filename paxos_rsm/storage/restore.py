@@ -13,7 +13,7 @@ from paxos_rsm.storage.backup_format import Backup, check_backup
 from paxos_rsm.storage.base import DrawBits
 from paxos_rsm.storage.directory import make_and_lock, sync_above
 from paxos_rsm.storage.etcd_directory import refuse_etcd_directory
-from paxos_rsm.storage.files import File, FileSystem, is_no_space, names_in, storage_error
+from paxos_rsm.storage.files import File, FileSystem, discard, is_no_space, names_in, storage_error
 from paxos_rsm.storage.identity import Identity, draw_incarnation, write_identity
 from paxos_rsm.storage.initial import INITIAL_NAME, NEXT_INITIAL_NAME
 from paxos_rsm.storage.set_aside import SET_ASIDE_NAME
@@ -79,8 +79,7 @@ def _write_initial(files: FileSystem, directory: str, fill: Callable[[File], Non
             backup = check_backup(file, f"{directory}/{INITIAL_NAME}")
             file.fdatasync()
     except Exception:
-        with contextlib.suppress(OSError):
-            files.remove(path)
+        discard(files, path)
         raise
     return backup
 

@@ -14,12 +14,12 @@ The log is a directory of segment files (headers.py) with records (log_records.p
   one of a sync of records, is final, because the system reports a failed sync only once (files.py).
 - *Old segments are removed* in the order of start.py, one between two groups, because that takes some 20 ms.
 - *Lost files are written anew* from memory (kept_writes.py), if another program deletes, replaces or truncates them.
-  Before each group with a vote, the log checks that its open segment exists. See :meth:`SegmentLog._rewrite`.
+  Before each group with a vote, the log checks that its open segment exists. See lost_files.py.
 """
 
 import errno
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import count
 from typing import NoReturn, TypeVar
@@ -33,37 +33,35 @@ from paxos_rsm.paxos.ready import (
     WriteDecidedThrough,
     WritePromise,
 )
-from paxos_rsm.paxos.types import NO_BALLOT, Slot
+from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Slot
 from paxos_rsm.storage.base import DrawBits, Recovered
 from paxos_rsm.storage.files import (
     File,
     FileSystem,
+    discard,
     is_lost,
     is_no_space,
     is_obstacle,
-    names_in,
     storage_error,
 )
 from paxos_rsm.storage.headers import (
-    HEADER_BYTES,
     RECORDS_START,
     SEAL_START,
     VERSION,
     SegmentHeader,
-    decode_header,
     encode_header,
     encode_seal,
     segment_name,
 )
 from paxos_rsm.storage.kept_writes import KeptWrites
 from paxos_rsm.storage.log_records import MARK, NOTHING, PAYLOAD_BYTES_MAX, RecordFormat, Row, record_bytes
+from paxos_rsm.storage.lost_files import finish_rewrite, is_segment_whole, rewrite_log, rewritten_bytes
 from paxos_rsm.storage.payloads import encode_write
 from paxos_rsm.storage.recovery import (
     WHAT_TO_DO,
     SegmentContent,
     Tail,
     read_log,
-    read_start,
     segment_sequences,
 )
 from paxos_rsm.storage.start import START_NAME, WHOLE, LogStart, decode_start, write_start
@@ -73,9 +71,6 @@ SEGMENT_BYTES = 64 << 20
 SEGMENT_BYTES_MIN = 16 << 10
 _ZEROS_AHEAD = bytes(256 << 10)
 _TEMPORARY = ".new"
-_REWRITTEN = ".anew"
-_REWRITE_BYTES = 1 << 20
-"""Bytes that are written at a time when the log is written anew."""
 _QUICK_TRIES = 3
 """Tries to write lost files before the log waits. A program that deletes a directory may still be at work."""
 _WITH_BALLOT = WriteAccepted | WritePromise
@@ -96,21 +91,8 @@ class SegmentLog:
         self._files = files
         self._directory = directory
         self._segment_bytes = segment_bytes
-        self._promised = recovered.promised
-        self._start = tail.start
-        self._contents = tail.contents
-        self._left_over = tail.left_over
-        self._header = tail.header
-        self._open_path = self._path(tail.header.sequence)
         self._format = RecordFormat(tail.header.salt)
-        self._next_number = tail.next_number
-        self._previous_crc = tail.previous_crc
-        self._durable_through = tail.next_number - 1
-        self.durable_record = self._durable_through - tail.ends_in_mark
-        """Number of the last durable record, not counting a final mark. Never decreases. Any thread may read it."""
-        self._end = tail.end
-        self._zeros_end = tail.end
-        self._ends_in_mark = tail.ends_in_mark
+        self._continue_at(tail, recovered.promised)
         self._file: File | None = None
         self._failure: StorageError | None = None
         self.wait_for_space: Callable[[], bool] = lambda: False
@@ -124,6 +106,22 @@ class SegmentLog:
         """Called by :meth:`append` if it finds a file lost. It must call :meth:`repair`."""
         self.obstacle = ""
         """Why lost files cannot be written now; empty if they can. Any thread may read it."""
+
+    def _continue_at(self, tail: Tail, promised: Ballot) -> None:
+        self._promised = promised
+        self._start = tail.start
+        self._contents = tail.contents
+        self._left_over = tail.left_over
+        self._header = tail.header
+        self._open_path = self._path(tail.header.sequence)
+        self._next_number = tail.next_number
+        self._previous_crc = tail.previous_crc
+        self._durable_through = tail.next_number - 1
+        self.durable_record = self._durable_through - tail.ends_in_mark
+        """Number of the last durable record, not counting a final mark. Never decreases. Any thread may read it."""
+        self._end = tail.end
+        self._zeros_end = tail.end
+        self._ends_in_mark = tail.ends_in_mark
 
     @classmethod
     def open(
@@ -143,7 +141,7 @@ class SegmentLog:
         recovery.py. Also raises LogIOError and DiskFull.
         """
         try:
-            _finish_rewrite(files, directory)
+            finish_rewrite(files, directory)
             found = read_log(files, directory, owner, repair=repair)
         except OSError as error:
             raise storage_error(error, f"reading the log in {directory}") from error
@@ -330,13 +328,7 @@ class SegmentLog:
     def _roll(self, record_size: int) -> None:
         self._sync()
         full = self._open_file()
-        header = self._header._replace(
-            sequence=self._header.sequence + 1,
-            capacity=max(self._segment_bytes, RECORDS_START + record_size),
-            first_number=self._next_number,
-            previous_crc=self._previous_crc,
-            version=VERSION,
-        )
+        header = self._next_header(self._header.sequence + 1, record_size)
         self._file = self._with_space(partial(self._make_segment, header))
         with closing(full):
             self._with_space(partial(_seal, full, header.sequence))
@@ -344,6 +336,16 @@ class SegmentLog:
         self._contents.append(SegmentContent(header.sequence, self._promised))
         self._header, self._open_path = header, self._path(header.sequence)
         self._end = self._zeros_end = RECORDS_START
+
+    def _next_header(self, sequence: int, records_bytes: int) -> SegmentHeader:
+        """Returns the header of a segment that continues the log, and has room for these bytes at least."""
+        return self._header._replace(
+            sequence=sequence,
+            capacity=max(self._segment_bytes, RECORDS_START + records_bytes),
+            first_number=self._next_number,
+            previous_crc=self._previous_crc,
+            version=VERSION,
+        )
 
     def _make_segment(self, header: SegmentHeader) -> File:
         path = self._path(header.sequence)
@@ -358,7 +360,7 @@ class SegmentLog:
                 file.close()
                 raise
         except OSError:
-            _discard(self._files, path + _TEMPORARY)
+            discard(self._files, path + _TEMPORARY)
             raise
         return file
 
@@ -431,83 +433,21 @@ class SegmentLog:
         return decode_start(self._files.read(f"{self._directory}/{START_NAME}")) == self._start
 
     def _is_whole(self, content: SegmentContent) -> bool:
-        """Checks the header, the size, and two ends of records, which are never zero.
-
-        An older copy that was written over the open segment lacks the earlier end, even if the log has continued.
-        """
-        with closing(self._files.open(self._path(content.sequence))) as file:
-            header = decode_header(file.pread(HEADER_BYTES, 0))
-            ends = {content.seen_end, content.end} - {RECORDS_START}
-            content.seen_end = content.end
-            return (
-                header is not None
-                and (header.owner, header.sequence) == (self._header.owner, content.sequence)
-                and file.size() >= header.capacity
-                and all(any(file.pread(8, end - 8)) for end in ends)
-            )
+        return is_segment_whole(self._files, self._path(content.sequence), self._header.owner, content)
 
     def _rewrite(self) -> None:
-        """Writes the whole log into one new segment. The numbers of segments and records continue.
-
-        1. The segment becomes durable under a temporary name.
-        2. ``start`` names it. After a crash before this step, the directory is as the other program left it.
-        3. The segment gets its name. After a crash, the next start does that.
-        4. The old segment is sealed. If its directory was moved, no server starts there without the later votes.
-        """
-        files, directory = self._files, self._directory
-        old = segment_sequences(files, directory)
+        """Writes the whole log into one new segment, and continues there."""
+        old = segment_sequences(self._files, self._directory)
         # Each try needs a new number, because ``start`` may already name the segment of the one before.
         sequence = self._last_rewritten = max(self._header.sequence, self._last_rewritten, *old) + 1
-        size = sum(record_bytes(len(encode_write(write).payload)) for write, _ in self._kept.replay())
-        header = self._header._replace(
-            sequence=sequence,
-            capacity=max(self._segment_bytes, RECORDS_START + size),
-            first_number=self._next_number,
-            previous_crc=self._previous_crc,
-            version=VERSION,
-        )
-        path, content = self._path(sequence), SegmentContent(sequence, NO_BALLOT)
-        start = LogStart(sequence, self._kept.compacted_through, NO_BALLOT)
-        with ExitStack() as undo:
-            undo.callback(_discard, files, path + _REWRITTEN)
-            file = undo.enter_context(closing(files.create(path + _REWRITTEN, header.capacity)))
-            next_number, crc = self._fill(file, header, content)
-            file.fdatasync()
-            files.sync_directory(directory)
-            write_start(files, directory, start)
-            files.rename(path + _REWRITTEN, path)
-            files.sync_directory(directory)
-            undo.pop_all()
+        header = self._next_header(sequence, rewritten_bytes(self._kept))
+        file, tail = rewrite_log(self._files, self._directory, header, self._kept)
         with closing(self._open_file()) as replaced, suppress(OSError):  # it is no longer part of the log
             self._file = file
             _seal(replaced, sequence)
-        self._header, self._start, self._contents, self._left_over = header, start, [content], old
-        self._open_path = path
-        self._promised = self._kept.promised
-        self._next_number, self._previous_crc, self._ends_in_mark = next_number, crc, False
-        self._durable_through = self.durable_record = next_number - 1
-        self._end = self._zeros_end = content.end
+        tail.left_over = old
+        self._continue_at(tail, self._kept.promised)
         self._lost = []
-
-    def _fill(self, file: File, header: SegmentHeader, content: SegmentContent) -> tuple[int, int]:
-        """Writes the header and all kept writes. Returns the number of the next record, and the last checksum."""
-        file.pwrite(encode_header(header), 0)
-        number, crc, written = header.first_number, header.previous_crc, RECORDS_START
-        parts: list[bytes] = []
-        for write, is_readable in self._kept.replay():
-            row = encode_write(write)
-            crc = self._format.encode(parts, row, number, number - 1, crc)
-            if not is_readable:
-                parts[-1] = b"\xff" * len(parts[-1])  # its checksum and its end
-            if isinstance(write, _WITH_ENTRY):
-                content.newest_slot = max(content.newest_slot, write.slot)
-            number += 1
-            content.end += record_bytes(len(row.payload))
-            if content.end - written >= _REWRITE_BYTES:
-                file.pwrite(b"".join(parts), written)
-                parts, written = [], content.end
-        file.pwrite(b"".join(parts), written)
-        return number, crc
 
     # ---- helpers ---------------------------------------------------------------------------------------------
 
@@ -538,23 +478,6 @@ class SegmentLog:
             raise self._failure from error
         self._failure = LogIOError(f"{what} was cut short: {error!r}")
         raise error
-
-
-def _discard(files: FileSystem, path: str) -> None:
-    """Removes an incomplete file, which would take up the space that becomes free."""
-    with suppress(OSError):
-        files.remove(path)
-
-
-def _finish_rewrite(files: FileSystem, directory: str) -> None:
-    """Performs step 3 of :meth:`SegmentLog._rewrite` if a crash came after step 2, and otherwise undoes step 1."""
-    for name in names_in(files, directory):
-        if name.endswith(_REWRITTEN):
-            path, start = f"{directory}/{name}", read_start(files, directory)
-            if start is not None and name == segment_name(start.first_segment) + _REWRITTEN:
-                files.rename(path, path.removesuffix(_REWRITTEN))
-            else:
-                files.remove(path)
 
 
 def _seal(full: File, next_sequence: int) -> None:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from paxos_rsm.errors import DiskFull, InvariantViolation, SnapshotDamaged
 from paxos_rsm.paxos.types import Slot
-from paxos_rsm.storage.files import File, FileSystem, is_lost, is_no_space, names_in, storage_error
+from paxos_rsm.storage.files import File, FileSystem, discard, is_lost, is_no_space, names_in, storage_error
 from paxos_rsm.storage.snapshot_format import (
     SnapshotEncoder,
     SnapshotMeta,
@@ -307,8 +307,7 @@ class SnapshotFetch(_Growing):
             try:
                 self._file = files.create(path, size)
             except OSError:
-                with contextlib.suppress(OSError):  # a partial file would take up the space that becomes free
-                    files.remove(path)
+                discard(files, path)
                 raise
 
     def write(self, offset: int, data: bytes) -> bool:

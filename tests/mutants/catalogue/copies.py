@@ -71,7 +71,7 @@ COPIES = (
     ),
     Mutant(
         name="mark-counts-as-a-vote",
-        at="storage.segments:SegmentLog.__init__",
+        at="storage.segments:SegmentLog._continue_at",
         old="self._durable_through - tail.ends_in_mark",
         new="self._durable_through",
         rule="rule 9",

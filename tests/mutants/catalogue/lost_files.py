@@ -38,7 +38,7 @@ LOST_FILES = (
     ),
     _Mutant(
         name="log-written-anew-not-synced",
-        at="storage.segments:SegmentLog._rewrite",
+        at="storage.lost_files:rewrite_log",
         old="file.fdatasync()",
         new="pass",
         why="the new log is only in the page cache",
@@ -46,8 +46,8 @@ LOST_FILES = (
     _Mutant(
         name="record-numbers-begin-again",
         at="storage.segments:SegmentLog._rewrite",
-        old="first_number=self._next_number,",
-        new="first_number=1,",
+        old="rewritten_bytes(self._kept))",
+        new="rewritten_bytes(self._kept))._replace(first_number=1)",
         why="peers would take the server for an old copy of itself",
     ),
     _Mutant(
