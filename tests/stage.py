@@ -79,6 +79,17 @@ def simulated_loop(monkeypatch):
     loop.close()
 
 
+class _NetworkAtLevel:
+    def __init__(self, network, level):
+        self._network = network
+        self.least_level = self.least_level_seen = lambda: level
+        self.has_seen_below = lambda needed: 0 < level < needed
+        self.members_below = lambda needed: ["n2"] if level < needed else []
+
+    def __getattr__(self, name):
+        return getattr(self._network, name)
+
+
 class Stage:
     """A running server, a channel to it, and what a test can do to it."""
 
@@ -182,10 +193,7 @@ class Stage:
 
     def show_level(self, level):
         """Makes it seem that a member n2 has this protocol level. 0: it has not been seen."""
-        network = self.replica.network
-        network.least_level = network.least_level_seen = lambda: level
-        network.has_seen_below = lambda needed: 0 < level < needed
-        network.members_below = lambda needed: ["n2"] if level < needed else []
+        self.replica.network = _NetworkAtLevel(self.replica.turns.peers, level)
 
     # ---- the store, without the log: only for a cluster of one ---------------------------------------------
 
@@ -201,25 +209,28 @@ class Stage:
         return self.execute(Put(key, value))
 
 
+def _config(host, hosts, settings, tuning):
+    usual = {
+        "data_dir": "/data",
+        "listen_client_urls": (f"http://0.0.0.0:{CLIENT_PORT}",),
+        "advertise_client_urls": (f"http://{host.address}:{CLIENT_PORT}",),
+        "listen_peer_urls": (f"http://0.0.0.0:{PEER_PORT}",),
+        "initial_cluster": ",".join(f"{each.name}={_peer_url(each)}" for each in hosts),
+        "insecure": True,
+    }
+    return ServerConfig(host.name, tuning=Tuning(**TUNING | tuning), **usual | settings)
+
+
+def _peer_url(host):
+    return f"http://{host.address}:{PEER_PORT}"
+
+
 @asynccontextmanager
 async def staged_cluster(size=3, make_machine=lambda: None, settings=None, **tuning):
     """Yields the stages of servers n1, n2, ..., of which n1 leads. ``settings`` are fields of ServerConfig."""
     network = asyncio.get_running_loop().network
     hosts = [network.add_machine(f"n{number + 1}") for number in range(size)]
-    members = ",".join(f"{host.name}=http://{host.address}:{PEER_PORT}" for host in hosts)
-
-    def config_of(host):
-        usual = {
-            "data_dir": "/data",
-            "listen_client_urls": (f"http://0.0.0.0:{CLIENT_PORT}",),
-            "advertise_client_urls": (f"http://{host.address}:{CLIENT_PORT}",),
-            "listen_peer_urls": (f"http://0.0.0.0:{PEER_PORT}",),
-            "initial_cluster": members,
-            "insecure": True,
-        }
-        return ServerConfig(host.name, tuning=Tuning(**TUNING | tuning), **usual | (settings or {}))
-
-    stages = [Stage(host, config_of(host), make_machine()) for host in hosts]
+    stages = [Stage(host, _config(host, hosts, settings or {}, tuning), make_machine()) for host in hosts]
     async with AsyncExitStack() as stack:
         for stage in stages:
             await stage._start()
@@ -236,6 +247,23 @@ async def staged(machine=None, settings=None, **tuning):
     """Yields the stage of a server that is the only member and leads. The default machine is the key-value store."""
     async with staged_cluster(1, lambda: machine, settings, **tuning) as (stage,):
         yield stage
+
+
+@asynccontextmanager
+async def joining(first, *, learner=False):
+    """Adds a member n2 to the cluster of ``first``. Yields its stage once it has caught up."""
+    host = asyncio.get_running_loop().network.add_machine("n2")
+    await first.call(f"Cluster/MemberAdd peerURLs: '{_peer_url(host)}' isLearner: {learner}")
+    stage = Stage(host, _config(host, [first.host, host], {"initial_cluster_state": "existing"}, {}), None)
+    await stage._start()
+    try:
+        await until(
+            lambda: stage.replica.has_caught_up and stage.node.me in first.node.configuration.everybody
+        )
+        await settle()
+        yield stage
+    finally:
+        await stage._stop()
 
 
 @pytest.fixture

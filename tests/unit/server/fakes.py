@@ -439,6 +439,11 @@ def screen():
     )
 
 
+def screen_of(stage):
+    """Returns the checks of an expensive request."""
+    return Screen(stage.etcd.calls, None, "/etcdserverpb.KV/Txn", FakeCall())
+
+
 class FakeCall:
     """A call without a connection, whose client reads everything at once."""
 

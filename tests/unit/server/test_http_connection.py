@@ -10,8 +10,11 @@ import socket
 import pytest
 
 from paxos_rsm.server import http_connection
-from tests.unit.server.fakes import other_work, until
+from tests.stage import simulated, until
+from tests.unit.server.fakes import other_work
 from tests.unit.server.http_stage import GET, LAST, LIVE, OK, VERSION, http_stage
+
+pytestmark = simulated
 
 
 async def test_one_connection_brings_many_requests_however_they_are_cut(http):
@@ -44,10 +47,10 @@ async def test_head_is_answered_without_a_body(http):
 
 
 async def test_a_client_that_sends_no_more_is_still_answered(http):
-    reader, writer = await asyncio.open_connection("127.0.0.1", http.port)
+    reader, writer = await http.connect()
     writer.write(GET % b"/health" + GET % b"/readyz")
     writer.write_eof()
-    assert (await asyncio.wait_for(reader.read(), 30)).count(OK) == 2
+    assert (await reader.read()).count(OK) == 2
     writer.close()
 
 
@@ -78,7 +81,7 @@ async def test_a_request_that_never_ends_is_given_up(monkeypatch):
     monkeypatch.setattr(http_connection, "REQUEST_S", 0.1)
     async with http_stage() as http:
         for start in (b"", b"GET / HTTP/1.1\r\nHost: h\r\n", LIVE):
-            reader, writer = await asyncio.open_connection("127.0.0.1", http.port)
+            reader, writer = await http.connect()
             writer.write(start)
             with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
                 await asyncio.wait_for(reader.readexactly(10_000), 30)
@@ -86,20 +89,16 @@ async def test_a_request_that_never_ends_is_given_up(monkeypatch):
         await until(lambda: not http.server.connections)
 
 
-async def test_a_client_that_asks_and_does_not_read_is_not_answered_without_end(monkeypatch):
-    monkeypatch.setattr(http_connection, "REQUEST_S", 0.5)
-    async with http_stage() as http:
-        loop = asyncio.get_running_loop()
-        with socket.create_connection(("127.0.0.1", http.port)) as client:
-            client.setblocking(False)
-
-            async def ask_on():
-                while True:
-                    await loop.sock_sendall(client, (GET % b"/metrics") * 1_000)
-
-            with pytest.raises(ConnectionError):
-                await asyncio.wait_for(ask_on(), 60)
-        await until(lambda: not http.server.connections)
+async def test_a_client_that_asks_and_does_not_read_is_not_answered_without_end(http, monkeypatch):
+    monkeypatch.setattr(http_connection, "REQUEST_S", 1.0)
+    _, writer = await http.connect()
+    writer.write((GET % b"/") * 20_000)
+    await asyncio.sleep(http_connection.REQUEST_S / 2)
+    (connection,) = http.server.connections
+    assert connection.transport.get_write_buffer_size() < 100_000
+    assert writer.transport.get_write_buffer_size(), "the server does not read on"
+    await asyncio.sleep(http_connection.REQUEST_S)
+    assert not http.server.connections
 
 
 async def test_the_json_api_and_monitoring_share_a_connection(http):
@@ -133,10 +132,10 @@ async def test_a_body_that_is_not_what_its_headers_say_is_refused(http):
 
 
 async def test_a_client_that_leaves_ends_its_request(http):
-    http.stage.replica.hold()
-    _, writer = await asyncio.open_connection("127.0.0.1", http.port)
+    http.stage.hold()
+    _, writer = await http.connect()
     writer.write(GET % b"/health")
-    await until(lambda: http.stage.replica.reads_asked == 1)
+    await until(lambda: http.stage.reads == 1)
     writer.transport.abort()
     await until(lambda: not http.server.connections)
 

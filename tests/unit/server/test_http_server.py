@@ -1,16 +1,22 @@
 """Which port answers what, and to whom."""
 
+import asyncio
+
 import pytest
 
 from paxos_rsm.errors import ConfigError
-from tests.unit.server.http_stage import LAST, OK, http_stage
+from tests.stage import simulated
+from tests.unit.server.fakes import guard
+from tests.unit.server.http_stage import LAST, METRICS_PORT, OK, http_stage
+
+pytestmark = simulated
 
 
 async def test_a_port_for_monitoring_has_no_keys(http):
     request = b"POST /v3/kv/range HTTP/1.1\r\nHost: h\r\nContent-Length: 2\r\n\r\n{}"
-    assert (await http.said(LAST % b"/readyz", port=http.metrics_port)).startswith(OK)
+    assert (await http.said(LAST % b"/readyz", port=METRICS_PORT)).startswith(OK)
     for with_keys in (request, LAST % b"/overview"):
-        answer = await http.said(with_keys, port=http.metrics_port)
+        answer = await http.said(with_keys, port=METRICS_PORT)
         assert answer.startswith(b"HTTP/1.1 404 ")
         assert b"only for monitoring" in answer
 
@@ -18,14 +24,15 @@ async def test_a_port_for_monitoring_has_no_keys(http):
 async def test_the_overview_is_for_the_owner_of_a_token_also_after_a_call_of_the_json_api(http):
     api = b'POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nContent-Length: 15\r\n\r\n{"key": "YQ=="}'
     overview = b"GET /overview HTTP/1.1\r\nHost: localhost\r\nAuthorization: %b\r\nConnection: close\r\n\r\n"
+    guard(http.stage.machine, "ann")
     for before in (b"", api):
-        answer = await http.said(before + overview % b"token-of-ann")
-        assert answer.endswith(b'{"authorization":"token-of-ann"}')
+        answer = await http.said(before + overview % b"ann")
+        assert b'"user":"ann"' in answer
 
 
 async def test_a_name_that_the_server_does_not_have_is_refused():
     """DNS rebinding: an attacker can point the name of a web page at this server."""
-    async with http_stage(hosts=("db.example",)) as http:
+    async with http_stage(host_whitelist=("db.example",)) as http:
         assert (await http.said(b"GET /version HTTP/1.0\r\nHost: DB.example:2379\r\n\r\n")).startswith(OK)
         for path in (b"/version", b"/v3/kv/range"):
             answer = await http.said(b"POST %b HTTP/1.0\r\nHost: page.example\r\n\r\n" % path)
@@ -34,12 +41,13 @@ async def test_a_name_that_the_server_does_not_have_is_refused():
 
 
 async def test_a_port_that_is_taken_is_a_sentence(http):
+    await asyncio.start_server(print, port=80)
     with pytest.raises(ConfigError, match=r"cannot listen for HTTP on .* --listen-http-urls"):
-        await http.server.listen([f"http://127.0.0.1:{http.port}"])
+        await http.server.listen(["http://127.0.0.1:80"])
 
 
 async def test_the_json_api_can_be_turned_off():
-    async with http_stage(has_gateway=False) as http:
+    async with http_stage(enable_grpc_gateway=False) as http:
         assert (await http.said(LAST % b"/version")).startswith(OK)
         answer = await http.said(b"POST /v3/kv/range HTTP/1.0\r\nContent-Length: 2\r\n\r\n{}")
         assert answer.startswith(b"HTTP/1.1 404 ")

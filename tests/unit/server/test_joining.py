@@ -3,19 +3,20 @@
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import IdentityMismatch, LogDamaged, MembershipRefused, Unavailable
-from paxos_rsm.paxos.configuration_changes import UpdateMember
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.server import joining
 from paxos_rsm.storage.files import RealFiles
 from paxos_rsm.storage.identity import IDENTITY_NAME, NEXT_IDENTITY_NAME, Identity, write_identity
 from paxos_rsm.transport.describe import Description
-from tests.unit.server.fakes import FakeReplica, until
+from tests.stage import simulated, until
+from tests.unit.server.fakes import formed
 
 INITIAL = "n1=http://h1:1,n2=http://h2:2"
 CONFIGURATION = Configuration(
@@ -119,59 +120,52 @@ async def test_a_directory_that_is_to_become_another_members_goes_by_its_new_ids
 # ---- addresses for clients -------------------------------------------------------------------------------------
 
 
-def with_new_urls(directory):
-    """Returns the settings of a member with other client URLs than before."""
-    return replace(config(directory), advertise_client_urls=("http://h2:9",)).joined_as(77, 102)
-
-
-def with_clients(urls, incarnation=12):
-    me = Member(incarnation, 102, "n2", "http://h2:2", urls, learner=incarnation == 0)
-    members = (Member(11, 101, "n1", "http://h1:1"), me)
-    return Configuration(77, members, QuorumSizes.majority(1 + (incarnation != 0)))
-
-
-async def test_other_addresses_for_clients_are_published(tmp_path, monkeypatch):
-    monkeypatch.setattr(joining, "LOOK_S", 0.01)
-    me, replica = with_new_urls(tmp_path), FakeReplica()
-    publishing = asyncio.create_task(joining.publish_addresses(replica, me))
-    await asyncio.sleep(0.05)  # there is no configuration
-    replica.configuration = with_clients((), incarnation=0)
-    await asyncio.sleep(0.05)  # it has not joined yet
-    assert replica.changes == []
-    replica.change_error = Unavailable("no leader")
-    replica.configuration = with_clients(("http://h2:8",))
-    await until(lambda: len(replica.changes) > 1)
-    replica.change_error = None
-    await publishing
-    assert replica.configuration == replace(
-        with_clients(("http://h2:9",)), changes=replica.configuration.changes
+def publish(stage, url):
+    """Starts to publish other client URLs than the server had."""
+    return asyncio.create_task(
+        joining.publish_addresses(stage.replica, replace(stage.config, advertise_client_urls=(url,)))
     )
-    assert replica.changes[-1] == UpdateMember(102, client_urls=("http://h2:9",), name="n2")
 
 
-async def test_what_is_known_or_refused_is_not_asked_for_again(tmp_path):
-    me, replica = with_new_urls(tmp_path), FakeReplica()
-    replica.configuration = with_clients(("http://h2:9",))
-    await joining.publish_addresses(replica, me)
-    assert replica.changes == []
-    replica.configuration = with_clients(())
-    replica.change_error = MembershipRefused("no", 15)
-    await joining.publish_addresses(replica, me)
-    assert len(replica.changes) == 1
+def published(stage):
+    return stage.node.configuration.members[0].client_urls
 
 
-async def test_no_change_is_asked_for_that_a_member_may_not_know(tmp_path, monkeypatch):
-    monkeypatch.setattr(joining, "LOOK_S", 0.01)
-    me, replica = with_new_urls(tmp_path), FakeReplica()
-    replica.level = 0
-    replica.configuration = with_clients(())
-    publishing = asyncio.create_task(joining.publish_addresses(replica, me))
-    await asyncio.sleep(0.05)  # a member may run an earlier version
-    assert replica.changes == []
-    replica.level = 1
+@simulated
+async def test_other_addresses_for_clients_are_published(stage):
+    change = stage.replica.change = AsyncMock(
+        wraps=stage.replica.change, side_effect=Unavailable("no leader")
+    )
+    publishing = publish(stage, "http://h:9")
+    awaited = Member(0, stage.config.member_id, "", "http://h2:2", learner=True)
+    for configuration in (None, formed(CONFIGURATION.members[0], awaited)):
+        stage.show_status(configuration=configuration)
+        await asyncio.sleep(2 * joining.LOOK_S)
+    assert not change.called
+    stage.show_status()
+    await until(lambda: change.call_count > 1)
+    change.side_effect = None
     await publishing
-    assert len(replica.changes) == 1
-    replica.level = 0
-    replica.configuration = replace(with_clients(()), changes=(5,))  # so all members support changes
-    await joining.publish_addresses(replica, me)
-    assert len(replica.changes) == 2
+    assert published(stage) == ("http://h:9",)
+
+
+@simulated
+async def test_what_is_known_or_refused_is_not_asked_for_again(stage):
+    change = stage.replica.change = AsyncMock(side_effect=MembershipRefused("no", 15))
+    await publish(stage, *published(stage))
+    assert not change.called
+    await publish(stage, "http://h:9")
+    assert change.call_count == 1
+
+
+@simulated
+async def test_no_change_is_asked_for_that_a_member_may_not_know(stage):
+    stage.show_level(0)
+    publishing = publish(stage, "http://h:9")
+    await asyncio.sleep(2 * joining.LOOK_S)
+    assert not stage.node.configuration.changes
+    stage.show_level(1)
+    await publishing
+    stage.show_level(0)  # after a change, all members are known to support them
+    await publish(stage, "http://h:8")
+    assert published(stage) == ("http://h:8",)

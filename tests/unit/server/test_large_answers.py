@@ -9,33 +9,34 @@ from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.access_commands import Permission, Right
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES, is_large
 from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put, Range, Txn
-from paxos_rsm.server.identity import Identities
 from paxos_rsm.server.large_answers import FREE_STEPS, LargeAnswers, Recipient
 from paxos_rsm.server.rpc import StatusError
-from tests.unit.server.fakes import FakeCall, FakeReplica, etcd_calls, guard, until
+from tests.stage import simulated, until
+from tests.unit.server.fakes import FakeCall, guard
+
+pytestmark = simulated
 
 ALL = Range(b"\0", ALL_FROM)
 VALUE = b"v" * (LARGE_BYTES + 1)
 
 
-def filled():
-    replica = FakeReplica()
-    replica.kv.execute(LeaseGrant(60, 7))
+def fill(stage):
+    stage.machine.execute(LeaseGrant(60, 7))
     for number in range(100):
-        replica.kv.execute(
+        stage.machine.execute(
             Put(b"k%02d" % number, b"m" * 10_000 if number % 40 else VALUE, 7 * (number % 3 == 1))
         )
-    return replica
 
 
-def read(calls, replica, token=""):
+def read(stage, token=""):
     call = FakeCall(metadata=[("token", token)] if token else [])
-    calls.query([(replica.kv.begin_read, ALL, call)])
+    stage.etcd.calls.query([(stage.machine.begin_read, ALL, call)])
     return call
 
 
-async def test_every_kind_of_large_result_has_the_bytes_of_protobuf_and_the_stores_own_values():
-    machine = filled().kv
+async def test_every_kind_of_large_result_has_the_bytes_of_protobuf_and_the_stores_own_values(stage):
+    fill(stage)
+    machine = stage.machine
     for command in (
         ALL,
         Range(b"k40"),
@@ -51,24 +52,21 @@ async def test_every_kind_of_large_result_has_the_bytes_of_protobuf_and_the_stor
         assert all(part is VALUE or len(part) < 2 * LARGE_BYTES for part in parts)
 
 
-async def test_equal_reads_share_their_parts_but_a_later_one_sees_the_write_before_it():
-    replica = filled()
-    calls = etcd_calls(replica)
-    early = [read(calls, replica) for _ in range(2)]
-    replica.kv.execute(Put(b"later"))
-    late = [read(calls, replica) for _ in range(2)]
+async def test_equal_reads_share_their_parts_but_a_later_one_sees_the_write_before_it(stage):
+    fill(stage)
+    early = [read(stage) for _ in range(2)]
+    stage.machine.execute(Put(b"later"))
+    late = [read(stage) for _ in range(2)]
     counts = [pb.RangeResponse.FromString(await each.response).count for each in (*early, *late)]
     assert counts == [100, 100, 101, 101]
     for one, other in (early, late):
         assert all(a is b for a, b in zip(one.parts[1:], other.parts[1:], strict=True))
 
 
-async def test_each_reader_needs_its_own_rights():
-    replica = filled()
-    calls = etcd_calls(replica)
-    calls.identities = Identities(replica.kv)
-    guard(replica.kv, "ann", permission=Permission(Right.READ, b"k00", b""))
-    root, ann = read(calls, replica, "root"), read(calls, replica, "ann")
+async def test_each_reader_needs_its_own_rights(stage):
+    fill(stage)
+    guard(stage.machine, "ann", permission=Permission(Right.READ, b"k00", b""))
+    root, ann = read(stage, "root"), read(stage, "ann")
     allowed, refused = await asyncio.gather(root.response, ann.response, return_exceptions=True)
     assert isinstance(allowed, bytes)
     assert isinstance(refused, StatusError)

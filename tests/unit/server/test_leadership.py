@@ -4,21 +4,22 @@ import asyncio
 
 from paxos_rsm.config import Tuning
 from paxos_rsm.server.leadership import Leadership
-from tests.unit.server.fakes import FakeReplica
+from tests.stage import simulated
+
+pytestmark = simulated
 
 
-async def test_waiting_ends_with_a_leader_that_is_still_there_or_in_time():
-    replica = FakeReplica(leader=False)
-    leadership = Leadership(replica, Tuning())
+async def test_waiting_ends_with_a_leader_that_is_still_there_or_in_time(stage):
+    await stage.set_leader(False)
+    leadership = Leadership(stage.replica, Tuning())
     assert not await leadership.wait(0.01)
     waiting = [asyncio.create_task(leadership.wait(60)) for _ in range(3)]
-    await asyncio.sleep(0)
-    replica.set_leader(True)
+    await stage.set_leader(True)
     assert await asyncio.gather(*waiting) == [True, True, True]
-    replica.set_leader(False)
+    await stage.set_leader(False)
     waiting = asyncio.create_task(leadership.wait(60))
-    await asyncio.sleep(0)
+    await asyncio.sleep(1)
     assert not waiting.done()
-    replica.set_leader(True)
-    replica.set_leader(False)
+    for has_leader in (True, False):  # both before the task runs
+        leadership._changed(has_leader)
     assert not await waiting

@@ -3,12 +3,14 @@
 import re
 
 from paxos_rsm.server.web_page import page_files
-from tests.unit.server.http_stage import http_stage
+from tests.stage import simulated
+from tests.unit.server.http_stage import METRICS_PORT, http_stage
 
 SOURCES = {path: file.body.decode() for path, file in page_files().items()}
 SCRIPTS = {path: source for path, source in SOURCES.items() if path.endswith(".js")}
 
 
+@simulated
 async def test_a_browser_gets_the_page_and_runs_nothing_but_its_files() -> None:
     async with http_stage() as http:
         request = b"GET / HTTP/1.1\r\nHost: h\r\nConnection: close\r\n\r\n"
@@ -18,7 +20,7 @@ async def test_a_browser_gets_the_page_and_runs_nothing_but_its_files() -> None:
         assert b"unsafe" not in head
         assert b"\r\nX-Content-Type-Options: nosniff\r\n" in head
         assert body.startswith(b"<!doctype html>")
-        refused = await http.said(request, port=http.metrics_port)
+        refused = await http.said(request, port=METRICS_PORT)
         assert refused.startswith(b"HTTP/1.1 404 "), "ports for monitoring do not have the page"
 
 

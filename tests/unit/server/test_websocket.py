@@ -8,8 +8,12 @@ import aiohttp
 import pytest
 
 from paxos_rsm.server import http_connection
-from tests.unit.server.etcd.test_gateway_http import b64, staged
-from tests.unit.server.fakes import guard, until
+from tests.stage import simulated, until
+from tests.unit.server.etcd.test_gateway_http import b64, gateway
+from tests.unit.server.fakes import guard
+from tests.unit.server.http_stage import METRICS_PORT, PORT
+
+pytestmark = simulated
 
 WATCH = {"create_request": {"key": b64(b"a")}}
 OPENING = (
@@ -26,7 +30,7 @@ def frame(kind, payload=b""):
 
 @pytest.fixture
 async def http():
-    async with staged() as each:
+    async with gateway() as each:
         yield each
 
 
@@ -34,8 +38,10 @@ async def ask(http, path, value, **more):
     """Returns all messages that follow a request until the server closes the websocket."""
     async with http.session.ws_connect(f"{http.url}/v3/{path}", **more) as socket:
         await socket.send_str(value if isinstance(value, str) else json.dumps(value))
-        answers = [message.json() async for message in socket]
-        assert socket.close_code == 1000
+        answers = []
+        while (message := await socket.receive()).type is aiohttp.WSMsgType.TEXT:
+            answers.append(message.json())
+        assert (message.type, message.data) == (aiohttp.WSMsgType.CLOSE, 1000)
         return answers
 
 
@@ -74,7 +80,7 @@ async def test_invalid_and_endless_requests_end_with_their_reason(http):
 
 
 async def test_the_token_is_in_a_header_a_cookie_or_the_subprotocols():
-    async with staged(origins={"*", "https://app.example"}) as http:
+    async with gateway(cors=("*", "https://app.example")) as http:
         guard(http.stage.machine)
         token = (await http.post("/v3/auth/authenticate", {"name": "root", "password": "pw"}))[1]["token"]
         cookie = {"Cookie": f"my_token=x; token={token}"}
@@ -95,11 +101,11 @@ async def test_the_token_is_in_a_header_a_cookie_or_the_subprotocols():
 
 async def test_a_foreign_page_and_the_port_for_metrics_get_no_websocket(http):
     for port, origin, status in (
-        (http.at.port, "https://any.example", 403),
-        (http.at.metrics_port, None, 404),
+        (PORT, "https://any.example", 403),
+        (METRICS_PORT, None, 404),
     ):
         with pytest.raises(aiohttp.WSServerHandshakeError) as refusal:
-            await http.session.ws_connect(f"http://127.0.0.1:{port}/v3/watch", origin=origin)
+            await http.session.ws_connect(f"http://{http.stage.host.address}:{port}/v3/watch", origin=origin)
         assert refusal.value.status == status
 
 
@@ -117,7 +123,7 @@ async def test_the_handshake_a_ping_and_the_close_frame(http):
 @asynccontextmanager
 async def watching(http):
     """Yields the server's end of a websocket with a watch, and the client's reader."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", http.at.port)
+    reader, writer = await http.at.connect()
     writer.write(OPENING + frame(TEXT, json.dumps(WATCH).encode()))
     await reader.readuntil(b'"created":true}}')
     (connection,) = http.at.server.connections
@@ -155,7 +161,7 @@ async def test_a_pong_does_not_get_into_a_large_message(http, monkeypatch):
         head = await reader.readexactly(4)
         connection.data_received(frame(PING, b"hi"))
         await http.put(b"b", b"")
-        assert http.stage.server.calls.account.answers.size_bytes > 1_000
+        assert http.at.account.answers.size_bytes > 1_000
         connection.resume_writing()
         assert json.loads(await reader.readexactly(int.from_bytes(head[2:], "big")))["result"]["events"]
         assert await reader.readexactly(4) == b"\x8a\x02hi"

@@ -7,20 +7,18 @@ import asyncio
 
 import pytest
 
-from paxos_rsm.codec.services import message_types
 from paxos_rsm.ground.key_ranges import prefix_end
-from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access_commands import Authenticate, Permission, Right, SwitchAccessControl
 from paxos_rsm.machines.kv.types import Range
 from paxos_rsm.server.etcd.auth_service import ACCESS_LEVEL
-from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.identity import SERVER
 from paxos_rsm.transport.handshake import LEVEL
 from paxos_rsm.wire.codes import StatusCode
-from tests.integration.raw import path_of, request_of
-from tests.unit.replica.harness import Sink
-from tests.unit.server.fakes import FakeReplica, ask, config, guard, refused, serving, until
-from tests.unit.server.recipes import WatchStream
+from tests.calls import SessionClient, WatchStream, refused
+from tests.stage import settle, simulated, staged_cluster, until
+from tests.unit.server.fakes import guard
+
+pytestmark = simulated
 
 DENIED = (StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
 EMPTY = (StatusCode.INVALID_ARGUMENT, "etcdserver: user name is empty")
@@ -34,13 +32,12 @@ BELOW_A = "key: 'a/' range_end: 'a0'"
 class Cluster:
     """A server, and calls to it as different users."""
 
-    def __init__(self, replica, channel):
-        self.replica = replica
-        self.channel = channel
+    def __init__(self, stage):
+        self.stage = stage
         self.tokens = {}
 
     async def call(self, line, user="root", token=""):
-        return await ask(self.channel, line, token or self.tokens.get(user, ""))
+        return await self.stage.call(line, token=token or self.tokens.get(user, ""))
 
     async def refusal(self, line, user="root", token=""):
         return await refused(self.call(line, user, token))
@@ -60,19 +57,19 @@ class Cluster:
 
 @pytest.fixture
 def cluster(stage):
-    return Cluster(stage.replica, stage.channel)
+    return Cluster(stage)
 
 
 @pytest.fixture
 async def guarded(cluster):
     """With access control, root, and ann, who may read and write below ``a/``."""
-    guard(cluster.replica.kv, "ann", permission=Permission(Right.READ_WRITE, b"a/", b"a0"))
+    guard(cluster.stage.machine, "ann", permission=Permission(Right.READ_WRITE, b"a/", b"a0"))
     cluster.tokens = {user: user for user in ("root", "ann")}
     return cluster
 
 
 def keys(cluster, prefix):
-    machine = cluster.replica.kv
+    machine = cluster.stage.machine
     return [each.key for each in machine.execute_query(Range(prefix, prefix_end(prefix))).kvs]
 
 
@@ -84,7 +81,7 @@ async def test_while_it_is_off_everybody_may_do_everything(cluster):
     # Clients with a password get a token that ends when access control is enabled. Then they log in.
     token = (await cluster.call("Auth/Authenticate name: 'root' password: 'x'")).token
     await cluster.call("KV/Put key: 'x'", token=token)
-    guard(cluster.replica.kv)
+    guard(cluster.stage.machine)
     assert await cluster.refusal("KV/Put key: 'x'", token=token) == INVALID_TOKEN
 
 
@@ -114,15 +111,18 @@ async def test_a_right_ends_when_it_is_taken_away_and_the_token_with_its_passwor
 
 
 async def test_a_login_waits_for_a_leader_even_if_its_watch_does_not(guarded):
-    guarded.replica.set_leader(False)
-    metadata = [("hasleader", "true"), ("token", guarded.tokens["root"])]
-    login, users = (
-        guarded.channel.unary_unary(path_of(line.partition(" ")[0]))(request_of(line), metadata=metadata)
-        for line in ("Auth/Authenticate name: 'root' password: 'pw'", "Auth/UserList")
+    await guarded.stage.set_leader(False)
+    options = {"metadata": [("hasleader", "true")], "token": "root"}
+    login = asyncio.create_task(
+        guarded.stage.call("Auth/Authenticate name: 'root' password: 'pw'", **options)
     )
-    assert await refused(users) == (StatusCode.UNAVAILABLE, "etcdserver: no leader")
-    guarded.replica.set_leader(True)
-    assert message_types("Auth/Authenticate")[1].FromString(await login).token
+    assert await guarded.stage.refused("Auth/UserList", **options) == (
+        StatusCode.UNAVAILABLE,
+        "etcdserver: no leader",
+    )
+    await settle()
+    await guarded.stage.set_leader(True)
+    assert (await login).token
 
 
 async def test_users_see_themselves_and_only_root_the_others(guarded):
@@ -193,7 +193,7 @@ async def test_leases_locks_and_elections_need_the_keys_behind_them(guarded):
 
 def watching(cluster):
     """Opens a watch stream of ann."""
-    return WatchStream(cluster.channel, [("token", cluster.tokens.get("ann", ""))])
+    return WatchStream(cluster.stage.channel, token=cluster.tokens.get("ann", ""))
 
 
 async def test_a_watch_ends_when_its_right_is_taken_away(guarded):
@@ -210,16 +210,13 @@ async def test_a_watch_ends_when_its_right_is_taken_away(guarded):
     await guarded.call("KV/Put key: 'a/2'")
     ended = await stream.receive()
     assert (ended.canceled, ended.cancel_reason, len(ended.events)) == (True, text, 0)
-    stream.call.cancel()
 
 
 async def test_calls_that_last_end_with_the_password(guarded):
     """What was allowed under the old password is checked again before each response."""
     held = (await guarded.call("Lock/Lock name: 'a/lock'")).key
-    observe = guarded.channel.unary_stream(path_of("Election/Observe"))
-    metadata = [("token", guarded.tokens["ann"])]
-    observing = observe(request_of("Election/Observe name: 'a/lock'"), metadata=metadata)
-    assert held in await observing.read()
+    observing = await guarded.stage.stream("Election/Observe name: 'a/lock'", token="ann")
+    assert (await observing.receive()).kv.key == held
     waiting = asyncio.create_task(guarded.call("Lock/Lock name: 'a/lock'", "ann"))
     await until(lambda: len(keys(guarded, b"a/lock/")) == 2)
     stream = watching(guarded)
@@ -231,67 +228,66 @@ async def test_calls_that_last_end_with_the_password(guarded):
     reason = f"rpc error: code = Unauthenticated desc = {INVALID_TOKEN[1]}"
     assert (ended.canceled, ended.cancel_reason) == (True, reason)
     await guarded.call(f"Lock/Unlock key: '{held.decode()}'")
-    for call in (waiting, observing.read()):
+    for call in (waiting, observing.receive()):
         assert (await refused(call))[1] == INVALID_TOKEN[1]
     await until(lambda: not keys(guarded, b"a/lock/"))  # so that others can have the lock
-    stream.call.cancel()
 
 
 async def test_calls_without_a_user_end_so_that_their_clients_log_in(cluster):
     """Go clients do not continue a watch that is cancelled, or ended with another status."""
     held = (await cluster.call("Lock/Lock name: 'a/lock'")).key
-    observing = cluster.channel.unary_stream(path_of("Election/Observe"))(
-        request_of("Election/Observe name: 'a/lock'")
-    )
-    assert held in await observing.read()
+    observing = await cluster.stage.stream("Election/Observe name: 'a/lock'")
+    assert (await observing.receive()).kv.key == held
     waiting = asyncio.create_task(cluster.call("Lock/Lock name: 'a/lock'"))
     await until(lambda: len(keys(cluster, b"a/lock/")) == 2)
     stream = watching(cluster)
     await stream.created(b"a/1")
 
-    guard(cluster.replica.kv, "ann", permission=Permission(Right.READ_WRITE, b"a/", b"a0"))
+    guard(cluster.stage.machine, "ann", permission=Permission(Right.READ_WRITE, b"a/", b"a0"))
     assert (await refused(stream.receive()))[0] == StatusCode.UNAVAILABLE
     await cluster.call(f"Lock/Unlock key: '{held.decode()}'", token="root")
-    for call in (waiting, observing.read()):
+    for call in (waiting, observing.receive()):
         assert (await refused(call))[0] == StatusCode.UNAVAILABLE
 
 
 async def test_a_new_user_does_not_inherit_the_sessions_of_a_deleted_one(guarded):
-    replica, add = guarded.replica, "Auth/UserAdd name: 'ann' password: 'pw'"
-    replica.attach(Sink(), caller=Caller("ann", 99))
-    replica.attach(Sink(), caller=Caller("root", 99))
-    await until(lambda: len(replica.machine.sessions_of("ann")) == 1)
+    sessions_of, add = (
+        guarded.stage.replica.replica.machine.sessions_of,
+        "Auth/UserAdd name: 'ann' password: 'pw'",
+    )
+    for user in ("ann", "root"):
+        await SessionClient(guarded.stage.channel, user).open()
     assert (await guarded.refusal(add))[0] == StatusCode.FAILED_PRECONDITION
-    assert replica.machine.sessions_of("ann")
+    assert sessions_of("ann")
     await guarded.call("Auth/UserDelete name: 'ann'")
     await guarded.call(add)
-    assert not replica.machine.sessions_of("ann")
-    assert replica.machine.sessions_of("root")
+    assert not sessions_of("ann")
+    assert sessions_of("root")
 
 
 async def test_a_token_that_another_server_has_just_given_is_waited_for(guarded):
-    machine = guarded.replica.kv
+    machine = guarded.stage.machine
     for number, line in enumerate(
         ("KV/Put key: 'a'", "KV/Range key: 'a' serializable: true", "Lease/LeaseGrant", "Maintenance/Status")
     ):
-        guarded.replica.hold()
+        guarded.stage.hold()
         calling = asyncio.create_task(guarded.call(line, token=f"other{number}"))
         await asyncio.sleep(0.05)
         assert not calling.done(), line
         machine.execute(Authenticate("root", f"other{number}", machine.access.revision), SERVER)
-        guarded.replica.release()
+        guarded.stage.release()
         await calling
 
 
 async def test_a_server_that_lags_behind_tells_nobody_what_came_after_access_control(cluster, monkeypatch):
     await cluster.add("root")
-    machine, read = cluster.replica.kv, cluster.replica.read
+    machine, read = cluster.stage.machine, cluster.stage.replica.read
 
     def catch_up():
         machine.execute(SwitchAccessControl(True), SERVER)
         return read()
 
-    monkeypatch.setattr(cluster.replica, "read", catch_up)
+    monkeypatch.setattr(cluster.stage.replica, "read", catch_up)
     for line in (
         "Maintenance/Snapshot",
         "Cluster/MemberList linearizable: true",
@@ -302,29 +298,29 @@ async def test_a_server_that_lags_behind_tells_nobody_what_came_after_access_con
 
 
 async def test_members_that_do_not_know_it_are_named(cluster):
-    cluster.replica.level = ACCESS_LEVEL - 1
+    cluster.stage.show_level(ACCESS_LEVEL - 1)
     code, words = await cluster.refusal("Auth/RoleAdd name: 'r'")
     assert code == StatusCode.FAILED_PRECONDITION
     assert words.endswith("upgrade or start: n2")
-    cluster.replica.level = LEVEL
+    cluster.stage.show_level(LEVEL)
     await cluster.add("ann")
-    cluster.replica.level = 0  # as if a member were down
+    cluster.stage.show_level(0)  # as if a member were down
     await cluster.call("Auth/UserDelete name: 'ann'")
 
 
 async def test_signed_tokens_work_at_every_server_and_end_with_a_change(tmp_path):
     (tmp_path / "secret").write_bytes(b"s" * 32)
-    replica = FakeReplica()
-    tuning = config(auth_token=f"jwt,sign-method=HS256,priv-key={tmp_path}/secret")
-    one, other = EtcdServices(replica, replica.kv, tuning), EtcdServices(replica, replica.kv, tuning)
-    async with serving(one.methods) as (_, channel), serving(other.methods) as (_, second):
-        cluster = Cluster(replica, channel)
+    async with staged_cluster(2, auth_token=f"jwt,sign-method=HS256,priv-key={tmp_path}/secret") as (
+        one,
+        other,
+    ):
+        cluster = Cluster(one)
         await cluster.add("root")
         await cluster.add("ann", f"permType: READWRITE {BELOW_A}")
         await cluster.call("Auth/AuthEnable")
         await cluster.log_in("root")
         await cluster.log_in("ann")
-        cluster.channel = second
+        cluster.stage = other
         await cluster.call("KV/Put key: 'a/1'", "ann")
         assert await cluster.refusal("KV/Put key: 'b'", "ann") == DENIED
         assert await cluster.refusal("KV/Put key: 'a/1'", token="nonsense") == INVALID_TOKEN
@@ -336,7 +332,3 @@ async def test_signed_tokens_work_at_every_server_and_end_with_a_change(tmp_path
                 assert code == OLD[0] or not method.startswith("KV/")
             await cluster.log_in(user)
             await cluster.call("KV/Put key: 'a/1'", user)
-        for each in (one, other):
-            each.stop()
-            await each.drain(1.0)
-            each.close()

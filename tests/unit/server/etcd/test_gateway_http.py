@@ -1,4 +1,4 @@
-"""The JSON API over real HTTP."""
+"""The JSON API of a server, with aiohttp as the client."""
 
 import asyncio
 import base64
@@ -9,14 +9,23 @@ from contextlib import asynccontextmanager
 import aiohttp
 import pytest
 
-from tests.unit.server.fakes import guard, until
-from tests.unit.server.http_stage import REQUEST_BYTES_MAX, http_stage
+from paxos_rsm.machines.kv.types import LeaseGrant, Range
+from tests.stage import simulated, until
+from tests.unit.server.fakes import guard
+from tests.unit.server.http_stage import PORT, REQUEST_BYTES_MAX, http_stage
 
-HEADER = {"cluster_id": "193", "member_id": "49", "raft_term": "7"}
+pytestmark = simulated
 
 
 def b64(data):
     return base64.b64encode(data).decode()
+
+
+class Connector(aiohttp.BaseConnector):
+    """Connects through the event loop. aiohttp's own connector makes real sockets."""
+
+    async def _create_connection(self, req, traces, timeout):
+        return (await self._loop.create_connection(self._factory, req.url.host, req.url.port))[1]
 
 
 class Http:
@@ -24,7 +33,7 @@ class Http:
         self.at = at
         self.stage = at.stage
         self.session = session
-        self.url = f"http://127.0.0.1:{at.port}"
+        self.url = f"http://{at.stage.host.address}:{PORT}"
 
     async def post(self, path, value=None, **more):
         data = value if isinstance(value, bytes) else json.dumps(value or {}).encode()
@@ -41,19 +50,19 @@ class Http:
         assert status == 200
         return int(body["header"]["revision"])
 
+    def keys(self, prefix):
+        return self.stage.machine.execute_query(Range(prefix, prefix + b"\xff")).kvs
+
 
 @asynccontextmanager
-async def staged(*, leader=True, origins=frozenset()):
-    async with (
-        http_stage(leader=leader, origins=origins) as at,
-        aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=30)) as session,
-    ):
+async def gateway(**settings):
+    async with http_stage(**settings) as at, aiohttp.ClientSession(connector=Connector()) as session:
         yield Http(at, session)
 
 
 @pytest.fixture
 async def http():
-    async with staged() as each:
+    async with gateway() as each:
         yield each
 
 
@@ -75,13 +84,15 @@ async def lines(response):
 
 @pytest.mark.parametrize("prefix", ["/v3", "/v3beta"])
 async def test_what_is_put_is_found_in_etcds_own_json(http, prefix):
+    config = http.stage.config
+    header = {"cluster_id": str(config.cluster_id), "member_id": str(config.member_id), "raft_term": "1"}
     put = await http.post(f"{prefix}/kv/put", {"key": "Zm9v", "value": "YmFy"})
-    assert put == (200, {"header": {**HEADER, "revision": "2"}})
+    assert put == (200, {"header": {**header, "revision": "2"}})
     kv = {"key": "Zm9v", "create_revision": "2", "mod_revision": "2", "version": "1", "value": "YmFy"}
     found = await http.post(f"{prefix}/kv/range", {"key": "Zm9v"})
-    assert found == (200, {"header": {**HEADER, "revision": "2"}, "kvs": [kv], "count": "1"})
+    assert found == (200, {"header": {**header, "revision": "2"}, "kvs": [kv], "count": "1"})
     deleted = await http.post(f"{prefix}/kv/deleterange", {"key": "Zm9v", "prev_kv": True})
-    assert deleted[1] == {"header": {**HEADER, "revision": "3"}, "deleted": "1", "prev_kvs": [kv]}
+    assert deleted[1] == {"header": {**header, "revision": "3"}, "deleted": "1", "prev_kvs": [kv]}
     assert (await http.post(f"{prefix}/kv/compaction", {"revision": "3"}))[0] == 200
 
 
@@ -101,7 +112,8 @@ async def test_errors_are_etcds_with_the_status_of_http(http):
 
 
 async def test_without_a_leader_it_is_503():
-    async with staged(leader=False) as http:
+    async with gateway() as http:
+        await http.stage.set_leader(False)
         words = "etcdserver: no leader"
         assert await http.post("/v3/kv/range", {"key": "Zm9v"}) == (
             503,
@@ -109,7 +121,7 @@ async def test_without_a_leader_it_is_503():
         )
         assert await http.get("/health") == (503, '{"health":"false","reason":"RAFT NO LEADER"}')
         assert await http.get("/livez") == (200, "ok\n")
-        http.stage.replica.set_leader(True)
+        await http.stage.set_leader(True)
         assert await http.get("/health") == (200, '{"health":"true","reason":""}')
 
 
@@ -150,28 +162,28 @@ async def test_a_watch_is_a_stream_of_lines_until_its_caller_goes(http):
         await http.post("/v3/kv/deleterange", {"key": b64(b"foo")})
         (event,) = (await anext(coming))["result"]["events"]
         assert (event["type"], event["kv"]) == ("DELETE", {"key": b64(b"foo"), "mod_revision": "3"})
-        assert len(http.stage.hub) == 1
-    await until(lambda: not len(http.stage.hub))
+        assert http.stage.etcd.watch_count == 1
+    await until(lambda: not http.stage.etcd.watch_count)
 
 
 async def test_a_caller_that_goes_while_it_waits_for_a_lock_takes_its_key_with_it(http):
-    http.stage.lease(1)
-    http.stage.lease(2)
+    http.stage.execute(LeaseGrant(60, 1))
+    http.stage.execute(LeaseGrant(60, 2))
     status, held = await http.post("/v3/lock/lock", {"name": b64(b"l"), "lease": 1})
     assert (status, held["key"]) == (200, b64(b"l/1"))
     waiting = asyncio.create_task(http.post("/v3/lock/lock", {"name": b64(b"l"), "lease": 2}))
-    await until(lambda: http.stage.waiting() == 1)
+    await until(lambda: len(http.keys(b"l/")) == 2)
     waiting.cancel()
-    await until(lambda: [kv.key for kv in http.stage.keys(b"l/")] == [b"l/1"])
+    await until(lambda: [kv.key for kv in http.keys(b"l/")] == [b"l/1"])
     late = await http.post("/v3/lock/lock", {"name": b64(b"l"), "lease": 2}, headers={"Grpc-Timeout": "100m"})
     words = "context deadline exceeded"
     assert late == (504, {"error": words, "message": words, "code": 4})
-    await until(lambda: [kv.key for kv in http.stage.keys(b"l/")] == [b"l/1"])
+    await until(lambda: [kv.key for kv in http.keys(b"l/")] == [b"l/1"])
     assert (await http.post("/v3/lock/unlock", {"key": held["key"]}))[0] == 200
 
 
 async def test_an_election_over_http(http):
-    http.stage.lease(1)
+    http.stage.execute(LeaseGrant(60, 1))
     asked = {"name": b64(b"e"), "lease": 1, "value": b64(b"me")}
     _, elected = await http.post("/v3/election/campaign", asked)
     leader = elected["leader"]
@@ -184,12 +196,12 @@ async def test_an_election_over_http(http):
         await http.post("/v3/election/proclaim", {"leader": leader, "value": b64(b"still me")})
         assert (await anext(coming))["result"]["kv"]["value"] == b64(b"still me")
         # An error that ends a running stream is its last line.
-        await http.stage.queue.drain(1.0)
+        await http.stage.etcd.drain(1.0)
         words = {"grpc_code": 14, "http_code": 503, "message": "etcdserver: server stopped"}
         assert (await anext(coming))["error"] == {**words, "http_status": "Service Unavailable"}
 
 
-async def test_what_cannot_be_understood_is_a_400_and_no_traceback(caplog):
+async def test_what_cannot_be_understood_is_a_400_and_no_traceback(http, caplog):
     for path, body in (
         ("/v3/kv/range", b'{"key":'),
         ("/v3/kv/txn", b'{"success":[{"request_txn":' * 90 + b"{}" + b"}]}" * 90),
@@ -198,8 +210,7 @@ async def test_what_cannot_be_understood_is_a_400_and_no_traceback(caplog):
         ("/v3/watch", b"x" * 300_000),
         ("/v3/lock/lock", b"{} {}"),
     ):
-        async with staged() as http:
-            status, told = await http.post(path, body)
+        status, told = await http.post(path, body)
         assert (status, told["code"]) == (400, 3), body[:30]
         assert set(told) == {"error", "message", "code"}
     assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
@@ -220,13 +231,13 @@ async def test_other_paths_methods_and_sizes_are_refused_in_json(http):
 
 
 async def test_only_so_many_calls_are_in_progress():
-    async with staged() as http:
-        http.stage.server.calls.count_max = 1
-        http.stage.replica.hold()
+    async with gateway() as http:
+        http.stage.server._grpc.calls.count_max = 1
+        http.stage.hold()
         first = asyncio.create_task(http.post("/v3/kv/range", {"key": "Zm9v"}))
-        await until(lambda: http.stage.replica.reads_asked == 1)
+        await until(lambda: http.stage.reads == 1)
         assert (await http.post("/v3/kv/range", {"key": "Zm9v"}))[0] == 429
-        http.stage.replica.release()
+        http.stage.release()
         assert (await first)[0] == 200
         assert (await http.post("/v3/kv/range", {"key": "Zm9v"}))[0] == 200
 
@@ -238,7 +249,7 @@ PUT = {"key": "Zm9v", "value": "YmFy"}
 
 
 async def test_a_web_page_may_not_write():
-    async with staged(origins=frozenset({PAGE})) as http:
+    async with gateway(cors=(PAGE,)) as http:
         revision = http.stage.machine.revision
         for origin in ("https://evil.example", "null", f"{PAGE}:444", f"{PAGE}.evil.example", ""):
             for path in ("/v3/kv/put", "/v3/watch", "/v3/nothing"):
@@ -258,7 +269,7 @@ async def test_the_servers_own_page_may_write_but_not_under_a_name_that_an_attac
         "/v3/kv/put", PUT, headers={"Host": rebound, "Origin": f"http://{rebound}"}
     )
     assert (status, told["code"]) == (403, 7)
-    assert not http.stage.keys(b"foo")
+    assert not http.keys(b"foo")
     status, _ = await http.post("/v3/kv/put", PUT, headers={"Origin": http.url})
     assert status == 200
     status, _ = await http.post("/v3/kv/put", PUT, headers={"Host": rebound, "Origin": f"http://{rebound}"})
@@ -269,7 +280,7 @@ async def test_the_servers_own_page_may_write_but_not_under_a_name_that_an_attac
 
 @pytest.mark.parametrize("allowed", [PAGE, "*"])
 async def test_a_web_page_that_is_named_may_and_its_browser_is_told(allowed):
-    async with staged(origins=frozenset({allowed, "http://127.0.0.1:1"})) as http:
+    async with gateway(cors=(allowed, "http://127.0.0.1:1")) as http:
         asked = {"Origin": PAGE, "Access-Control-Request-Method": "POST"}
         watch = json.dumps({"create_request": {"key": "Zm9v"}}).encode()
         for method, path, data, status in (
@@ -286,4 +297,4 @@ async def test_a_web_page_that_is_named_may_and_its_browser_is_told(allowed):
                 assert response.headers["Access-Control-Allow-Origin"] == PAGE
                 assert response.headers["Vary"] == "Origin"
                 assert "POST" in response.headers["Access-Control-Allow-Methods"]
-        assert http.stage.keys(b"foo")[0].version == 1
+        assert http.keys(b"foo")[0].version == 1

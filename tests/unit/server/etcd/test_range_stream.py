@@ -1,19 +1,17 @@
-"""KV.RangeStream over real gRPC. tests/etcd/test_range_stream_alike.py compares its chunks with those of etcd."""
+"""KV.RangeStream of a server. tests/etcd/test_range_stream_alike.py compares its chunks with those of etcd."""
 
-import asyncio
-
-import grpc
 import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv import store, view
 from paxos_rsm.machines.kv.access_commands import Permission, RevokeRole, Right
-from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put
+from paxos_rsm.machines.kv.types import Compact, DeleteRange, LeaseGrant, Put
 from paxos_rsm.wire.codes import StatusCode as Code
-from tests.integration.raw import path_of, request_of
-from tests.unit.server.fakes import ended, guard
-from tests.unit.server.recipes import staged
+from tests.stage import settle, simulated, staged
+from tests.unit.server.fakes import guard
+
+pytestmark = simulated
 
 ALL = "key: 'k' range_end: 'l'"
 COMPACTED = (Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted")
@@ -36,19 +34,12 @@ def fill(stage, value=b"v"):
         stage.machine.execute(Put(b"k%03d" % number, value))
 
 
-def begin(stage, request, token=""):
-    rpc = stage.channel.unary_stream(
-        path_of("KV/RangeStream"),
-        response_deserializer=lambda data: pb.RangeStreamResponse.FromString(data).range_response,
-    )
-    return rpc(request_of(f"KV/RangeStream {request}"), metadata=[("token", token)] if token else None)
+async def begin(stage, request, token=""):
+    return await stage.stream(f"KV/RangeStream {request}", token=token)
 
 
 async def chunks_of(stream):
-    chunks = []
-    while (chunk := await stream.read()) is not grpc.aio.EOF:
-        chunks.append(chunk)
-    return chunks
+    return [each.range_response for each in await stream.rest()]
 
 
 def merged(chunks):
@@ -58,14 +49,14 @@ def merged(chunks):
 async def stalled(stage, token=""):
     """Begins a stream of large values. Returns it with its first chunk."""
     fill(stage, b"v" * STALLING_BYTES)
-    stream = begin(stage, ALL, token)
-    return stream, await stream.read()
+    stream = await begin(stage, ALL, token)
+    return stream, (await stream.receive()).range_response
 
 
 async def test_the_chunks_together_are_the_response_of_range(stage):
     fill(stage)
     stage.machine.execute(DeleteRange(b"k020", b"k045"))
-    stage.machine.execute(Put(b"k000", b"newer", stage.lease(7)))
+    stage.execute(LeaseGrant(60, 7), Put(b"k000", b"newer", 7))
     for request in (
         *(f"{ALL} limit: {limit}" for limit in (-1, 0, 1, 10, 11, 50, 75, 76)),
         *(f"{ALL} revision: {revision} limit: 90" for revision in (-1, 1, 30, KEYS + 1)),
@@ -77,21 +68,21 @@ async def test_the_chunks_together_are_the_response_of_range(stage):
         "key: 'k000'",
         "key: 'none'",
     ):
-        chunks = await chunks_of(begin(stage, request))
+        chunks = await chunks_of(await begin(stage, request))
         assert merged(chunks) == await stage.call(f"KV/Range {request}"), request
         assert all(chunk == pb.RangeResponse(kvs=chunk.kvs) for chunk in chunks[:-1]), request
 
 
 async def test_chunks_grow_up_to_the_size_of_a_request_and_large_values_end_them_early():
     async with staged(request_bytes_max=64 * 1024) as stage:
-        limit_bytes = stage.calls.request_bytes_max
+        limit_bytes = stage.etcd.calls.request_bytes_max
         for value_bytes, sizes in (
             (1, [10, 20, 40, 30]),
             (limit_bytes // 30, [10, 20, 20, 20, 20, 10]),
             (limit_bytes // 2, [3] * 33 + [1]),
         ):
             fill(stage, b"v" * value_bytes)
-            assert [len(chunk.kvs) for chunk in await chunks_of(begin(stage, ALL))] == sizes
+            assert [len(chunk.kvs) for chunk in await chunks_of(await begin(stage, ALL))] == sizes
 
 
 async def test_refusals(stage):
@@ -112,7 +103,7 @@ async def test_refusals(stage):
             (Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision"),
         ),
     ):
-        assert await ended(begin(stage, request)) == status, request
+        assert await (await begin(stage, request)).ended() == status, request
 
 
 async def test_writes_during_a_stream_do_not_show_in_it(stage):
@@ -127,19 +118,21 @@ async def test_writes_during_a_stream_do_not_show_in_it(stage):
 
 async def test_a_client_that_does_not_read_holds_no_old_versions_and_learns_of_their_compaction(stage):
     stream, _ = await stalled(stage)
-    for _ in range(KEYS):  # gives the server more turns than the whole stream needs
-        await asyncio.sleep(0)
+    await settle()
     stage.machine.execute(DeleteRange(b"k", b"l"))
     stage.machine.execute(Compact(stage.machine.revision))
     assert not stage.machine._store.is_untidy
-    assert await ended(stream) == COMPACTED
+    assert await stream.ended() == COMPACTED
 
 
 async def test_a_stream_needs_the_right_to_read_until_its_end(stage):
     guard(stage.machine, "ann", permission=Permission(Right.READ, b"k", b"l"))
     denied = (Code.PERMISSION_DENIED, "etcdserver: permission denied")
-    assert await ended(begin(stage, ALL)) == (Code.INVALID_ARGUMENT, "etcdserver: user name is empty")
-    assert await ended(begin(stage, "key: 'k' range_end: 'm'", "ann")) == denied
+    assert await (await begin(stage, ALL)).ended() == (
+        Code.INVALID_ARGUMENT,
+        "etcdserver: user name is empty",
+    )
+    assert await (await begin(stage, "key: 'k' range_end: 'm'", "ann")).ended() == denied
     stream, _ = await stalled(stage, "ann")
     stage.machine.execute(RevokeRole("ann", "ann"), Caller("root", stage.machine.access.revision, True))
-    assert await ended(stream) == denied
+    assert await stream.ended() == denied

@@ -9,18 +9,17 @@ import pytest
 from google.protobuf import json_format
 
 from paxos_rsm.machines.kv.types import Compact, LeaseGrant, Put
+from paxos_rsm.paxos.configuration_changes import AddMember
 from paxos_rsm.paxos.membership import Member
 from paxos_rsm.replica.own_sessions import SESSION_COUNT
-from tests.integration.raw import METHODS, path_of, request_of
-from tests.unit.server.fakes import FRAME_BYTES_MAX, call, ended, formed, refused, until
-from tests.unit.server.recipes import staged
+from tests.integration.raw import METHODS, request_of
+from tests.stage import REQUEST_BYTES_MAX, simulated, staged, until
 
-MEMBERS = formed(
-    Member(1, 49, "n1", "http://a:2380"),
-    Member(2, 50, "n2", "http://b:2380", learner=True),
-    Member(0, 51, "", "http://c:2380", learner=True),
-)
-NAMES = {"MAX": str(2**63 - 1), "MIN": str(-(2**63)), "LARGE": f"'{'x' * FRAME_BYTES_MAX}'"}
+pytestmark = simulated
+
+LEARNERS = (50, 51)
+"""Member ids of learners that have not started."""
+NAMES = {"MAX": str(2**63 - 1), "MIN": str(-(2**63)), "LARGE": f"'{'x' * (REQUEST_BYTES_MAX + 1)}'"}
 """Values for which the requests below have a name. The last one is longer than a request may be."""
 PUT = " success { request_put { key: 'k' } }"
 
@@ -79,7 +78,7 @@ REFUSED = {
         "Lease/LeaseGrant TTL: MAX ID: MIN",
     ],
     "FAILED_PRECONDITION etcdserver: bad leader transferee": [
-        f"Maintenance/MoveLeader targetID: {target}" for target in (0, 50, 51, 52, 2**64 - 1)
+        f"Maintenance/MoveLeader targetID: {target}" for target in (0, *LEARNERS, 52, 2**64 - 1)
     ],
     "INVALID_ARGUMENT etcdserver: invalid downgrade target version": [
         "Maintenance/Downgrade action: VALIDATE version: '3.4'",
@@ -93,7 +92,7 @@ REFUSED = {
         "Cluster/MemberAdd",
         "Cluster/MemberAdd peerURLs: 'http://" + "h" * 60_000 + ":9' isLearner: true",
         *(
-            f"Cluster/{method} ID: 49 peerURLs: '{url}'".replace("MemberAdd ID: 49", "MemberAdd")
+            f"Cluster/{method} ID: 50 peerURLs: '{url}'".replace("MemberAdd ID: 50", "MemberAdd")
             for url in ("", "c:2380", "ftp://c:2380", "http://c", "http://c:2380/x")
             for method in ("MemberAdd", "MemberUpdate")
         ),
@@ -109,9 +108,9 @@ REFUSED = {
         "Cluster/MemberPromote",
     ],
     "FAILED_PRECONDITION etcdserver: Peer URLs already exists": [
-        "Cluster/MemberAdd peerURLs: 'http://a:2380'"
+        "Cluster/MemberAdd peerURLs: 'http://n50:2380'"
     ],
-    "FAILED_PRECONDITION etcdserver: can only promote a learner member": ["Cluster/MemberPromote ID: 49"],
+    "FAILED_PRECONDITION etcdserver: can only promote a learner member": ["Cluster/MemberPromote ID: OWN_ID"],
     "FAILED_PRECONDITION etcdserver: too many learner members in cluster": [
         "Cluster/MemberAdd peerURLs: 'http://d:2380' isLearner: true"
     ],
@@ -157,13 +156,15 @@ UNKNOWN_FIELDS = b"\xf8\x3e\x01\xfa\x3e\x03abc\xfd\x3e\1\2\3\4"
 async def stage(caplog):
     """The services of a member that leads. After the test its state has not changed."""
     async with staged() as stage:
-        await until(lambda: stage.replica.machine.session_count == SESSION_COUNT)
-        stage.replica.configuration, stage.replica.heir = MEMBERS, 2
+        for member_id, promote in zip(LEARNERS, (False, True), strict=True):
+            member = Member(0, member_id, "", f"http://n{member_id}:2380", learner=True, promote=promote)
+            await stage.replica.change(AddMember(member))
+        await until(lambda: stage.replica.status().sessions == SESSION_COUNT)
         for command in (*[Put(b"k", b"4")] * 5, Compact(4), LeaseGrant(3_600, 119)):
             stage.machine.execute(command)
 
         def state():
-            return stage.machine.revision, stage.machine.lease_ids(), stage.replica.configuration
+            return stage.machine.revision, stage.machine.lease_ids(), stage.node.configuration
 
         before = state()
         yield stage
@@ -171,19 +172,16 @@ async def stage(caplog):
     assert not [each for each in caplog.records if each.levelno >= logging.ERROR]
 
 
-def request(line):
+def request(stage, line):
     """Returns the method and the encoded request of a line, with fields that must be ignored."""
-    for value in NAMES.items():
+    for value in (*NAMES.items(), ("OWN_ID", str(stage.config.member_id))):
         line = line.replace(*value)
     return line.partition(" ")[0], request_of(line) + UNKNOWN_FIELDS
 
 
 async def refusal(stage, method, data):
     """Returns the status and the message of a call that must fail."""
-    if METHODS[method].client_streaming or METHODS[method].server_streaming:
-        code, details = await ended(stage.channel.stream_stream(path_of(method))(iter([data])))
-    else:
-        code, details = await refused(stage.channel.unary_unary(path_of(method))(data))
+    code, details = await (await stage.stream(method, data)).ended()
     return f"{code.name} {details}"
 
 
@@ -191,11 +189,11 @@ async def test_what_cannot_be_done_is_said_in_etcds_words(stage):
     asked = 0
     for words, lines in REFUSED.items():
         for line in lines:
-            slot = stage.replica.machine.applied_slot
-            said = await refusal(stage, *request(line))
+            slot = stage.replica.applied_slot
+            said = await refusal(stage, *request(stage, line))
             assert said == words or (said.startswith(words) and "UNIMPLEMENTED" in words), line[:100]
             if "INVALID_ARGUMENT" in words:
-                asked += stage.replica.machine.applied_slot - slot
+                asked += stage.replica.applied_slot - slot
     assert asked == 1, (
         "all but one are refused before the log; only the store knows that a key does not exist"
     )
@@ -212,7 +210,7 @@ async def test_every_method_refuses_what_does_not_parse(stage, garbage):
 
 async def test_what_is_odd_and_no_error(stage):
     for line, expected in ODD.items():
-        method, data = request(line)
-        answer = await call(stage.channel, path_of(method)[1:], data)
+        method, data = request(stage, line)
+        answer = await stage.call(method, data)
         shown = json_format.MessageToDict(answer, preserving_proto_field_name=True)
         assert shown.items() >= expected.items(), line

@@ -11,9 +11,12 @@ from paxos_rsm.server.etcd import gateway_calls, kv_service
 from paxos_rsm.server.etcd.gateway_calls import from_json, message_of
 from paxos_rsm.server.etcd.screening import STEP_PARTS, Screen
 from paxos_rsm.server.rpc import StatusError
+from tests.stage import simulated, until
 from tests.unit.server import http_stage
-from tests.unit.server.etcd.test_gateway_http import b64, staged
-from tests.unit.server.fakes import guard, screen, until
+from tests.unit.server.etcd.test_gateway_http import b64, gateway
+from tests.unit.server.fakes import guard, screen_of
+
+pytestmark = simulated
 
 GET = {"request_range": {"key": b64(b"k")}}
 
@@ -51,23 +54,25 @@ def converted(monkeypatch):
         (pb.PutRequest, {"value": b64(bytes(100_100))}, "request is too large"),
     ],
 )
-async def test_json_is_refused_by_its_counts_and_its_size(converted, kind, value, words):
+async def test_json_is_refused_by_its_counts_and_its_size(http, converted, kind, value, words):
     with pytest.raises(StatusError, match=words):
-        await from_json(kind, text(value), screen())
+        await from_json(kind, text(value), screen_of(http.stage))
     assert len(converted) <= 5
 
 
-async def test_dear_json_gives_the_same_message():
+async def test_dear_json_gives_the_same_message(http):
     compare = {"key": b64(b"k"), "target": "VALUE", "value": "dg\n==", "unknown": [1], "rangeEnd": None}
     put = {"requestPut": {"key": b64(b"k"), "value": b64(bytes(70_000)), "lease": "7"}}
     value = {"compare": [compare], "success": [put, {"request_txn": {}}], "failure": None}
-    assert await from_json(pb.TxnRequest, text(value), screen()) == message_of(pb.TxnRequest, value)
+    assert await from_json(pb.TxnRequest, text(value), screen_of(http.stage)) == message_of(
+        pb.TxnRequest, value
+    )
     with pytest.raises(StatusError, match="oneof"):
-        await from_json(pb.TxnRequest, text({"success": [put | GET]}), screen())
+        await from_json(pb.TxnRequest, text({"success": [put | GET]}), screen_of(http.stage))
 
 
 async def test_json_is_refused_by_rights(converted):
-    async with staged() as http:
+    async with gateway() as http:
         guard(http.stage.machine, "ann", permission=Permission(Right.READ, b"other", b""))
         for token, words in ((None, "user name is empty"), ("eve", "invalid auth token"), ("ann", "denied")):
             headers = {"authorization": token} if token else {}
@@ -83,9 +88,9 @@ async def test_the_conversion_ends_when_its_client_has_left(converted, monkeypat
         await (asyncio.Event().wait() if converted else step(self))
 
     monkeypatch.setattr(Screen, "step", stay_in_the_middle)
-    async with staged() as http:
+    async with gateway() as http:
         body = text(nested(GET, 45))
-        _, writer = await asyncio.open_connection("127.0.0.1", http.at.port)
+        _, writer = await http.at.connect()
         writer.write(
             b"POST /v3/kv/txn HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n\r\n" % len(body) + body
         )
@@ -97,7 +102,7 @@ async def test_the_conversion_ends_when_its_client_has_left(converted, monkeypat
 
 async def test_a_nested_transaction_over_grpc_is_refused_before_it_is_decoded(monkeypatch):
     txn = pb.TxnRequest.FromString(message_of(pb.TxnRequest, nested(GET, 42)))
-    async with staged() as http:
+    async with gateway() as http:
         stage = http.stage
         assert len((await stage.call("KV/Txn", txn)).responses) == 42
         guard(stage.machine)

@@ -1,4 +1,4 @@
-"""The Watch service over real gRPC, with a key-value machine without a cluster: transcripts of streams.
+"""The Watch service of a server: transcripts of streams.
 
 The expected messages and numbers were recorded from etcd 3.4.
 """
@@ -8,27 +8,19 @@ import itertools
 import sys
 from contextlib import asynccontextmanager
 
-import grpc
 import pytest
 
 from paxos_rsm._proto import watch_pb2 as pb
-from paxos_rsm.errors import Unavailable
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
 from paxos_rsm.server.etcd import watch_service
-from paxos_rsm.server.etcd.response_headers import Headers
-from paxos_rsm.server.etcd.services import names_of
-from paxos_rsm.server.etcd.watch_hub import WatchHub
-from paxos_rsm.server.etcd.watch_service import WatchService
-from paxos_rsm.server.identity import Identities
-from paxos_rsm.server.rpc import methods_of
 from paxos_rsm.wire.account import Holding
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.server_call import ServerCall
-from tests.unit.server.fakes import FakeCall, FakeReplica, config, serving, until
-from tests.unit.server.recipes import WatchStream
+from tests.calls import WatchStream
+from tests.stage import settle, simulated, staged, until
+from tests.unit.server.fakes import FakeCall
 
-QUIET_S = 0.1
-"""Seconds to wait for responses that must not come."""
+pytestmark = simulated
 
 
 def line_of(response):
@@ -57,36 +49,28 @@ class Client(WatchStream):
 
 
 class Served:
-    """A watch service with its store, and streams to it."""
+    """The watch service of a server, and streams to it."""
 
-    def __init__(self, replica, channel, service, account):
-        self.account = account
-        self.replica = replica
-        self.channel = channel
-        self.service = service
-        self.hub = service.hub
+    def __init__(self, stage):
+        self.stage = stage
+        self.put, self.execute = stage.put, stage.execute
+        self.account = stage.server._grpc.calls.account
+        self.service = stage.etcd._watches
+        self.hub = self.service.hub
 
-    def put(self, key, value=b""):
-        return self.replica.put(key, value)
-
-    def stream(self, metadata=None):
-        return Client(self.channel, metadata)
+    def stream(self, metadata=()):
+        return Client(self.stage.channel, metadata=metadata)
 
 
 @asynccontextmanager
 async def served(**tuning):
-    replica = FakeReplica()
-    machine = replica.kv
-    hub = WatchHub(replica, machine)
-    machine.on_compaction = hub.compacting
-    headers = Headers(replica, 11, 22, lambda: machine.revision)
-    service = WatchService(replica, hub, headers, config(**tuning).tuning, Identities(None))
-    async with serving(methods_of(names_of("Watch"), service)) as (server, channel):
-        account = server.calls.account
-        yield Served(replica, channel, service, account)
-    # Streams that have ended must leave nothing behind.
-    await until(lambda: not service.streams)
-    assert (len(hub), account.events.size_bytes, service.watches_bytes) == (0, 0, 0)
+    async with staged(**tuning) as stage:
+        server = Served(stage)
+        yield server
+        await stage.channel.close()
+        # Streams that have ended must leave nothing behind.
+        await until(lambda: not server.service.streams)
+        assert (len(server.hub), server.account.events.size_bytes, server.service.watches_bytes) == (0, 0, 0)
 
 
 @pytest.fixture
@@ -100,19 +84,20 @@ async def server():
 
 async def test_created_comes_first_then_events_then_canceled(server):
     server.put(b"k", b"1")
+    ids = server.stage.config.cluster_id, server.stage.config.member_id
     stream = server.stream()
     await stream.create(b"k", start_revision=1, prev_kv=True)
     created = await stream.receive()
     assert line_of(created) == "0 @2: created"
-    assert (created.header.cluster_id, created.header.member_id, created.header.raft_term) == (11, 22, 7)
+    assert (created.header.cluster_id, created.header.member_id, created.header.raft_term) == (*ids, 1)
     assert await stream.line() == "0 @2: put k=1"
     server.put(b"k", b"2")
     event = await stream.receive()
     assert line_of(event) == "0 @3: put k=2 was 1"
     kv = event.events[0].kv
     assert (kv.create_revision, kv.mod_revision, kv.version) == (2, 3, 2)
-    assert (event.header.cluster_id, event.header.member_id, event.header.raft_term) == (11, 22, 7)
-    server.replica.turn(DeleteRange(b"k"))
+    assert (event.header.cluster_id, event.header.member_id, event.header.raft_term) == (*ids, 1)
+    server.execute(DeleteRange(b"k"))
     assert await stream.line() == "0 @4: del k was 2"
     await stream.cancel(0)
     assert await stream.line() == "0 @4: canceled"
@@ -123,15 +108,14 @@ async def test_created_comes_first_then_events_then_canceled(server):
 
 
 async def test_a_watch_from_now_on_does_not_begin_with_what_was_acknowledged_before(server):
-    known = asyncio.get_running_loop().create_future()
-    server.replica.read = lambda: known
+    server.stage.hold()
     stream = server.stream()
     await stream.create(b"k")
     await stream.cancel(0)
     await stream.create(b"k")
     await until(lambda: any(len(each._waiting) == 3 for each in server.service.streams))
     server.put(b"k", b"acknowledged, and only now applied here")
-    known.set_result(1)
+    server.stage.release()
     assert [await stream.line() for _ in range(3)] == ["0 @2: created", "0 @2: canceled", "1 @2: created"]
     server.put(b"k", b"new")
     assert await stream.line() == "1 @3: put k=new"
@@ -144,7 +128,7 @@ async def test_a_bug_that_a_watch_from_now_on_meets_ends_the_stream(server, monk
     monkeypatch.setattr(server.hub, "watch", fail)
     stream = server.stream()
     await stream.create(b"k")
-    assert (await asyncio.wait_for(stream.ended(), 30))[0] is StatusCode.INTERNAL
+    assert (await stream.ended())[0] is StatusCode.INTERNAL
 
 
 async def test_numbers_are_etcds(server):
@@ -190,7 +174,7 @@ async def test_filters_and_a_start_in_the_past(server):
     stream = server.stream()
     for value in (b"2", b"3"):
         server.put(b"k", value)
-    server.replica.turn(DeleteRange(b"k"))
+    server.execute(DeleteRange(b"k"))
     await stream.created(b"k", filters=["NODELETE"], start_revision=3)
     assert await stream.line() == "0 @4: put k=3"
     await stream.created(b"k", filters=["NOPUT"], start_revision=1)
@@ -206,7 +190,7 @@ async def test_below_the_compaction_is_created_and_then_canceled(server):
     stream = server.stream()
     for value in (b"2", b"3", b"4", b"5"):
         server.put(b"k", value)
-    server.replica.turn(Compact(4))
+    server.execute(Compact(4))
     await stream.create(b"k", start_revision=3)
     assert [await stream.line() for _ in range(2)] == [
         "0 @5: created",
@@ -223,13 +207,13 @@ async def test_below_the_compaction_is_created_and_then_canceled(server):
 async def test_a_client_that_has_nothing_more_to_say_is_still_served(server):
     stream = server.stream()
     await stream.created(b"k")
-    await stream.call.done_writing()
+    stream.call.done_writing()
     server.put(b"k", b"1")
     assert await stream.line() == "0 @2: put k=1"
     done = server.stream()
     await done.created(b"k")
     await done.cancel(0)
-    await done.call.done_writing()
+    done.call.done_writing()
     assert await done.ended() == (StatusCode.OK, "")
 
 
@@ -307,11 +291,11 @@ async def test_progress_is_notified_to_who_asked_and_has_been_idle(server):
     assert await stream.line() == "1 @4: canceled"
     it._notify_progress()
     with pytest.raises(TimeoutError):
-        await asyncio.wait_for(stream.call.read(), QUIET_S)
+        await asyncio.wait_for(stream.receive(), 1)
 
 
 async def test_progress_is_notified_every_so_often():
-    async with served(watch_progress_notify_ms=20) as server:
+    async with served(watch_progress_notify_ms=1_000) as server:
         stream = server.stream()
         await stream.created(b"k", progress_notify=True)
         assert [await stream.line() for _ in range(3)] == ["0 @1:"] * 3
@@ -417,11 +401,11 @@ async def test_responses_of_a_stream_share_writes(server, monkeypatch):
 
 
 async def test_a_response_that_is_too_large_is_cut_for_who_takes_fragments():
-    async with served(watch_fragment_bytes=2_000) as server:
+    async with served(watch_fragment_bytes=20_000) as server:
         whole, cut = server.stream(), server.stream()
         await whole.created(b"k", range_end=b"l")
         await cut.created(b"k", range_end=b"l", fragment=True)
-        server.replica.turn(Txn(success=tuple(Put(b"k%d" % n, b"v" * 700) for n in range(5)), failure=()))
+        server.execute(Txn(success=tuple(Put(b"k%d" % n, b"v" * 7_000) for n in range(5)), failure=()))
         assert len((await whole.receive()).events) == 5
         fragments = [await cut.receive() for _ in range(3)]
         assert [len(each.events) for each in fragments] == [2, 2, 1]
@@ -436,7 +420,7 @@ async def test_revisions_that_wait_are_joined_and_none_is_cut(server):
     await stream.created(b"k", range_end=b"l")
     for number in range(1_000):
         pair = (Put(b"k1", b"%d" % number + b"x" * 500), Put(b"k2", b""))
-        server.replica.turn(Txn(success=pair, failure=()))
+        server.execute(Txn(success=pair, failure=()))
     revisions = []
     responses = 0
     while len(revisions) < 2_000:
@@ -451,10 +435,10 @@ async def test_revisions_that_wait_are_joined_and_none_is_cut(server):
 
 
 async def test_too_many_watches_are_refused():
-    async with served(watches_bytes_max=2_000) as server:
+    async with served(watches_bytes_max=66_000) as server:
         stream = server.stream()
         assert await stream.created(b"a") == 0
-        assert await stream.created(b"b" * 1_000) == 1
+        assert await stream.created(b"b" * 64_000) == 1
         await stream.create(b"c")
         refused = await stream.receive()
         assert (refused.watch_id, refused.created, refused.canceled) == (-1, True, True)
@@ -468,7 +452,7 @@ async def test_too_many_watches_are_refused():
 
 
 async def test_a_slow_reader_costs_one_buffer_and_misses_nothing():
-    async with served(watch_stream_bytes_max=60_000) as server:
+    async with served(watch_stream_bytes_max=66_000) as server:
         slow, quick = server.stream(), server.stream()
         await slow.created(b"k", range_end=b"l")
         await slow.created(b"k")
@@ -514,13 +498,13 @@ async def test_a_stream_that_takes_nothing_ends():
         while revisions[-1:] != [last]:
             try:
                 revisions += [event.kv.mod_revision for event in (await stream.receive()).events]
-            except grpc.aio.AioRpcError as error:
+            except RpcError as error:
                 # The client continues after the last revision that it has seen, as etcd's clients do.
                 cut_off.append(error)
                 stream = server.stream()
                 await stream.created(b"k", start_revision=revisions[-1] + 1)
-        assert cut_off[0].code() is grpc.StatusCode.UNAVAILABLE
-        assert "read nothing" in str(cut_off[0].details())
+        assert cut_off[0].code is StatusCode.UNAVAILABLE
+        assert "read nothing" in cut_off[0].details
         assert revisions == list(range(2, last + 1))
 
 
@@ -540,7 +524,7 @@ async def test_who_waits_is_compacted_away_and_told_so():
         stream, _ = await unread(server)
         for _ in range(10):
             revision = server.put(b"k", b"v" * 10_000)
-        server.replica.turn(Compact(revision))
+        server.execute(Compact(revision))
         while not (response := await stream.receive()).canceled:
             assert response.events[-1].kv.mod_revision < revision
         assert line_of(response) == f"0 @{revision}: canceled, compact_revision={revision}"
@@ -579,30 +563,27 @@ async def test_while_too_much_waits_over_all_everyone_is_allowed_less():
 # ---- ends ----------------------------------------------------------------------------------------------------
 
 
-async def test_a_stream_that_needs_a_leader_ends_without_one():
-    async with served(election_timeout_ms=20) as server:
-        patient, needy = server.stream(), server.stream(metadata=(("hasleader", "true"),))
-        await patient.created(b"k")
-        await needy.created(b"k")
-        server.replica.set_leader(False)
-        server.replica.set_leader(True)
-        await asyncio.sleep(0.1)
-        server.put(b"k", b"1")
-        assert await needy.line() == "0 @2: put k=1", "a short election does not end the watch"
-        server.replica.set_leader(False)
-        no_leader = (StatusCode.UNAVAILABLE, "etcdserver: no leader")
-        assert await needy.ended() == no_leader
-        late = server.stream(metadata=(("hasleader", "true"),))
-        assert await late.ended() == no_leader
-        waiting = server.stream(metadata=(("hasleader", "true"),))
-        asyncio.get_running_loop().call_later(0.02, server.replica.set_leader, True)
-        await waiting.created(b"k")
-        server.replica.set_leader(False)
-        assert await patient.line() == "0 @2: put k=1"
-        unknown = asyncio.get_running_loop().create_future()
-        unknown.set_exception(Unavailable("there is no leader to confirm a read"))
-        server.replica.read = lambda: unknown
-        assert await patient.created(b"other") == 1
+async def test_a_stream_that_needs_a_leader_ends_without_one(server):
+    stage, requiring = server.stage, [("hasleader", "true")]
+    patient, needy = server.stream(), server.stream(requiring)
+    await patient.created(b"k")
+    await needy.created(b"k")
+    await stage.set_leader(False)
+    await stage.set_leader(True)
+    await asyncio.sleep(5)
+    server.put(b"k", b"1")
+    assert await needy.line() == "0 @2: put k=1", "a short election does not end the watch"
+    await stage.set_leader(False)
+    no_leader = (StatusCode.UNAVAILABLE, "etcdserver: no leader")
+    assert await needy.ended() == no_leader
+    assert await server.stream(requiring).ended() == no_leader
+    waiting = asyncio.create_task(server.stream(requiring).created(b"k"))
+    await settle()
+    await stage.set_leader(True)
+    await waiting
+    await stage.set_leader(False)
+    assert await patient.line() == "0 @2: put k=1"
+    assert await patient.created(b"other") == 1
 
 
 async def test_a_server_that_stops_says_so(server):
@@ -630,7 +611,7 @@ async def test_watches_whose_server_stops_in_the_middle_of_a_revision_get_it_fro
             response = await stream.receive()
             next_revisions[response.watch_id] = response.header.revision + 1
 
-    with pytest.raises(grpc.aio.AioRpcError, match="server stopped"):
+    with pytest.raises(RpcError, match="server stopped"):
         await read_all()
     await until(lambda: not len(server.hub))
     assert not server.hub.is_behind
@@ -648,7 +629,7 @@ async def test_watches_whose_server_stops_in_the_middle_of_a_revision_get_it_fro
 
 async def test_a_request_of_no_known_kind_is_passed_over(server):
     stream = server.stream()
-    await stream.send()
-    await stream.call.write(b"\x7a\x00")  # a field of a later version
+    await stream.request()
+    await stream.send(b"\x7a\x00")  # a field of a later version
     await stream.create(b"k", filters=[5])
     assert await stream.line() == "0 @1: created"
