@@ -36,7 +36,7 @@ MANY_SERVERS := tests/integration/test_bursts.py tests/integration/test_troubled
 # What calls other packages, so that their versions may make a difference.
 PACKAGE_TESTS := $(addprefix tests/,unit/cli unit/client unit/codec unit/server unit/transport unit/wire unit/test_package.py \
     unit/objects/test_methods.py unit/objects/test_shapes.py \
-    integration/test_command_line.py integration/test_etcd_services.py integration/test_gateway.py)
+    integration/test_command_line.py integration/test_gateway.py)
 
 # What depends on the interpreter: it reads code and annotations, or uses threads, event loops, processes or TLS.
 PYTHON_TESTS := $(addprefix tests/,pythons test_private_names.py compatibility unit/objects unit/recipes unit/client \

@@ -9,10 +9,10 @@ import signal
 import subprocess
 import sys
 import threading
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-import grpc
 import pytest
 
 from examples.counter import Counter
@@ -21,12 +21,14 @@ from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.errors import ConfigError, DirectoryLocked, DirectoryUnusable, IdentityMismatch
 from paxos_rsm.local.in_process import InProcessCluster
 from paxos_rsm.local.ports import PortHolder
-from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server import app
 from paxos_rsm.server.app import Server, run_server
 from paxos_rsm.server.service_manager import ServiceManager
-from paxos_rsm.wire.codes import StatusCode
-from tests.unit.server.fakes import SessionClient, ask, call, get, put, refused, until
+from paxos_rsm.wire.channel import Channel
+from paxos_rsm.wire.codes import RpcError, StatusCode
+from tests.calls import SessionClient, call, refused
+from tests.stage import until
+from tests.unit.server.fakes import get, put
 
 NOT_SERVING, SERVING = b"\x08\x02", b"\x08\x01"
 READS = 50
@@ -75,27 +77,27 @@ class Client:
     """Calls to one server, message by message."""
 
     def __init__(self, config):
-        self.channel = grpc.aio.insecure_channel(
-            config.listen_client_urls[0].removeprefix("http://"),
-            options=[("grpc.use_local_subchannel_pool", 1), ("grpc.max_send_message_length", -1)],
-        )
+        self.channel = Channel(config.listen_client_urls[0].removeprefix("http://"))
 
     async def ask(self, line, token=""):
-        return await ask(self.channel, line, token)
+        return await call(self.channel, line, token=token)
 
     async def put(self, key, value):
         request = kv_pb2.PutRequest(key=key, value=value)
-        return (await call(self.channel, "etcdserverpb.KV/Put", request)).header.revision
+        return (await call(self.channel, "KV/Put", request)).header.revision
 
     async def get(self, key):
         return [kv.value for kv in (await self.ask(f"KV/Range key: '{key}'")).kvs]
 
     async def health(self):
-        return await self.channel.unary_unary("/grpc.health.v1.Health/Check")(b"", wait_for_ready=True)
+        return await self.channel.unary("/grpc.health.v1.Health/Check", b"")
 
     async def until_healthy(self):
-        async with asyncio.timeout(20):
-            while await self.health() != SERVING:  # noqa: ASYNC110 - there is no event to wait for
+        async with asyncio.timeout(60):
+            while True:
+                with suppress(RpcError):  # a process may not listen yet
+                    if await self.health() == SERVING:
+                        return
                 await asyncio.sleep(0.01)
 
 
@@ -135,21 +137,6 @@ async def test_a_cluster_of_one_serves_and_remembers(place, clients, caplog):
     (leads,) = (each for each in caplog.records if each.message == "there is a leader")
     assert leads.__dict__["leader"] == "n1"
     assert f"the members are n1 ({first.listen_peer_urls[0]})" in caplog.text
-
-
-async def test_a_server_is_ready_once_a_read_has_shown_that_it_has_caught_up(place, clients, monkeypatch):
-    confirmed = asyncio.get_running_loop().create_future()
-    monkeypatch.setattr(ReplicaLoop, "read", lambda _: confirmed)
-    async with Server(place.config()) as server:
-        client = clients(server.config)
-        await client.put(b"a", b"1")
-        assert await client.health() == NOT_SERVING
-        confirmed.set_result(1)
-        await client.until_healthy()
-        server._replica.installing(True)
-        assert await client.health() == NOT_SERVING, "its state is being replaced"
-        server._replica.installing(False)
-        assert await client.health() == SERVING
 
 
 async def test_sessions_and_unary_calls_meet_in_one_store_and_have_limits(place, clients):
@@ -333,13 +320,12 @@ async def test_it_answers_what_is_in_flight_and_is_taken_down_in_order(place, cl
     assert order == ["health", "sessions", "unary", "own sessions", "clients", "peers", "log", "directory"]
     assert len(await results) == 100
     ends = await asyncio.gather(*unary, return_exceptions=True)
-    # Commands that had arrived are answered. The others fail with our UNAVAILABLE, or with gRPC's CANCELLED if it had
-    # not passed them on yet.
+    # Commands that had arrived are answered. The others fail with UNAVAILABLE.
     assert any(isinstance(each, int) for each in ends)
     for each in ends:
         if not isinstance(each, int):
-            assert isinstance(each, grpc.aio.AioRpcError)
-            assert each.code() in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
+            assert isinstance(each, RpcError)
+            assert each.code == StatusCode.UNAVAILABLE
     assert (await session.ended())[0] == StatusCode.UNAVAILABLE
 
 
@@ -385,6 +371,7 @@ async def test_a_signal_ends_it_in_order(place, clients):
     config = place.config()
     process = started(config)
     try:
+        await clients(config).until_healthy()
         assert await clients(config).put(b"a", b"1") == 2
         process.send_signal(signal.SIGUSR1)  # only shows what it is doing
         process.send_signal(signal.SIGTERM)

@@ -6,11 +6,12 @@ from unittest.mock import Mock
 from grpc_health.v1 import health_pb2 as pb
 
 from paxos_rsm.errors import Unavailable
+from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server import health as health_module
 from paxos_rsm.server.health import NOT_SERVING, SERVICE, SERVICE_UNKNOWN, SERVING, HealthService
 from paxos_rsm.wire.codes import StatusCode
 from tests.calls import refused
-from tests.stage import settle, simulated, until
+from tests.stage import settle, simulated, staged, until
 
 pytestmark = simulated
 
@@ -64,6 +65,15 @@ async def test_a_server_that_is_behind_is_ready_from_the_first_read_on_that_work
     stage.release()
     assert await told(stream) == SERVING
     await catching_up
+
+
+async def test_a_server_that_has_started_is_behind(monkeypatch):
+    confirmed = asyncio.get_running_loop().create_future()
+    monkeypatch.setattr(ReplicaLoop, "read", lambda _: confirmed)
+    async with staged() as stage:
+        assert await check(stage) == NOT_SERVING
+        confirmed.set_result(1)
+        assert await check(stage) == SERVING
 
 
 async def test_who_stops_waits_for_no_read_and_spoils_it_for_nobody(stage):

@@ -12,7 +12,7 @@ from paxos_rsm._proto import lock_pb2
 from paxos_rsm.errors import SessionExpired
 from paxos_rsm.server.rpc import BUG, STATUS_CODES, StatusError, failure_of, methods_of, status_code_of
 from paxos_rsm.wire.codes import StatusCode as Code
-from tests.unit.server.fakes import refused, serving
+from tests.unit.server.fakes import serving
 
 ERRORS = [
     (SessionExpired("gone"), Code.FAILED_PRECONDITION, "gone"),
@@ -84,10 +84,8 @@ async def test_a_check_runs_before_its_method_and_may_refuse_the_call():
 
     names = ["test.Lock", "other.Lock"]
     async with serving(methods_of(names, SimpleNamespace(Unlock=answer), check)) as (server, channel):
-        assert await refused(channel.unary_unary("/test.Lock/Unlock")(b"")) == (
-            Code.PERMISSION_DENIED,
-            "not you",
-        )
+        call = channel.unary_unary("/test.Lock/Unlock")(b"")
+        assert (await call.code(), await call.details()) == (grpc.StatusCode.PERMISSION_DENIED, "not you")
         await channel.unary_unary("/other.Lock/Unlock")(b"")
         assert answered == ["/other.Lock/Unlock"]
         assert [each.started for each in server.calls.methods.values()] == [1, 1], "each name has counters"

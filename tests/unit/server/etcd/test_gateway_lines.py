@@ -3,13 +3,16 @@
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.server.etcd.gateway_calls import message_of, to_json
-from tests.unit.server.etcd.test_gateway_http import b64, staged
+from tests.stage import simulated
+from tests.unit.server.etcd.test_gateway_http import b64, gateway
+
+pytestmark = simulated
 
 GET = {"request_range": {"key": b64(b"k")}}
 
 
 async def test_a_large_response_is_the_same_json_in_parts():
-    async with staged() as http:
+    async with gateway() as http:
         for number in range(600):
             http.stage.machine.execute(Put(b"k%03d" % number, b"v" * (300_001 if number % 250 == 1 else 100)))
         everything = {"request_range": {"key": b64(b"k"), "range_end": b64(b"l")}}
@@ -20,7 +23,7 @@ async def test_a_large_response_is_the_same_json_in_parts():
 
 
 async def test_a_large_event_is_one_message_of_a_websocket():
-    async with staged() as http:
+    async with gateway() as http:
         value = bytes(range(256)) * 2_000
         for _ in range(2):
             http.stage.machine.execute(Put(b"k", value))

@@ -1,27 +1,27 @@
-"""The Lease service over real gRPC. The log has a single server. ``test_keep_alives.py`` tests its stream."""
+"""The Lease service of a server. ``test_keep_alives.py`` tests its stream."""
 
-import grpc
+import asyncio
 
 from paxos_rsm._proto import kv_pb2 as kv
+from tests.stage import simulated
+
+pytestmark = simulated
 
 
 async def test_the_life_of_a_lease(stage):
     granted = await stage.call("Lease/LeaseGrant TTL: 60 ID: 7")
     assert (granted.ID, granted.TTL, granted.error) == (7, 60, "")
-    assert granted.header == kv.ResponseHeader(cluster_id=0xC1, member_id=0x31, revision=1, raft_term=7)
-    await stage.put(b"b", lease=7)
-    await stage.put(b"a", lease=7)
-    stage.replica.remaining_ms[7] = 41_999
+    ids = {"cluster_id": stage.config.cluster_id, "member_id": stage.config.member_id}
+    assert granted.header == kv.ResponseHeader(revision=1, raft_term=1, **ids)
+    await stage.call("KV/Put key: 'b' lease: 7")
+    await stage.call("KV/Put key: 'a' lease: 7")
+    await asyncio.sleep(2.5)
     left = await stage.call("Lease/LeaseTimeToLive ID: 7 keys: true")
-    assert (left.ID, left.TTL, left.grantedTTL, list(left.keys)) == (7, 41, 60, [b"a", b"b"])
+    assert (left.ID, left.TTL, left.grantedTTL, list(left.keys)) == (7, 57, 60, [b"a", b"b"])
     assert left.header.revision == 3
     assert not (await stage.call("Lease/LeaseTimeToLive ID: 7")).keys
-    stream = stage.keep_alives()
-    await stream.write(kv.LeaseKeepAliveRequest(ID=7))
-    kept = await stream.read()
-    assert (kept.ID, kept.TTL, kept.header.member_id) == (7, 60, 0x31)
-    await stream.done_writing()
-    assert await stream.read() is grpc.aio.EOF
+    (kept,) = await (await stage.stream("Lease/LeaseKeepAlive ID: 7")).rest()
+    assert (kept.ID, kept.TTL, kept.header.member_id) == (7, 60, ids["member_id"])
     assert [each.ID for each in (await stage.call("Lease/LeaseLeases")).leases] == [7]
     revoked = await stage.call("Lease/LeaseRevoke ID: 7")
     assert revoked.header.revision == 4
@@ -36,7 +36,7 @@ async def test_an_id_is_drawn_where_none_is_given_and_a_new_lease_has_all_its_ti
 
 
 async def test_the_remaining_time_comes_from_this_server_if_the_leader_does_not_tell(stage):
-    stage.replica.knows_timers = False
-    stage.lease(7)
-    stage.replica.remaining_ms[7] = 41_999
-    assert (await stage.call("Lease/LeaseTimeToLive ID: 7")).TTL == 41
+    stage.replica.replica.timer_requests.are_known = lambda: False
+    await stage.call("Lease/LeaseGrant TTL: 60 ID: 7")
+    await asyncio.sleep(2.5)
+    assert (await stage.call("Lease/LeaseTimeToLive ID: 7")).TTL == 57
