@@ -13,6 +13,7 @@ from dataclasses import field
 from typing import Any
 
 from paxos_rsm.codec.messages import MalformedMessage
+from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.ground.structs import frozen
 from paxos_rsm.paxos.messages import Message
 from paxos_rsm.paxos.types import NodeId
@@ -72,8 +73,12 @@ class PeerService:
             call.answer(self.describe())
 
     def _report(self, call: ServerCall) -> None:
-        if self._is_proved(call, 0):
+        if not self._is_proved(call, 0):
+            return
+        try:
             call.answer(self.report(call.request))
+        except InvalidArgument as error:
+            call.fail(StatusCode.INVALID_ARGUMENT, str(error))
 
     def _is_proved(self, call: ServerCall, node: NodeId) -> bool:
         why = self.refusal(call.certificate(), node)

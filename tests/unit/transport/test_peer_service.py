@@ -1,19 +1,22 @@
 import asyncio
 import logging
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 
 from paxos_rsm._proto import paxos_pb2 as pb
-from paxos_rsm.errors import UnknownEntry
+from paxos_rsm.errors import InvalidArgument, UnknownEntry
 from paxos_rsm.paxos.messages import Accept, ReadRequest
 from paxos_rsm.paxos.types import Ballot, Batch
 from paxos_rsm.transport.handshake import Reason, Refusal
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.peer_frames import Cutter, decode_reply, encode_hello, pack
 from paxos_rsm.transport.peer_link import STREAM_METHOD
+from paxos_rsm.transport.transport import REPORT_METHOD
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode
+from tests.calls import refused
 from tests.unit.transport.helpers import close, free_ports, hello_of, make_peer, until
 from tests.unit.transport.raw import calling
 
@@ -182,3 +185,13 @@ async def test_callers_that_leave_at_any_moment_are_no_failure_of_ours():
     await until(lambda: len(peer.down) == len(peer.up))
     async with calling(port) as call:
         assert not isinstance(await greet(call), Refusal)
+
+
+async def test_an_invalid_request_for_a_report_is_refused_without_a_traceback(caplog):
+    peer, port = await listener()
+    peer.transport.set_report(Mock(side_effect=InvalidArgument("it does not parse")))
+    channel = Channel(f"127.0.0.1:{port}")
+    status = await refused(channel.unary(REPORT_METHOD, b"\xff"))
+    await channel.close()
+    assert status == (StatusCode.INVALID_ARGUMENT, "it does not parse")
+    assert not any(record.exc_info for record in caplog.records)
