@@ -98,7 +98,7 @@ class QueueCallers:
             try:
                 response: pb.TxnResponse = await self._kv.answer(future)
             except BaseException:
-                self._spawn(self._undo(name, lease, future, login))
+                self._spawn(self._undo(name, lease, future, login, is_granted_here))
                 raise
         return entered(name, lease, response), response.header, login
 
@@ -119,8 +119,10 @@ class QueueCallers:
 
     # ---- leaving, in the background --------------------------------------------------------------------------
 
-    async def _undo(self, name: bytes, lease: int, future: "asyncio.Future[Any]", login: Login) -> None:
-        """Deletes the key of a caller that has left before its entry was answered."""
+    async def _undo(
+        self, name: bytes, lease: int, future: "asyncio.Future[Any]", login: Login, is_granted_here: bool
+    ) -> None:
+        """Deletes the key of a caller that was refused or has left before the answer, and a lease granted for it."""
         # If the entry was not executed there is no key. If that is unknown, the key disappears with its lease.
         with suppress(PaxosRsmError, StatusError):
             await future
@@ -128,6 +130,10 @@ class QueueCallers:
             # An earlier call may hold the lock with this key. This call must not delete it then.
             if not (place.may_be_held and await LockQueue(self._kv, name).is_first(place)):
                 await self._withdraw(name, place, login)
+        if is_granted_here:
+            with suppress(StatusError):  # then the lease expires
+                data = self._kv.encode(pb.LeaseRevokeRequest(ID=lease))
+                await self._kv.answer(await self._kv.submit(data, caller=login.caller))
 
     async def _withdraw(self, name: bytes, place: QueuePlace, login: Login) -> None:
         for pause_s in (*LEAVE_RETRIES_S, None):

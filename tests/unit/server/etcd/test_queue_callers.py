@@ -38,6 +38,20 @@ async def test_a_call_that_is_refused_leaves_no_lease_behind(stage):
     assert not stage.machine.leases()
 
 
+async def test_a_caller_without_the_permission_leaves_no_lease_behind(stage):
+    for line in (
+        "UserAdd name: 'root' password: 'p'",
+        "UserGrantRole user: 'root' role: 'root'",
+        "UserAdd name: 'ann' password: 'p'",
+        "AuthEnable",
+    ):
+        await stage.call(f"Auth/{line}")
+    token = (await stage.call("Auth/Authenticate name: 'ann' password: 'p'")).token
+    assert (await stage.refused("Lock/Lock name: 'l'", token=token))[1] == "etcdserver: permission denied"
+    await settle()
+    assert not stage.machine.leases()
+
+
 async def test_a_lease_that_has_ended_elsewhere_is_found_out_before_the_lock_is_given(stage):
     _, second = await queue(stage, 1, 2)
     stage.hold()
