@@ -18,7 +18,7 @@ module ``time`` are not. Threads and grpcio cannot reach the simulated network: 
 """
 
 import asyncio
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
 from random import Random
 
@@ -55,10 +55,10 @@ SETTLE_S = 0.02
 """Simulated seconds that suffice for some round trips and syncs."""
 
 
-@pytest.fixture
-def simulated_loop(monkeypatch):
-    """Makes the test's event loop a simulated one. The test is a process on its own machine."""
-    loop = WorldLoop(Random(0))
+@contextmanager
+def simulation():
+    """Makes the next event loop a simulated one. The caller is a process on its own machine."""
+    loop, monkeypatch = WorldLoop(Random(0)), pytest.MonkeyPatch()
 
     def listener(family, where):
         made = PlayedSocket(family)
@@ -74,9 +74,18 @@ def simulated_loop(monkeypatch):
     monkeypatch.setattr(PlayedSocket, "network", loop.network, raising=False)
     loop.after(TEST_S_MAX, cancel_test)
     token = CURRENT.set(Process(loop, "test", loop.network.add_machine("test")))
-    yield loop
-    CURRENT.reset(token)
-    loop.close()
+    try:
+        yield loop
+    finally:
+        CURRENT.reset(token)
+        loop.close()
+        monkeypatch.undo()
+
+
+@pytest.fixture
+def simulated_loop():
+    with simulation() as loop:
+        yield loop
 
 
 class _NetworkAtLevel:

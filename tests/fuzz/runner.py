@@ -110,6 +110,9 @@ def _mutated_part(rng, data, other):
 
 def inputs_of(target, rng, count):
     """Yields inputs, each with ``(value,)`` if it is real and must be decoded to this value, otherwise with None."""
+    if target.cost > 1:
+        yield from ((target.make(rng)[1], None) for _ in range(-(-count // target.cost)))
+        return
     pool = [target.make(rng)[1] for _ in range(POOL)]
     for at in range(count):
         kind = at % 16
@@ -156,7 +159,7 @@ def run_chunk(target, seed, chunk, count, *, limit_time=False):
     started = time.perf_counter()
     for at, (data, expected) in enumerate(inputs_of(target, rng, count)):
         report.inputs += 1
-        weigh = at % MEMORY_EVERY == MEMORY_EVERY - 1 or len(data) > 20_000
+        weigh = (at + 1) * target.cost % MEMORY_EVERY == 0 or len(data) > 20_000
         if weigh:
             expected = None
         before = time.perf_counter()
@@ -183,10 +186,11 @@ def failure_of(target, data, error):
 def shrunk(target, failure):
     """Looks for a shorter input with the same failure. It removes large parts first."""
     best = failure
+    split, join = (split_frames, join_frames) if target.cost > 1 else (bytes, bytes)
 
     def fails(kept):
         nonlocal best
-        data = bytes(kept) if target.mend is None else target.mend(bytes(kept))
+        data = join(kept) if target.mend is None else target.mend(join(kept))
         try:
             check(target, data, weigh=len(data) > 20_000)
         except Exception as error:
@@ -196,5 +200,5 @@ def shrunk(target, failure):
                 return True
         return False
 
-    fewest(failure.data, fails, trials=2_000)
+    fewest(list(split(failure.data)), fails, trials=2_000 // target.cost)
     return best

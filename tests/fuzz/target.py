@@ -49,8 +49,6 @@ class Target:
     """
 
     name: str
-    decoders: tuple[str, ...]
-    """``module:function`` of all functions that get the input, without the leading ``paxos_rsm.``"""
     make: Callable[[Random], tuple[Any, bytes]]
     decode: Callable[[bytes], Any]
     errors: tuple[type[Exception], ...] = ()
@@ -69,14 +67,16 @@ class Target:
     """Whether an error may quote the whole input, because its reader has written it."""
     blows_up: bool = True
     """Whether to try lists of many thousands."""
+    cost: int = 1
+    """Number of inputs as which one counts. Above 1, an input consists of seeds, and ``decode`` does the mutating."""
 
 
-def codec(name, decoders, draw, encode, decode, errors=(), **more):
+def codec(name, draw, encode, decode, errors=(), **more):
     """Returns the target of a decoder whose result can be encoded again."""
-    return Target(name, decoders, drawn(draw, encode), decode, errors, encode, **more)
+    return Target(name, drawn(draw, encode), decode, errors, encode, **more)
 
 
-def name_target(name, decoder, encode, decode):
+def name_target(name, encode, decode):
     """Returns the target of a function that gets a number from the name of a file."""
 
     def take(data):
@@ -84,9 +84,7 @@ def name_target(name, decoder, encode, decode):
         require(number is None or encode(number).encode() == data, "two names for one number")
         return number
 
-    return codec(
-        name, (decoder,), lambda rng: rng.getrandbits(53), lambda n: encode(n).encode(), take, is_proto=False
-    )
+    return codec(name, lambda rng: rng.getrandbits(53), lambda n: encode(n).encode(), take, is_proto=False)
 
 
 def judge(target, data):

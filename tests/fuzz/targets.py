@@ -3,7 +3,7 @@
 from importlib import import_module
 
 MODULES = (
-    *("peers", "clients", "streams", "etcd", "services"),
+    *("peers", "clients", "calls", "etcd"),
     *("disk", "storage", "snapshots", "objects", "backups"),
     *("settings", "wire"),
 )

@@ -6,6 +6,7 @@ from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.errors import IdentityMismatch, SnapshotDamaged
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.store_snapshot import slices_of
+from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.storage.backup_format import (
     CHECKSUM_BYTES,
     END,
@@ -50,6 +51,8 @@ def _read_backup(data):
 
 def _make_database(rng):
     machine = random_store(rng, 30)
+    for number in range(rng.choice((0, 0, 4))):  # so that the keys need a branch above their pages
+        machine.execute(Put(b"large/%d" % number, bytes(2_000)))
     return content(machine), database_of(machine)
 
 
@@ -63,33 +66,9 @@ def _read_database(data):
 
 
 TARGETS = (
-    Target(
-        "etcd_backup",
-        (
-            "codec.bbolt:Database.__init__",
-            "codec.bbolt:Database._leaves",
-            "codec.bbolt:Database._meta",
-            "codec.bbolt:Database._page",
-            "codec.bbolt:_children",
-            "codec.bbolt:_items",
-            "codec.crc32c:crc32c",
-            "codec.etcd_database:_access",
-            "codec.etcd_database:_leases",
-            "codec.etcd_database:_record",
-            "codec.etcd_database:count_keys",
-            "codec.etcd_database:read_objects",
-            "codec.etcd_database:read_store",
-            "codec.etcd_database:revision_of",
-        ),
-        _make_database,
-        _read_database,
-        (SnapshotDamaged,),
-        is_proto=False,
-        blows_up=False,
-    ),
+    Target("etcd_backup", _make_database, _read_database, (SnapshotDamaged,), is_proto=False, blows_up=False),
     Target(
         "backup",
-        ("storage.backup_format:_decode_head", "storage.backup_format:read_slices"),
         _make_backup,
         _read_backup,
         (SnapshotDamaged, IdentityMismatch),

@@ -88,22 +88,6 @@ def _decode_request(data):
     return _checked(command)
 
 
-def _make_call(rng):
-    message = values.protobuf(rng, session_pb2.ClientMessage)
-    if message.HasField("submit"):
-        message.submit.frame = encode_frame(values.frame(rng))
-    data = message.SerializeToString()
-    return data, data
-
-
-def _decode_call(data):
-    message = parse(session_pb2.ClientMessage, data)
-    if message.WhichOneof("message") == "submit":
-        parse(session_pb2.Frame, message.submit.frame)
-    parse(admin_pb2.StatusRequest, data)
-    return message.SerializeToString()
-
-
 # ---- what comes out of the log -------------------------------------------------------------------------------
 
 _NONCE = 5
@@ -257,38 +241,12 @@ def _decode_status(data):
 
 
 TARGETS = (
-    Target("session-frame", ("codec.frames:decode_frame",), drawn(values.frame, encode_frame), _decode_frame),
-    Target(
-        "kv-command",
-        ("codec.kv:decode_command",),
-        drawn(values.logged_command, codec.encode_command),
-        _decode_command,
-    ),
-    Target(
-        "kv-request",
-        ("codec.kv:request_from_pb", "server.rpc:parse"),
-        _make_request,
-        _decode_request,
-        (InvalidArgument,),
-    ),
-    Target("client-message", ("server.rpc:parse",), _make_call, _decode_call, (InvalidArgument,)),
-    Target(
-        "applied-slot",
-        ("codec.frames:decode_frame", "codec.kv:decode_command"),
-        _make_slot,
-        _apply_slot,
-        (ValueError,),
-        is_joined=True,
-        blows_up=False,
-    ),
-    Target("kv-result", ("codec.kv:response_from_bytes",), _make_result, _decode_result, (ValueError,)),
-    Target("client-answer", ("client.commands:open_result",), _make_answer, _decode_answer, (ClientError,)),
-    Target(
-        "client-stream",
-        ("client.stream:ServerStream._decoded",),
-        _make_server_message,
-        _take_server_message,
-        (LostError,),
-    ),
-    Target("client-status", ("client.calls:opened",), _make_status, _decode_status, (RpcError,)),
+    Target("session-frame", drawn(values.frame, encode_frame), _decode_frame),
+    Target("kv-command", drawn(values.logged_command, codec.encode_command), _decode_command),
+    Target("kv-request", _make_request, _decode_request, (InvalidArgument,)),
+    Target("applied-slot", _make_slot, _apply_slot, (ValueError,), is_joined=True, blows_up=False),
+    Target("kv-result", _make_result, _decode_result, (ValueError,)),
+    Target("client-answer", _make_answer, _decode_answer, (ClientError,)),
+    Target("client-stream", _make_server_message, _take_server_message, (LostError,)),
+    Target("client-status", _make_status, _decode_status, (RpcError,)),
 )

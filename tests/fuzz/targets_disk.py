@@ -424,12 +424,6 @@ def _recover_rows(data):
 TARGETS = (
     Target(
         "log-row",
-        (
-            "storage.payloads:decode_write",
-            "storage.payloads:_decode_version_1",
-            "storage.payloads:_entry",
-            "storage.payloads:_entry_from_pb",
-        ),
         _make_write,
         _decode_write,
         (UnknownEntry, ValueError),
@@ -438,46 +432,20 @@ TARGETS = (
     ),
     Target(
         "log-rows",
-        ("storage.payloads:decode_write", "storage.recovery:_Replay._take"),
         _make_rows,
         _recover_rows,
         (LogDamaged, UnknownEntry, InvariantViolation, ValueError),
         is_joined=True,
         blows_up=False,
     ),
+    Target("log-record", _make_record, _decode_record, is_proto=False, mend=_mend_record),
+    Target("segment-header", _make_header, _decode_header, is_proto=False, mend=_mend_header, blows_up=False),
+    name_target("segment-name", segment_name, segment_sequence),
     Target(
-        "log-record",
-        (
-            "storage.log_records:RecordFormat.read",
-            "storage.log_records:RecordFormat._mask",
-        ),
-        _make_record,
-        _decode_record,
-        is_proto=False,
-        mend=_mend_record,
-    ),
-    Target(
-        "segment-header",
-        ("storage.headers:decode_header",),
-        _make_header,
-        _decode_header,
-        is_proto=False,
-        mend=_mend_header,
-        blows_up=False,
-    ),
-    name_target("segment-name", "storage.headers:segment_sequence", segment_name, segment_sequence),
-    Target(
-        "recovery",
-        ("storage.recovery:read_log", "storage.recovery:_read_header"),
-        _make_case,
-        _recover_case,
-        (LogDamaged, IdentityMismatch),
-        is_proto=False,
-        blows_up=False,
+        "recovery", _make_case, _recover_case, (LogDamaged, IdentityMismatch), is_proto=False, blows_up=False
     ),
     codec(
         "identity",
-        ("storage.identity:read_identity", "storage.identity:_decode"),
         _identity,
         _encode_identity,
         lambda data: read_identity(_disk({IDENTITY_NAME: data}), LOG),

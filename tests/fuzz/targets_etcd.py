@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from functools import partial
 from types import SimpleNamespace
 
 from google.protobuf import json_format
@@ -14,12 +15,12 @@ from paxos_rsm.client.members import list_members
 from paxos_rsm.client.stream import LostError
 from paxos_rsm.client.subscription import Subscription
 from paxos_rsm.client.watch_stream import WatchStream
-from paxos_rsm.server.etcd.gateway_calls import _from_json, to_json
+from paxos_rsm.server.etcd.gateway_calls import _from_json, json_objects, to_json
 from paxos_rsm.server.http_connection import BodyTooLarge, HttpConnection
 from paxos_rsm.server.http_responses import Response
 from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.account import Account
-from paxos_rsm.wire.codes import RpcError
+from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.fuzz import values
 from tests.fuzz.target import Answered, Target, require, run, take_with
 
@@ -202,44 +203,58 @@ def _take_json(data):
         raise Answered("INVALID_ARGUMENT")
 
 
+_SCREEN = SimpleNamespace(step=partial(asyncio.sleep, 0), require_caller=partial(asyncio.sleep, 0))
+"""Refuses nothing. Only a transaction or a much longer input would need more of a Screen."""
+
+
+def _make_objects(rng):
+    objects = [
+        {"create_request": {"key": rng.choice(("Zm9v", "", "e30=")), "watch_id": rng.choice((1, "2"))}},
+        {"cancel_request": {"watch_id": rng.randint(-9, 9)}, "unknown": [{"}": "{"}, None, 1.5]},
+        {"progress_request": {}},
+        {},
+    ]
+    chosen = [rng.choice(objects) for _ in range(rng.randint(1, 4))]
+    space, indent = rng.choice(("", "\n", " \r\n\t")), rng.choice((None, 0))
+    return None, bytes((rng.randint(1, 20),)) + space.join(
+        [json.dumps(each, indent=indent) for each in chosen]
+    ).encode()
+
+
+async def _objects(data, size):
+    async def chunks():
+        for at in range(0, len(data), size):
+            yield data[at : at + size]
+
+    found = []
+    try:
+        async for each in json_objects(watch_pb2.WatchRequest, chunks(), 1 << 20, _SCREEN):
+            found.append(each)  # noqa: PERF401 (keeps what comes before an error)
+    except StatusError as error:
+        return found, error
+    return found, None
+
+
+async def _cut_alike(data, size):
+    """Checks that the result does not depend on how the body is divided."""
+    whole, refusal = await _objects(data, max(1, len(data)))
+    cut, refusal_too = await _objects(data, size)
+    require((whole, refusal is None) == (cut, refusal_too is None), f"cut at {size} the result is different")
+    if refusal is not None:
+        require(refusal.code is StatusCode.INVALID_ARGUMENT, f"{refusal.code}")
+        raise refusal
+
+
+def _take_objects(data):
+    if data:
+        run(_cut_alike(data[1:], data[0] or 1))
+
+
 TARGETS = (
-    Target(
-        "client-watch",
-        ("client.stream:ServerStream._decoded",),
-        _make_watch_answer,
-        _take_watch_answer,
-        (LostError,),
-    ),
-    Target(
-        "client-keep-alive",
-        ("client.stream:ServerStream._decoded",),
-        _make_renewal,
-        _take_renewal,
-        (LostError,),
-    ),
-    Target(
-        "client-lists",
-        ("client.calls:opened",),
-        _make_list,
-        _take_list,
-        (RpcError,),
-    ),
-    Target(
-        "http-requests",
-        ("server.http_connection:HttpConnection.data_received",),
-        _make_requests,
-        _take_requests,
-        is_proto=False,
-    ),
-    Target(
-        "gateway-json",
-        (
-            "server.etcd.gateway_calls:_parsed",
-            "server.etcd.gateway_calls:_merge",
-            "server.etcd.gateway_calls:to_json",
-        ),
-        _make_json,
-        _take_json,
-        is_proto=False,
-    ),
+    Target("client-watch", _make_watch_answer, _take_watch_answer, (LostError,)),
+    Target("client-keep-alive", _make_renewal, _take_renewal, (LostError,)),
+    Target("client-lists", _make_list, _take_list, (RpcError,)),
+    Target("http-requests", _make_requests, _take_requests, is_proto=False),
+    Target("gateway-json", _make_json, _take_json, is_proto=False),
+    Target("gateway-stream", _make_objects, _take_objects, (StatusError,), is_proto=False, blows_up=False),
 )

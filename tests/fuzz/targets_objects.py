@@ -57,7 +57,7 @@ class Board(Replicated):
         return self.drawn.get(order[0]) if order else None
 
 
-def _object_calls(name, decoders, cls):
+def _object_calls(name, cls):
     """Returns the target with the calls of a class."""
     calls = DrawnCalls(cls)
 
@@ -71,7 +71,7 @@ def _object_calls(name, decoders, cls):
             raise Answered("refused")
         return answer
 
-    return Target(name, decoders, make, take, is_proto=False)
+    return Target(name, make, take, is_proto=False)
 
 
 def _make_shop(rng):
@@ -105,35 +105,8 @@ def _restore_both(data):
 
 
 TARGETS = (
-    _object_calls("object-call", ("objects.methods:Method",), Inventory),
-    _object_calls(
-        "object-encodings",
-        (
-            "objects.encodings:decode_hook",
-            *(
-                f"objects.encodings:{cls}.decode"
-                for cls in ("Encoding", "_Dict", "_Elements", "_Enum", "_Record", "_Union")
-            ),
-        ),
-        Board,
-    ),
-    Target(
-        "object-snapshot",
-        ("machines.object_machine:ObjectMachine.restore", "machines.object_machine:unframed"),
-        _make_shop,
-        _restore_shop,
-        (MachineFailed,),
-        is_proto=False,
-    ),
-    Target(
-        "store-with-objects",
-        (
-            "machines.kv.with_objects:StoreWithObjects.restore",
-            "machines.object_folder:ObjectFolder.restore",
-        ),
-        _make_both,
-        _restore_both,
-        (MachineFailed,),
-        is_proto=False,
-    ),
+    _object_calls("object-call", Inventory),
+    _object_calls("object-encodings", Board),
+    Target("object-snapshot", _make_shop, _restore_shop, (MachineFailed,), is_proto=False),
+    Target("store-with-objects", _make_both, _restore_both, (MachineFailed,), is_proto=False),
 )

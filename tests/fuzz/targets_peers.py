@@ -143,14 +143,6 @@ def _check_description(description):
 TARGETS = (
     codec(
         "peer-message",
-        (
-            "codec.messages:decode_message",
-            "codec.messages:parse",
-            "codec.messages:message_from_pb",
-            "codec.entries:ballot_from_pb",
-            "codec.messages:_change_from",
-            "codec.messages:_Converter.decode",
-        ),
         values.message,
         encode_message,
         decode_message,
@@ -159,7 +151,6 @@ TARGETS = (
     ),
     codec(
         "peer-frame",
-        ("transport.peer_frames:decode_frame",),
         lambda rng: list(values.several(rng, values.message)),
         lambda messages: b"".join([pack(message).data for message in messages]),
         lambda data: decode_frame(data, Assembler(ASSEMBLED_BYTES_MAX))[1],
@@ -168,30 +159,15 @@ TARGETS = (
     ),
     Target(
         "peer-pieces",
-        ("transport.peer_frames:decode_frame",),
         _make_pieces,
         _decode_pieces,
         (MalformedMessage, UnknownEntry, ValueError),
         is_joined=True,
         blows_up=False,
     ),
-    codec(
-        "peer-hello",
-        (
-            "transport.peer_frames:decode_hello",
-            "transport.handshake:hello_from_pb",
-            "codec.lives:lives_from_pb",
-            "codec.entries:member_from_pb",
-        ),
-        values.hello,
-        encode_hello,
-        decode_hello,
-        (MalformedMessage,),
-        check=_check_hello,
-    ),
+    codec("peer-hello", values.hello, encode_hello, decode_hello, (MalformedMessage,), check=_check_hello),
     codec(
         "peer-reply",
-        ("transport.peer_frames:decode_reply", "transport.handshake:refusal_from_pb"),
         lambda rng: rng.choice((values.hello, values.refusal))(rng),
         encode_reply,
         decode_reply,
@@ -200,16 +176,14 @@ TARGETS = (
     ),
     codec(
         "peer-alive",
-        ("transport.signs_of_life:decode_alive",),
         lambda rng: rng.getrandbits(rng.choice((7, 32, 63))),
         lambda node: pb.AliveRequest(incarnation=node).SerializeToString(),
         decode_alive,
         (MalformedMessage,),
     ),
-    Target("peer-report", ("server.overview:parse_report",), _make_report, _take_report),
+    Target("peer-report", _make_report, _take_report),
     codec(
         "peer-description",
-        ("transport.describe:decode_description",),
         _description,
         encode_description,
         decode_description,
@@ -218,7 +192,6 @@ TARGETS = (
     ),
     codec(
         "entry",
-        ("codec.entries:entry_from_pb", "codec.entries:entry_from_kind"),
         values.entry,
         lambda entry: entry_to_pb(entry).SerializeToString(),
         _decode_entry,
@@ -227,7 +200,6 @@ TARGETS = (
     ),
     codec(
         "configuration",
-        ("codec.entries:configuration_from_pb",),
         lambda rng: ConfigChange(values.configuration(rng)),
         lambda entry: entry_to_kind(entry)[1],
         lambda data: entry_from_kind(int(pb.ENTRY_KIND_CONFIG), data),
@@ -236,7 +208,6 @@ TARGETS = (
     ),
     codec(
         "batch",
-        ("paxos.types:split_frames",),
         lambda rng: list(values.several(rng, values.blob, 6)),
         join_frames,
         _decode_batch,

@@ -163,42 +163,14 @@ def _read_stream(data):
 
 
 TARGETS = (
-    Target(
-        "kv-snapshot",
-        (
-            "machines.kv.machine:KeyValueMachine.restore",
-            "machines.kv.store_snapshot:read",
-            "machines.kv.store_snapshot:_records",
-            "machines.kv.access_snapshot:read_access",
-            "machines.kv.access_snapshot:_count",
-            "machines.kv.access_snapshot:_permission",
-        ),
-        _make_store,
-        _restore_store,
-        (MachineFailed,),
-        is_proto=False,
-        mend=_sealed_again,
-    ),
+    Target("kv-snapshot", _make_store, _restore_store, (MachineFailed,), is_proto=False, mend=_sealed_again),
     Target(
         "session-snapshot",
-        (
-            "machines.sessions:SessionMachine.restore",
-            "machines.session_snapshots:read_session",
-            "machines.session_snapshots:read_owners",
-        ),
         _make_sessions,
         _restore_sessions,
         (MachineFailed,),
         is_proto=False,
         mend=_mend_sessions,
     ),
-    Target(
-        "slices",
-        ("machines.slices:SliceReader.finish",),
-        _make_stream,
-        _read_stream,
-        (MachineFailed,),
-        is_proto=False,
-        mend=_sealed_again,
-    ),
+    Target("slices", _make_stream, _read_stream, (MachineFailed,), is_proto=False, mend=_sealed_again),
 )

@@ -110,7 +110,6 @@ def _is_sound(file):
 TARGETS = (
     codec(
         "log-start",
-        ("storage.start:decode_start",),
         _start,
         _encode_start,
         decode_start,
@@ -121,7 +120,6 @@ TARGETS = (
     ),
     codec(
         "snapshot-header",
-        ("storage.snapshot_format:decode_header",),
         _meta,
         lambda meta: encode_header(meta)[0],
         _decode_header,
@@ -130,17 +128,7 @@ TARGETS = (
         mend=_mend_header,
     ),
     Target(
-        "snapshot-file",
-        (
-            "storage.snapshot_format:decode_header",
-            "storage.snapshot_format:has_end",
-            "storage.snapshot_format:SnapshotScan._next_chunk",
-        ),
-        _make_snapshot,
-        _fetch_snapshot,
-        (SnapshotDamaged,),
-        is_proto=False,
-        blows_up=False,
+        "snapshot-file", _make_snapshot, _fetch_snapshot, (SnapshotDamaged,), is_proto=False, blows_up=False
     ),
-    name_target("snapshot-name", "storage.snapshot_files:snapshot_slot", snapshot_name, snapshot_slot),
+    name_target("snapshot-name", snapshot_name, snapshot_slot),
 )

@@ -5,6 +5,7 @@ next one begins. ``tests/unit/wire/test_beside_h2.py`` has connections that are 
 """
 
 import asyncio
+import zlib
 from dataclasses import replace
 
 from hpack import Decoder, Encoder, HPACKError
@@ -86,7 +87,7 @@ def _block(rng, encoder):
         fields.append((b"content-length", b"%d" % rng.randint(0, 9)))
     if rng.random() < 0.3:
         fields.append((b"grpc-timeout", b"%dm" % rng.randint(0, 99_999_999)))
-    if rng.random() < 0.2:
+    if rng.random() < 0.4:
         fields.append((b"grpc-encoding", rng.choice((b"gzip", b"deflate", b"br"))))
     if rng.random() < 0.3:
         fields.append((rng.choice((b"x-key", b"x-key-bin")), rng.randbytes(rng.randint(0, 9)).hex().encode()))
@@ -104,7 +105,9 @@ def _make_requests(rng):
         call = client.open(Stream)
         call.send_head(_block(rng, encoder))
         for _ in range(rng.randint(0, 2)):
-            call.send_data(prefixed(b"%d" % rng.randint(0, 60)))
+            message = b"%d" % rng.randint(0, 60)
+            is_packed = rng.random() < 0.2
+            call.send_data(b"\1" + prefixed(zlib.compress(message))[1:] if is_packed else prefixed(message))
         match rng.randrange(6):
             case 0:
                 call.reset(ErrorCode.CANCEL)
@@ -263,49 +266,20 @@ def _decode_blocks(data):
 TARGETS = (
     Target(
         "http2-server",
-        (
-            "wire.http2:Connection._take_reset",
-            "wire.http2:Connection._take_window",
-            "wire.rpc_stream:RpcStream.data_received",
-            "wire.rpc_stream:RpcStream._cut",
-            "wire.server_call:ServerCall.open_window",
-            "wire.server_call:ServerCall.unpack",
-        ),
         _make_requests,
         _however_cut(lambda data, step: run(_serve(data, step))),
         (ValueError,),
         is_joined=True,
         blows_up=False,
     ),
-    Target(
-        "http2-client",
-        ("wire.http2:Connection._take_goaway", "wire.metadata:decode_message"),
-        _make_answers,
-        _however_cut(_hear),
-        (ValueError,),
-        is_joined=True,
-        blows_up=False,
-    ),
+    Target("http2-client", _make_answers, _however_cut(_hear), (ValueError,), is_joined=True, blows_up=False),
     Target(
         "http2-lone-client",
-        ("wire.lone_call:_response",),
         _make_answers,
         _however_cut(lambda data, step: _response(_chunks(data, step))),
         (ValueError,),
         is_joined=True,
         blows_up=False,
     ),
-    Target(
-        "http2-headers",
-        (
-            "wire.header_blocks:HeaderDecoder._decode",
-            "wire.header_blocks:HeaderDecoder.decode",
-            "wire.metadata:decode_metadata",
-            "wire.metadata:decode_timeout",
-        ),
-        _make_blocks,
-        _decode_blocks,
-        (HeaderError, ValueError),
-        is_joined=True,
-    ),
+    Target("http2-headers", _make_blocks, _decode_blocks, (HeaderError, ValueError), is_joined=True),
 )

@@ -1,21 +1,28 @@
-"""Every decoder has a target: functions that take bytes from outside are found in the source.
+"""Every decoder gets input: the decoders are found in the source, and real inputs of the targets are traced.
 
-These are functions that call a parser (protobuf's FromString, struct's unpack, json's loads...), and functions with
+Decoders are functions that call a parser (protobuf's FromString, struct's unpack, json's loads...), and functions with
 the name of a decoder. Packages that read only what the same run has written are left out.
 """
 
 import ast
-import pkgutil
+import cProfile
 import re
 from functools import cache
 from pathlib import Path
+from random import Random
 from typing import get_args
+
+import pytest
 
 from paxos_rsm.paxos.messages import Message
 from tests.fuzz import values
+from tests.fuzz.target import judge
 from tests.fuzz.targets import TARGETS
+from tests.fuzz.targets_calls import METHODS
 
 PACKAGE = Path(__file__).resolve().parent.parent.parent / "paxos_rsm"
+ROUNDS_MAX = 50
+"""Maximum number of real inputs of each target that are traced."""
 
 OPENS_BYTES = {
     "FromString",
@@ -48,8 +55,7 @@ NOT_FROM_OUTSIDE = {
     "machines.base:SimpleMachine.restore": "joins slices for the user's own load",
     "machines.base:StateMachine.restore": "a Protocol",
     "machines.kv.machine:CommandCodec.decode": "a Protocol",
-    "machines.session_snapshots:machine_slices": "fed by restore",
-    "machines.sessions:SessionMachine._restore_machine": "fed by restore",
+    "objects.encodings:Encoding.decode": "abstract",
     "objects.packing:Packing.pack": "unpacks what it has just packed",
     "replica.founding:restore_initial": "passes on the result of read_slices",
     "server.etcd.gateway_lines:JsonLines.parts": "reads the responses of the same server",
@@ -97,23 +103,39 @@ def decoders():
     return frozenset(found)
 
 
-def fed():
-    return {decoder for target in TARGETS.values() for decoder in target.decoders}
+def traced(target, data):
+    """Returns ``module:function`` of everything in the package that runs for an input."""
+    profile = cProfile.Profile()
+    profile.runcall(judge, target, data)
+    codes = (each.code for each in profile.getstats() if not isinstance(each.code, str))
+    return {
+        f"{code.co_filename.removeprefix(f'{PACKAGE}/').removesuffix('.py').replace('/', '.')}:{code.co_qualname}"
+        for code in codes
+    }
 
 
-def test_every_decoder_has_a_target():
-    unfed = sorted(decoders() - fed() - NOT_FROM_OUTSIDE.keys())
-    assert not unfed, f"decoders that tests/fuzz does not feed: {unfed}; write a target, or say why not"
+def test_every_decoder_gets_input():
+    rng, calls = Random(0), TARGETS["calls"]
+    unfed = decoders() - NOT_FROM_OUTSIDE.keys()
+    start_and_stop = traced(calls, b"")
+    for number in range(ROUNDS_MAX):
+        for target in TARGETS.values():
+            if target is not calls:
+                unfed -= traced(target, target.make(rng)[1])
+            elif number % 5 == 4:
+                unfed -= traced(calls, calls.make(rng)[1]) - start_and_stop
+            if not unfed:
+                return
+    pytest.fail(f"decoders that tests/fuzz does not feed: {sorted(unfed)}; write a target, or say why not")
 
 
 def test_the_exemptions_are_needed():
     assert not NOT_FROM_OUTSIDE.keys() - decoders(), "an exempt function does not exist any more"
-    assert not NOT_FROM_OUTSIDE.keys() & fed(), "an exempt function has a target"
 
 
-def test_what_a_target_says_it_feeds_is_there():
-    for decoder in fed():
-        assert callable(pkgutil.resolve_name(f"paxos_rsm.{decoder}"))
+async def test_every_method_of_a_server_is_called(stage):
+    served = {path.rpartition(".")[2] for path in stage.server._grpc.calls.methods}
+    assert served <= METHODS.keys()
 
 
 def test_the_search_finds_what_it_should():

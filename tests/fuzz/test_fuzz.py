@@ -1,6 +1,7 @@
 """A part of the fuzzing for every `make test`, and proof that it finds bugs."""
 
 import re
+from collections import Counter
 from random import Random
 
 import pytest
@@ -9,18 +10,16 @@ from paxos_rsm.codec.kv import PUT_TAG
 from paxos_rsm.codec.messages import MalformedMessage
 from paxos_rsm.machines.kv.types import Put
 from tests.forms import of_form
-from tests.fuzz import mutate
+from tests.fuzz import mutate, targets_calls
 from tests.fuzz.runner import Failure, check, run_chunk, shrunk
 from tests.fuzz.target import Answered, Target, require
 from tests.fuzz.targets import TARGETS
 
 INPUTS = of_form(180, 250)
-SLOW = dict.fromkeys(
-    ("recovery", "applied-slot", "server-stream", "server-call", "server-watch", "server-keep-alive"), 100
-)
+SLOW = {"recovery": 100, "applied-slot": 100}
 
 
-@pytest.mark.parametrize("name", TARGETS)
+@pytest.mark.parametrize("name", [name for name in TARGETS if name != "calls"])
 def test_mutated_inputs(name):
     """The inputs are the same in every run. ``python -m tests.fuzz`` tries others."""
     report = run_chunk(TARGETS[name], 0, 0, SLOW.get(name, INPUTS))
@@ -29,6 +28,13 @@ def test_mutated_inputs(name):
     assert sum(report.outcomes.values()) - report.outcomes["accepted"] > 10, (
         f"nearly all inputs are accepted: {report.outcomes}"
     )
+
+
+def test_whole_calls():
+    rng, target = Random(0), TARGETS["calls"]
+    outcomes = sum((target.decode(target.make(rng)[1]) for _ in range(of_form(3, 12))), Counter())
+    assert len({method for method, code in outcomes if code is None}) > 25, outcomes
+    assert len({method for method, code in outcomes if code is not None}) > 25, outcomes
 
 
 @pytest.mark.parametrize("name", [name for name, target in TARGETS.items() if target.blows_up])
@@ -45,7 +51,7 @@ def test_lists_without_an_end(name):
 
 
 def planted(bug, errors=()):
-    return Target("planted", (), lambda rng: (None, rng.randbytes(20)), bug, errors, is_proto=False)
+    return Target("planted", lambda rng: (None, rng.randbytes(20)), bug, errors, is_proto=False)
 
 
 def raises_key_error(data):
@@ -103,19 +109,6 @@ def careless_put(data, at):
             "came back",
         ),
         ("session-frame", "codec.frames.DecodeError", KeyError, "DecodeError"),
-        (
-            "server-watch",
-            "server.etcd.watch_service.parse",
-            lambda kind, data: kind.FromString(data),
-            "internal server error",
-        ),
-        ("server-watch", "server.etcd.watch_service._WatchCall._forget", lambda *_: None, "still stored"),
-        (
-            "server-keep-alive",
-            "server.etcd.keep_alives.parse",
-            lambda kind, data: kind.FromString(data),
-            "internal server error",
-        ),
     ],
 )
 def test_a_bug_planted_in_a_decoder_is_found(name, where, instead, said, monkeypatch):
@@ -126,6 +119,31 @@ def test_a_bug_planted_in_a_decoder_is_found(name, where, instead, said, monkeyp
     assert re.search(said, failure.error)
 
 
+def careless_parse(kind, data):
+    return kind.FromString(data)
+
+
+@pytest.mark.parametrize(
+    ("method", "where", "instead", "said"),
+    [
+        ("Watch/Watch", "server.etcd.watch_service.parse", careless_parse, "DecodeError"),
+        (
+            "Watch/Watch",
+            "server.etcd.watch_service._WatchCall._forget",
+            lambda *_: None,
+            "still stored|not exist",
+        ),
+        ("Lease/LeaseKeepAlive", "server.etcd.keep_alives.parse", careless_parse, "DecodeError"),
+        ("Auth/RoleAdd", "server.rpc.parse", careless_parse, "DecodeError"),
+    ],
+)
+def test_a_bug_planted_in_a_service_is_found(method, where, instead, said, monkeypatch):
+    monkeypatch.setattr(f"paxos_rsm.{where}", instead)
+    monkeypatch.setattr(targets_calls, "WEIGHTS", [name == method for name in targets_calls.METHODS])
+    monkeypatch.setattr(targets_calls, "STEPS", 10)
+    assert re.search(said, run_chunk(TARGETS["calls"], 1, 0, 500).failure.error)
+
+
 def test_a_failing_input_is_made_short():
     data = bytes(50) + b"\xff" + bytes(50)
     failure = run_chunk(planted(raises_key_error), 1, 0, 2_000).failure
@@ -134,7 +152,7 @@ def test_a_failing_input_is_made_short():
 
 
 def test_a_value_that_does_not_come_back_is_found():
-    target = Target("planted", (), lambda rng: (b"as it was", b"as it was"), bytes.upper)
+    target = Target("planted", lambda rng: (b"as it was", b"as it was"), bytes.upper)
     failure = run_chunk(target, 1, 0, 10).failure
     assert "came back as another" in failure.error
 

@@ -79,12 +79,14 @@ _FEW = {
 """Values of fields. They are few, so that several messages are about the same keys, leases and revisions."""
 
 
-def protobuf(rng, kind, depth=0):
-    """Returns a message of this class with random fields."""
+def protobuf(rng, kind, special=lambda field: None, share=0.6, depth=0):
+    """Returns a message of this class with a random ``share`` of its fields. ``special`` may return their values."""
 
     def value(field):
+        if (chosen := special(field)) is not None:
+            return chosen
         if field.message_type is not None:
-            return protobuf(rng, GetMessageClass(field.message_type), depth + 1)
+            return protobuf(rng, GetMessageClass(field.message_type), special, share, depth + 1)
         if field.enum_type is not None:
             return rng.choice(field.enum_type.values).number
         return rng.choice(_FEW.get(field.type, _NUMBERS))
@@ -97,7 +99,7 @@ def protobuf(rng, kind, depth=0):
         return {each.key: each.value for each in items} if is_map else items
 
     known = kind.DESCRIPTOR
-    fields = [each for each in known.fields if each.containing_oneof is None and rng.random() < 0.6]
+    fields = [each for each in known.fields if each.containing_oneof is None and rng.random() < share]
     fields += [rng.choice(each.fields) for each in known.oneofs]
     return kind(**{each.name: values(each) for each in fields})
 
