@@ -124,19 +124,12 @@ class Leading:
 
     def pump(self) -> None:
         """Proposes queued entries while the window has room. Called once a turn, so that a turn fills one entry."""
-        core = self._core
-        # A new configuration is looked at even if nothing is queued, because reads wait for that.
-        while (
-            (
-                self._waiting
-                or self._recovered
-                or self._change
-                or self._governed is not core.configurations.newest
-            )
-            and (not self.in_flight or self._has_room())
-            and not self._next_is_barred()
-        ):
-            state = core.log.slots.get(self.next_slot)
+        log, configurations = self._core.log, self._core.configurations
+        # A new configuration is checked even if nothing is queued, because reads wait for that.
+        while self._waiting or self._recovered or self._change or self._governed is not configurations.newest:
+            if (self.in_flight and not self._has_room()) or self._next_is_barred():
+                return
+            state = log.slots.get(self.next_slot)
             if state is not None and state.decided:  # not simulated: rare
                 # The slot is beyond a hole, and was learned as decided in phase 1. It needs no proposal.
                 if self._recovered and type(self._recovered.popleft()) is ConfigChange:

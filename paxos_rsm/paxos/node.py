@@ -440,7 +440,7 @@ class Node:
         self._core.log.install(base.slot)
         self._core.configurations.install(base)
         self.decisions.installed(base.slot)
-        if self.proposer.preparing:
+        if self.proposer.preparing:  # not simulated: rare
             # Acceptors without the slots up to there may now cover all others.
             self.proposer.preparing.ask_again(self._core.others)
 

@@ -17,7 +17,7 @@ from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId
 
 
 class Phase(enum.Enum):
-    """The state of the proposer."""
+    """The state of the proposer. Its value is the role of the node."""
 
     IDLE = "follower"
     PREPARING = "candidate"
@@ -39,7 +39,9 @@ class Proposer:
 
     def _enter(self, state: Preparing | Leading | None) -> None:
         self.preparing = state if isinstance(state, Preparing) else None
+        """Phase 1, if this node is a candidate."""
         self.leading = state if isinstance(state, Leading) else None
+        """Phase 2, if this node is the leader."""
         self.phase = Phase.LEADING if self.leading else Phase.PREPARING if self.preparing else Phase.IDLE
 
     # ---- transitions -----------------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ class Succession:
         """Sends HandOver once the heir has everything. Called once a turn, after all proposals of the turn."""
         if self._heir is None or self._has_asked_heir:
             return
-        if self._reached(leading, self._heir) >= leading.next_slot - 1:
+        if self._highest_slot(leading, self._heir) >= leading.next_slot - 1:
             self._has_asked_heir = True
             self._lease.give_up()
             self._core.out.send(self._heir, HandOver(leading.ballot))
@@ -67,11 +67,11 @@ class Succession:
         """Returns the voter that has accepted most. Returns a busy one, which cannot lead now, only if all are busy."""
         return max(
             able,
-            key=lambda node: (not self._election.is_busy(node), self._reached(leading, node)),
+            key=lambda node: (not self._election.is_busy(node), self._highest_slot(leading, node)),
             default=None,
         )
 
-    def _reached(self, leading: Leading, node: NodeId) -> Slot:
+    def _highest_slot(self, leading: Leading, node: NodeId) -> Slot:
         """Returns about the highest slot that ``node`` has from this leader. Phase 1 fills any holes."""
         peer = self._election.peers.get(node)
         return max(leading.acked.get(node, 0), peer.decided_through if peer is not None else 0)
