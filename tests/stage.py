@@ -120,8 +120,8 @@ class Stage:
         clock.day_ms = lambda: int(self.host.wall(loop.now) * 1e3)
 
     async def _start(self):
-        process = Process(asyncio.get_running_loop(), self.host.name, self.host)
-        await process.run(self.server.start())
+        self.process = Process(asyncio.get_running_loop(), self.host.name, self.host)
+        await self.process.run(self.server.start())
         self.config, self.machine, self.etcd = self.server.config, self.server._machine, self.server._etcd
 
     async def _stop(self):

@@ -26,7 +26,7 @@ WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/codec/lives.py": "tests/unit/transport/test_copies.py stores and sends them",
     "paxos_rsm/local/leaders.py": "tests/unit/local/test_in_process.py waits with it",
     "paxos_rsm/replica/api.py": "a Protocol and a dataclass",
-    "paxos_rsm/replica/blueprint.py": "tests/unit/replica/loops.py builds all servers with it",
+    "paxos_rsm/replica/blueprint.py": "tests/stage.py builds all servers with it",
     "paxos_rsm/replica/replica_settings.py": "a dataclass",
     "paxos_rsm/replica/surroundings.py": "protocols, and the clocks of the system",
     "paxos_rsm/settings/checks.py": "tests/unit/settings/test_definitions.py and test_config.py try each setting",

@@ -1,12 +1,18 @@
 import pytest
 
-from tests.unit.replica.loops import Hub
+from tests.stage import staged, staged_cluster
+from tests.unit.replica.harness import Journal
 
 
 @pytest.fixture
-async def hub():
-    """Connects the servers of a test, and stops those that still run when the test ends."""
-    hub = Hub()
-    yield hub
-    for loop in [*hub.started.values()]:
-        await loop.stop()
+async def loop(simulated_loop):
+    """The replica of a single server."""
+    async with staged(Journal()) as stage:
+        yield stage.replica
+
+
+@pytest.fixture
+async def loops(simulated_loop):
+    """The replicas of three servers. The first one leads."""
+    async with staged_cluster(3, Journal) as stages:
+        yield [stage.replica for stage in stages]

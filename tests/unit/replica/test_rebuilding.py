@@ -4,8 +4,9 @@ import pytest
 
 from paxos_rsm.errors import MachineFailed, Unavailable
 from paxos_rsm.replica.comparison import Difference, Verdict
+from tests.stage import simulated, until
 from tests.unit.replica.harness import Servers
-from tests.unit.replica.loops import build, started, until, write
+from tests.unit.replica.journals import stopped_by
 
 
 def load(servers, number, commands):
@@ -122,27 +123,21 @@ def test_a_rebuilder_that_does_not_answer_is_left_for_the_next():
 # ---- running loops -------------------------------------------------------------------------------------------
 
 
-async def test_a_server_that_starts_without_its_state_is_asked_by_nobody_before_it_has_one(hub):
-    leader, _ = await started(hub)
-    await write(leader, 5)
-    late = build(hub, 4)
+async def test_a_server_that_starts_without_its_state_is_asked_by_nobody_before_it_has_one(loop):
     # As after an interrupted rebuild: the log exists, and the snapshots are renamed.
-    late.replica.node.wait_for_state(True)
+    loop.replica.node.wait_for_state(True)
     said = []
-    late.watch_install(said.append)
-    await late.start()
+    loop.watch_install(said.append)
     with pytest.raises(Unavailable, match="retry, or use another server"):
-        late.query(b"")
+        loop.query(b"")
     assert said == [True]
 
 
-async def test_a_state_that_goes_wrong_again_and_again_stops_the_server(hub):
-    _, (wrong, _) = await started(hub)
-    for times in range(1, 4):
-        wrong.replica.differences.append(Difference(Verdict.MINORITY, (2, 3), 64, 0))
-        await until(lambda: not wrong.replica.differences)
-        assert not wrong.failed.done(), times
-    wrong.replica.differences.append(Difference(Verdict.MINORITY, (2, 3), 64, 0))
-    await until(wrong.failed.done)
-    with pytest.raises(MachineFailed, match=r"4 times .* may be faulty"):
-        wrong.failed.result()
+@simulated
+async def test_a_state_that_goes_wrong_again_and_again_stops_the_server():
+    async with stopped_by(MachineFailed, r"4 times .* may be faulty") as stage:
+        wrong = stage.replica
+        for times in range(4):
+            assert not wrong.failed.done(), times
+            wrong.replica.differences.append(Difference(Verdict.MINORITY, (2, 3), 64, 0))
+            await until(lambda: not wrong.replica.differences or wrong.failed.done())

@@ -1,6 +1,5 @@
 """The answers of the Election service."""
 
-import tests.stage
 from paxos_rsm._proto.election_pb2 import LeaderKey
 from paxos_rsm.wire.codes import StatusCode as Code
 from tests.calls import refused
@@ -14,7 +13,6 @@ from tests.unit.locking.contenders import (
 )
 
 pytestmark = simulated
-stage = tests.stage.stage
 
 NOT_LEADER = (Code.UNKNOWN, "election: not leader")
 

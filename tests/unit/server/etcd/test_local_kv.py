@@ -1,6 +1,5 @@
 """The store as the Lock and Election services use it: without a leader, at a stop, and with watches that end."""
 
-import tests.stage
 from paxos_rsm.locking.lock_queue import LockQueue
 from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.server.etcd.local_kv import UNREAD_MAX
@@ -17,7 +16,6 @@ from tests.unit.locking.contenders import (
 )
 
 pytestmark = simulated
-stage = tests.stage.stage
 
 STOPPED = (Code.UNAVAILABLE, "etcdserver: server stopped")
 

@@ -1,6 +1,5 @@
 """The answers of the Lock service."""
 
-import tests.stage
 from tests.stage import simulated
 from tests.unit.locking.contenders import (
     keys,
@@ -11,7 +10,6 @@ from tests.unit.locking.contenders import (
 )
 
 pytestmark = simulated
-stage = tests.stage.stage
 
 
 async def test_a_free_lock_is_held_by_a_key_of_the_lease_and_the_header_has_its_token(stage):

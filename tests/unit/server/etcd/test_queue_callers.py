@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-import tests.stage
 from paxos_rsm.errors import ResourceExhausted
 from paxos_rsm.machines.kv.types import LeaseRevoke, Put
 from paxos_rsm.server.etcd import queue_callers
@@ -19,7 +18,6 @@ from tests.unit.locking.contenders import (
 )
 
 pytestmark = simulated
-stage = tests.stage.stage
 
 
 async def leave_unanswered(stage, lease):
