@@ -8,32 +8,35 @@ inputs either way.
 import asyncio
 import threading
 from collections.abc import Callable
+from contextvars import copy_context
 
 
 class _Reading(threading.local):
     """The read of a socket that is in progress in a thread."""
 
     callbacks: list[Callable[[], None]] | None = None
-    """What is to follow the read. None if no socket is being read."""
+    """The callbacks to run at the end of the read. None if no socket is being read."""
 
 
 reading = _Reading()
 
 
 def call_after_read(loop: asyncio.AbstractEventLoop, callback: Callable[[], None]) -> None:
-    """Like ``loop.call_soon``. While a socket is being read, the callback is scheduled at the end of that read."""
+    """Like ``loop.call_soon``, and in the same order. If the callback is next after a read, that read runs it."""
     callbacks = reading.callbacks
-    if callbacks is None:
+    # asyncio has no public way to ask for its ready callbacks. Other loops, such as uvloop, always schedule.
+    if callbacks is None or not isinstance(loop, asyncio.SelectorEventLoop) or getattr(loop, "_ready", True):
         loop.call_soon(callback)
     else:
         callbacks.append(callback)
 
 
 def run_after_read(loop: asyncio.AbstractEventLoop, callbacks: list[Callable[[], None]]) -> None:
-    """Runs the callbacks of a read that has ended, or schedules them if the loop has other work ready."""
+    """Runs the callbacks of a read that has ended. Their errors and context variables do not reach the connection."""
     for callback in callbacks:
-        # asyncio has no public way to ask for its ready callbacks. Other loops, such as uvloop, always schedule.
-        if isinstance(loop, asyncio.SelectorEventLoop) and not getattr(loop, "_ready", True):
-            callback()
-        else:
-            loop.call_soon(callback)
+        try:
+            copy_context().run(callback)
+        except Exception as error:
+            loop.call_exception_handler(
+                {"message": f"Exception in callback {callback!r}", "exception": error}
+            )
