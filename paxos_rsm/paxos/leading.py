@@ -109,7 +109,7 @@ class Leading:
         )
 
     def offer_change(self, change: ConfigChange) -> None:
-        """Queues a change, which is proposed once everything before it is decided. Only if :attr:`may_change`."""
+        """Queues a change, which is proposed once everything before it is decided. Requires :attr:`may_change`."""
         self._change = change
 
     def pause(self) -> None:
@@ -290,7 +290,7 @@ class Leading:
         return waited > distances.election_ticks + self._core.ticks_for(self.in_flight_bytes) + travel_ticks
 
     def restart_time_out(self) -> None:
-        """Lets the time of :attr:`is_stalled` count from now, unless it starts later."""
+        """Restarts the time-out of :attr:`is_stalled`, but never shortens it."""
         self._decided_at = max(self._decided_at, self._core.now)
 
     @property

@@ -174,5 +174,5 @@ class Preparing:
         return core.now - self._advanced_at > 2 * core.distances.election_ticks + answer_ticks
 
     def restart_time_out(self) -> None:
-        """Lets the time of :meth:`is_stalled` count from now."""
+        """Restarts the time-out of :meth:`is_stalled`."""
         self._advanced_at = self._core.now

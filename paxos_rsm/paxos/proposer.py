@@ -1,6 +1,6 @@
 """The proposer: the ballot of this node, and its phase. node.py shows the path through the phases.
 
-Each phase is an object that is made at its start and dropped at its end. So nothing of one ballot reaches the next.
+The proposer creates an object for each phase, and drops it when the phase ends. So no state outlives its ballot.
 """
 
 import enum

@@ -72,6 +72,6 @@ class Succession:
         )
 
     def _highest_slot(self, leading: Leading, node: NodeId) -> Slot:
-        """Returns about the highest slot that ``node`` has from this leader. Phase 1 fills any holes."""
+        """Estimates the highest slot that ``node`` has from this leader. Phase 1 fills any holes."""
         peer = self._election.peers.get(node)
         return max(leading.acked.get(node, 0), peer.decided_through if peer is not None else 0)

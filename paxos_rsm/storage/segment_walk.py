@@ -8,7 +8,7 @@ from paxos_rsm.storage.payloads import left_of
 
 
 class SegmentDamaged(Exception):
-    """``why`` is a phrase about the record ``number`` at ``offset``, or about the file if there is no number."""
+    """A segment is damaged. ``why`` describes the record ``number`` at ``offset``, or else the whole file."""
 
     def __init__(self, offset: int, number: int | None, why: str) -> None:
         super().__init__(why)
@@ -18,7 +18,10 @@ class SegmentDamaged(Exception):
 
 
 class SegmentWalk:
-    """``following`` is the header of the next segment. With ``repair``, the walk goes past damaged entries."""
+    """Reads the records of a segment in order.
+
+    ``following`` is the header of the next segment. With ``repair``, the walk continues past damaged entries.
+    """
 
     def __init__(
         self,
@@ -35,7 +38,7 @@ class SegmentWalk:
         self._repair = repair
         self._format = RecordFormat(header.salt, header.version)
         self.end = RECORDS_START
-        """End of the records that the walk has left behind."""
+        """Offset of the end of the records that were read."""
         self.next_number = header.first_number
         self.previous_crc = header.previous_crc
         self.is_crc_known = is_crc_known
@@ -65,7 +68,7 @@ class SegmentWalk:
             self.next_number += 1
 
     def damaged(self, why: str) -> SegmentDamaged:
-        """Returns the error for the record at which the walk stands."""
+        """Returns the error for the current record."""
         return SegmentDamaged(self.end, self.next_number, why)
 
     def _check_end(self) -> None:
