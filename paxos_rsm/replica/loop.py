@@ -9,7 +9,7 @@ and ``failed`` has the error.
 import asyncio
 import logging
 import secrets
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -488,17 +488,6 @@ class ReplicaLoop:
         finally:
             self._moved.remove(moved)
         return leader[0]
-
-    def query(self, request: bytes) -> bytes:
-        """Queries the current state of the local state machine."""
-        self.require_state()
-        return self.replica.machine.query(request)
-
-    def begin_query(self, request: bytes) -> bytes | Iterator[bytes]:
-        """Like :meth:`query`, but returns a large answer in parts, some of them empty. Serve other calls in between."""
-        self.require_state()
-        self.queries += 1
-        return self.replica.machine.begin_query(request)
 
     def require_state(self) -> None:
         """Raises Unavailable while the local state is being replaced. Call it before using the machine directly."""

@@ -66,7 +66,6 @@ from paxos_rsm.server.signals import on_hang_up, show_on_signal
 from paxos_rsm.server.slow_requests import SlowRequests
 from paxos_rsm.server.tls_setup import client_tls, log_security, watch_certificates, watch_revocation_lists
 from paxos_rsm.server.tracing import Tracing, configured_tracing
-from paxos_rsm.server.waiting_queries import WaitingQueries
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.etcd_directory import keep_etcd_out
 from paxos_rsm.storage.files import FileSystem, RealFiles
@@ -268,17 +267,7 @@ class Server:
             has_store=etcd.store is not None,
             tracing=self._tracing,
         )
-        self._waiting = WaitingQueries(replica, machine)
-        self._sessions = SessionService(
-            replica,
-            config,
-            identity.incarnation,
-            etcd.identities,
-            slow,
-            self._waiting,
-            etcd.calls.busiest,
-            etcd.calls.large,
-        )
+        self._sessions = SessionService(etcd.queries, config, identity.incarnation, slow, etcd.calls.busiest)
         self._health = HealthService([session_service.SERVICE, admin_service.SERVICE, *etcd.names])
         replica.watch_leader(self._health.set_serving)
         replica.watch_install(self._health.set_installing)
@@ -334,9 +323,7 @@ class Server:
         if self._replica is None:
             raise ConfigError("the server has not been started")
         if self._embedded is None:
-            self._embedded = EmbeddedCalls(
-                self._replica, self._etcd.identities, self.config.tuning, self._waiting
-            )
+            self._embedded = EmbeddedCalls(self._etcd.queries, self.config.tuning)
             if self._stopping is not None:
                 self._embedded.close()
         return AsyncObject(self._embedded, cls, name, serializable)
@@ -439,7 +426,7 @@ class Server:
             # Before anything is refused or ended: clients that try again at once must not do it here.
             await clients.drain(DRAIN_S)
         self._etcd.stop()
-        self._waiting.close()
+        self._etcd.queries.waiting.close()
         draining = [self._sessions.drain(grace_s), self._etcd.drain(grace_s)]
         if self._embedded is not None:
             draining.append(self._embedded.drain(grace_s))

@@ -1,16 +1,14 @@
 """Calls of replicated objects from the program that runs the server."""
 
 import asyncio
-import contextlib
 from collections import deque
 from collections.abc import Awaitable
 
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import DeadlineExceeded, Unavailable, UnknownOutcome
-from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.own_sessions import OwnSessions, fail
-from paxos_rsm.server.identity import SERVER, Identities
-from paxos_rsm.server.waiting_queries import WaitingQueries
+from paxos_rsm.server.identity import SERVER
+from paxos_rsm.server.queries import PendingQuery, Queries
 
 TIMEOUT_S = 5.0
 TICKS = 16
@@ -21,15 +19,37 @@ def _expire(future: "asyncio.Future[bytes]") -> None:
     fail(future, UnknownOutcome("there was no result in time; the command may still be executed"))
 
 
+class _EmbeddedQuery(PendingQuery):
+    def __init__(self, queries: Queries, request: bytes, serializable: bool, wait_s: float) -> None:
+        super().__init__(queries, serializable, wait_s)
+        self._request = request
+        self.answer: asyncio.Future[bytes] = queries.loop.create_future()
+
+    def _due(self) -> None:
+        queries, request = self._queries, self._request
+        try:
+            result = queries.execute(queries.replica.replica.machine.query, request, None)
+        except Exception as error:
+            # A query that may wait does so while a snapshot replaces the state.
+            if not (isinstance(error, Unavailable) and self._postpone(request, is_empty=True)):
+                self._fail(error)
+            return
+        has_old_time = queries.waiting.time.was_old()
+        if not (
+            self.answer.done() or self._postpone(request, is_empty=not result, has_old_time=has_old_time)
+        ):
+            self.answer.set_result(result)
+
+    def _fail(self, error: Exception) -> None:
+        fail(self.answer, error)
+
+
 class EmbeddedCalls:
     """Implements ``paxos_rsm.objects.remote.Calls`` without a connection. Access control allows it everything."""
 
-    def __init__(
-        self, replica: ReplicaLoop, identities: Identities, tuning: Tuning, waiting: WaitingQueries
-    ) -> None:
-        self._replica = replica
-        self._waiting = waiting
-        self._identities = identities
+    def __init__(self, queries: Queries, tuning: Tuning) -> None:
+        replica = self._replica = queries.replica
+        self._queries = queries
         self._own = OwnSessions(replica, tuning, encode=replica.encode_results)
         self._loop = asyncio.get_running_loop()
         self._timed: set[asyncio.Future[bytes]] = set()
@@ -40,7 +60,7 @@ class EmbeddedCalls:
 
     def submit(self, command: bytes, *, timeout_s: float | None = None) -> Awaitable[bytes]:
         """Executes a command. The result is an UnknownOutcome if there is none in time."""
-        future = self._own.submit(command, SERVER if self._identities.access.is_enabled else None)
+        future = self._own.submit(command, SERVER if self._queries.identities.access.is_enabled else None)
         if timeout_s is not None:
             self._timed.add(future)
             timer = self._loop.call_later(timeout_s, _expire, future)
@@ -71,17 +91,28 @@ class EmbeddedCalls:
         wait_s: float = 0,
         timeout_s: float | None = None,
     ) -> bytes:
-        """Answers a query from the state of this server, after a read index unless ``serializable``."""
-        if wait_s:
-            return await self._wait(request, wait_s)
-        if serializable and self._replica.has_caught_up:
-            return self._replica.query(request)
+        """Answers a query from the state of this server, after a read index unless ``serializable``.
+
+        With ``wait_s``, an empty answer means that it is time to ask again, also if there is no leader.
+        """
+        if serializable and not wait_s and self._replica.has_caught_up:
+            answer: bytes = self._queries.execute(self._replica.replica.machine.query, request, None)
+            return answer
+        if wait_s and self._queries.waiting.closed:
+            raise Unavailable("this server is stopping; use another one")
+        pending = _EmbeddedQuery(self._queries, request, serializable, wait_s)
+        pending.begin()
         try:
-            async with asyncio.timeout(timeout_s or TIMEOUT_S):
-                await asyncio.shield(self._replica.read())
-                return await self._query_in_time(request)
-        except TimeoutError:
+            async with asyncio.timeout(wait_s + TIMEOUT_S if wait_s else timeout_s or TIMEOUT_S):
+                return await pending.answer
+        except (TimeoutError, Unavailable) as error:
+            if wait_s:
+                return b""
+            if isinstance(error, Unavailable):
+                raise
             raise DeadlineExceeded("no quorum has confirmed the read in time") from None
+        finally:
+            pending.cancel()
 
     async def read(
         self, request: bytes, *, serializable: bool = False, timeout_s: float | None = None
@@ -89,40 +120,6 @@ class EmbeddedCalls:
         """Answers a query, and says how long ago this server heard from a leader."""
         answer = await self.query(request, serializable=serializable, timeout_s=timeout_s)
         return answer, self._replica.leader_age_ms
-
-    async def _query_in_time(self, request: bytes) -> bytes:
-        """Answers a query that may read the present time."""
-        answer = self._replica.query(request)
-        if not self._waiting.time.was_old():
-            return answer
-        renewed = asyncio.Event()
-        self._waiting.time.renew(renewed.set)
-        await renewed.wait()
-        return self._replica.query(request)
-
-    async def _wait(self, request: bytes, seconds: float) -> bytes:
-        """Returns the answer, or an empty one when it is time to ask again: after a change, or without a leader."""
-        if self._waiting.closed:
-            raise Unavailable("this server is stopping; use another one")
-        try:
-            async with asyncio.timeout(TIMEOUT_S):
-                await asyncio.shield(self._replica.read())
-                with contextlib.suppress(Unavailable):  # a snapshot is replacing the state
-                    if answer := await self._query_in_time(request):
-                        return answer
-        except (TimeoutError, Unavailable):
-            return b""
-        woken = asyncio.Event()
-
-        def wake(_has_changed: bool) -> None:
-            woken.set()
-
-        self._waiting.add(seconds, wake, request)
-        try:
-            await woken.wait()
-        finally:
-            self._waiting.forget([wake])
-        return b""
 
     async def drain(self, grace_s: float) -> None:
         """Waits for commands in flight, and refuses new ones."""

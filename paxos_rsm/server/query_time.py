@@ -24,6 +24,8 @@ class QueryTime:
         self._loop = asyncio.get_running_loop()
         self._replica = replica
         self._machine = machine if isinstance(machine, ClockStateMachine) else None
+        self.is_kept = self._machine is not None
+        """Whether the state machine has a time."""
         self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
         """The time that each query needs, and whom to tell."""
         self._repeat: asyncio.TimerHandle | None = None

@@ -8,8 +8,7 @@ A stream needs no task. Each step is a callback of the one before::
                                                          v
     client <-- send <------------------------------ [ queue ] <--- sink.results(...)   after this server has applied it
 
-Results that accumulate while the client does not read share a message. A read is executed just before its results are
-sent. So for a slow client the server keeps its requests and not their results.
+Results that accumulate while the client does not read share a message. Reads are in ``session_reads.py``.
 
 **Limits.** Data that waits for its client to read is counted in bytes. A stream above the limit ends with
 RESOURCE_EXHAUSTED. The server's account (wire/account.py) may end it earlier. Its session lives on: the client
@@ -22,9 +21,6 @@ client has sent everything again from there.
 Otherwise they would try another server and send everything again there. Clients whose frames were refused get
 ``Opened`` when there is room, in order of arrival.
 
-**Waiting.** A Read of one query with ``wait_ms`` leaves the queue if the result is empty. It is executed again when
-the state machine has changed.
-
 **Access control.** The server adds the user to each frame, and checks each query right before it is executed. Only a
 user can register a session, and no other user can open it again. Its stream ends when the user gets another password or
 is deleted.
@@ -34,12 +30,9 @@ something with UNAVAILABLE. Their sessions continue at another server.
 """
 
 import asyncio
-import logging
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
-from enum import Enum, auto
-from functools import partial
-from typing import Any, TypeAlias, cast
+from collections.abc import Callable, Sequence
+from typing import Any
 
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.codec.frames import CALLER_BYTES_MAX, caller_field
@@ -53,18 +46,16 @@ from paxos_rsm.errors import (
     Unavailable,
 )
 from paxos_rsm.ground.structs import mutable
-from paxos_rsm.ground.varint import length_delimited, length_prefix
+from paxos_rsm.ground.varint import length_delimited
 from paxos_rsm.machines.kv.access import OLD_REVISION
-from paxos_rsm.machines.kv.large_range import LARGE_BYTES
 from paxos_rsm.replica.local_sessions import Attachment, Pending
-from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.busiest import Busiest
-from paxos_rsm.server.identity import Claim, Identities, Login, claim_of, status_of
-from paxos_rsm.server.large_answers import LargeAnswers, Reading, Recipient
+from paxos_rsm.server.identity import Claim, Login, claim_of, status_of
 from paxos_rsm.server.leadership import Leadership
+from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.rpc import Methods, StatusError, by_path, failure_of, parse, status_of_error
+from paxos_rsm.server.session_reads import NO_STEPS, Pause, SessionRead, SessionReads
 from paxos_rsm.server.slow_requests import SlowRequests
-from paxos_rsm.server.waiting_queries import WaitingQueries, Wake
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, Holding
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.limits import SMALL_BYTES
@@ -76,13 +67,9 @@ MESSAGE_BYTES_MAX = 1024 * 1024
 """Maximum size of a message with several results. A single result may be larger."""
 READ_BYTES = 1024
 """Counted size of a Read in addition to its message. A small one takes a hundred times its size in memory."""
-QUERIES_PER_SLICE = 256
-"""Number of queries after which other callbacks get a turn, so that reads do not delay heartbeats."""
 SEQ_MAX = 2**63 - 1
 TRACEPARENT_MAX = 55
 """Length of a ``traceparent`` of W3C."""
-WAIT_MS_MAX = 60_000
-"""Maximum time of a Read that waits for an answer."""
 SESSION_TIMEOUT_MS_MIN = 1_000
 SESSION_TIMEOUT_MS_MAX = 86_400_000
 WAITING_S = 0.3
@@ -90,14 +77,10 @@ WAITING_S = 0.3
 GOODBYE_S = 0.2
 """Seconds that an ending stream waits for its client to read the reason."""
 
-# Fields of ServerMessage, for messages that are assembled from encoded parts.
 RESULTS_FIELD = 2
-READ_RESULTS_FIELD = 3
-RESULT_OF_READ_FIELD = 2
+"""Field of ServerMessage, which is assembled from encoded parts."""
 
 NO_LOGIN = Login(None)
-
-log = logging.getLogger(__name__)
 
 
 @mutable
@@ -107,62 +90,23 @@ class _Results:
     size_bytes: int
 
 
-Encoded: TypeAlias = bytes | list[bytes]
-"""An encoded message; a large one in parts."""
-
-
-class _Pause(Enum):
-    """Why a Read has no answer yet."""
-
-    NEXT_TURN = auto()
-    """Other callbacks run first."""
-    UNTIL_READY = auto()
-    """A large result is being encoded, or waits for room."""
-
-
 @mutable
 class _Message:
     encoded: bytes
     size_bytes: int
 
 
-@mutable
-class _Read:
-    """A Read that is executed when the client has taken everything before it."""
-
-    message: pb.Read
-    steps: Iterator[Encoded | _Pause]
-    """Yields the encoded answer. Pauses and empty bytes may come first: see :meth:`SessionCall._answer`."""
-    size_bytes: int
-    came_at: float
-    ready_at: float = 0.0
-    """When its read index was confirmed."""
-    begun_at: float = 0.0
-    """When its execution began."""
-
-
 class SessionService:
     """Accepts session streams, and knows the stream of each session."""
 
     def __init__(
-        self,
-        replica: ReplicaLoop,
-        config: ServerConfig,
-        incarnation: int,
-        identities: Identities,
-        slow: SlowRequests,
-        waiting: WaitingQueries,
-        busiest: Busiest,
-        large: LargeAnswers,
+        self, queries: Queries, config: ServerConfig, incarnation: int, slow: SlowRequests, busiest: Busiest
     ) -> None:
-        self.large = large
-        self.recent: dict[bytes, tuple[int, bytes, bool]] = {}
-        """Large results of this turn of the event loop, by query: slot, the result, and whether its time was old."""
-        self.waiting = waiting
+        replica = self.replica = queries.replica
+        self.identities = queries.identities
+        self.reads = SessionReads(queries, slow, config.cluster_id, {})
         self.busiest = busiest
-        self.replica = replica
         self.slow = slow
-        self.identities = identities
         self.cluster_id = config.cluster_id
         self.member_id = config.member_id
         self.incarnation = incarnation
@@ -210,12 +154,6 @@ class SessionService:
         self.streams.add(stream)
         call.on_message, call.on_end, call.on_drained = stream.received, stream.all_received, stream.write
         call.on_waiting = self.remind
-
-    def keep(self, request: bytes, result: bytes, was_old: bool) -> None:
-        """Keeps a large result that a state machine has made in one piece, for equal queries that are due now."""
-        if not self.recent:
-            asyncio.get_running_loop().call_soon(self.recent.clear)
-        self.recent[request] = self.replica.applied_slot, result, was_old
 
     def remind(self) -> None:
         """Tells clients regularly that their frames wait, as long as some do and others are executed."""
@@ -288,7 +226,7 @@ class SessionService:
 
 
 class SessionCall:
-    """The stream of one client. Implements SessionSink."""
+    """The stream of one client. Implements SessionSink and ReadSink."""
 
     def __init__(self, service: SessionService, call: ServerCall) -> None:
         self._loop = asyncio.get_running_loop()
@@ -298,13 +236,13 @@ class SessionCall:
         """Large frames that were submitted, and the numbers after their commands."""
         self._service = service
         self._replica = service.replica
-        self._call = call
+        self.call = call
         self._held: list[bytes] | None = None
         """Messages that wait until this server's state is new enough to check the client's token or session."""
         self._is_up_to_date = False
         """Whether this server's state is new enough to check who may open which session."""
         self._claim: Claim | None = None
-        self._login = NO_LOGIN
+        self.login = NO_LOGIN
         """The user of the latest message."""
         self._handle: Attachment | None = None
         self._ends_session = False
@@ -320,17 +258,11 @@ class SessionCall:
         self._slow = service.slow
         self._traceparents: dict[int, list[str]] = {}
         """Spans of the callers of a frame, by the frame's first number."""
-        self._reads_waiting = 0
-        """Number of Reads that wait for their read index."""
-        self._needs_time = False
-        """Whether the last Read used an old time. It is repeated when the state has the present one."""
-        self._asleep: dict[int, Wake] = {}
-        """Functions that repeat the Reads without an answer yet, by the id of the function."""
-        self._queue: deque[_Results | _Message | _Read] = deque()
+        self._reads: dict[SessionRead, None] = {}
+        """Reads that wait for their read index or are postponed, and so are not in the queue."""
+        self._queue: deque[_Results | _Message | SessionRead] = deque()
         self._is_writing = False
         self._write_is_due = False
-        self._has_room = False
-        """Whether the Read in progress may have room in the server's account."""
         self._leaving_bytes = 0  # size of the last sent item
         self.queued_bytes = 0
 
@@ -361,15 +293,18 @@ class SessionCall:
         self._is_ending = True
         self._cancel_timer()
         self.detach()
-        self._queue.clear()  # the status of the call may wait for the client, so memory is released first
-        self._service.waiting.forget(self._asleep.values())
-        self._asleep.clear()
+        # The status of the call may wait for the client, so memory is released first.
+        for item in (*self._queue, *self._reads):
+            if isinstance(item, SessionRead):
+                item.cancel()
+        self._queue.clear()
+        self._reads.clear()
         self._account(-self.queued_bytes)
         self._service.forget(self)
         if self._error is None:
-            self._call.finish()
+            self.call.finish()
         else:
-            self._call.fail(*status_of_error(self._error))
+            self.call.fail(*status_of_error(self._error))
             self._error = None  # its traceback would keep the request until the garbage collector runs
 
     def _set_timer(self, seconds: float, callback: Callable[[], None]) -> None:
@@ -387,7 +322,7 @@ class SessionCall:
             self._large.popleft()[1].release()
         if handle is not None and handle.pending:
             # All waited for the same thing, so the first one is enough.
-            self._slow.frame(self._call.peer(), handle.pending[0], code=StatusCode.CANCELLED)
+            self._slow.frame(self.call.peer(), handle.pending[0], code=StatusCode.CANCELLED)
         if handle is not None and self._ends_session:
             handle.end()
         elif handle is not None:
@@ -400,7 +335,7 @@ class SessionCall:
     @property
     def has_waiting_frames(self) -> bool:
         """Whether frames wait for room at the client or on the way through the log."""
-        arriving = self._call.incoming
+        arriving = self.call.incoming
         return self._handle is not None and (
             self._handle.postponed > 0 or (arriving is not None and arriving.place is not None)
         )
@@ -410,7 +345,7 @@ class SessionCall:
         """Whether the client waits for something that needs a leader."""
         handle = self._handle
         has_asked = handle is not None and (not self._opened or bool(handle.pending))
-        return has_asked or self._reads_waiting > 0 or bool(self._asleep)
+        return has_asked or bool(self._reads)
 
     # ---- from the client ---------------------------------------------------------------------------------
 
@@ -435,7 +370,7 @@ class SessionCall:
             return True
         if self._claim is not None or not self._service.identities.is_on:
             return False
-        self._claim = claim_of(self._call)
+        self._claim = claim_of(self.call)
         if not self._service.identities.is_unknown(self._claim):
             return False
         self._held = [data]
@@ -456,33 +391,31 @@ class SessionCall:
             self.received(data)
 
     def all_received(self) -> None:
-        if self._call.is_over:
+        if self.call.is_over:
             self._finish()
         else:
             self.drain()
 
-    def _identify(self) -> None:
-        identities, self._login = self._service.identities, NO_LOGIN
-        if identities.is_on:
-            if self._claim is None:
-                self._claim = claim_of(self._call)
-            caller, password_hash = identities.login_of(self._claim)
-            if caller != identities.renewed(caller):
-                raise status_of(OLD_REVISION)  # a signed token that is only valid for administration
-            if caller is not None:
-                self._login = Login(caller._replace(is_relayed=False), password_hash)
+    def _identify(self) -> Login:
+        identities = self._service.identities
+        if self._claim is None:
+            self._claim = claim_of(self.call)
+        caller, password_hash = identities.login_of(self._claim)
+        if caller != identities.renewed(caller):
+            raise status_of(OLD_REVISION)  # a signed token that is only valid for administration
+        return NO_LOGIN if caller is None else Login(caller._replace(is_relayed=False), password_hash)
 
     def check_login(self) -> None:
         """Ends the stream if its user may not have its session any more. Access control must be enabled."""
         if self._handle is None:
             return
-        if self._login.caller is None:
+        if self.login.caller is None:
             self.end(SessionExpired("access control was enabled; open a new session"))
-        elif (error := self._service.identities.session_refusal(self._login)) is not None:
+        elif (error := self._service.identities.session_refusal(self.login)) is not None:
             self.end(status_of(error))
 
     def _take(self, message: pb.ClientMessage) -> None:
-        self._identify()
+        self.login = self._identify() if self._service.identities.is_on else NO_LOGIN
         match message.WhichOneof("message"):
             case "submit":
                 self._submit(message.submit.frame, message.submit.traceparents)
@@ -502,8 +435,8 @@ class SessionCall:
         self._check_cluster(message.cluster_id)
         if self._service.stopping:
             raise Unavailable("this server is stopping; use another one")
-        caller = self._login.caller
-        refusal = None if caller is None else self._service.identities.session_refusal(self._login)
+        caller = self.login.caller
+        refusal = None if caller is None else self._service.identities.session_refusal(self.login)
         is_foreign = bool(message.session) and not self._service.knows(message.incarnation)
         has_to_know = is_foreign or (caller is not None and (message.session or refusal is not None))
         if has_to_know and not self._is_up_to_date:
@@ -549,11 +482,11 @@ class SessionCall:
         """Passes a frame on, or refuses it. Raises InvalidArgument if it is no frame."""
         message = parse(pb.Frame, frame)
         first_seq = message.first_seq
-        caller = self._login.caller
+        caller = self.login.caller
         if caller is not None:
             frame += caller_field(caller)
         self._service.arrived(self)
-        large = self._call.take_large()
+        large = self.call.take_large()
         try:
             count = self._checked(message, len(frame))
             handle = self._handle
@@ -569,7 +502,7 @@ class SessionCall:
             busiest = self._service.busiest
             busiest.left -= count
             if busiest.left <= 0:
-                busiest.take(message.commands, self._call, is_write=True)
+                busiest.take(message.commands, self.call, is_write=True)
             if large is not None:
                 self._large.append((first_seq + count, large))
                 large = None
@@ -630,166 +563,34 @@ class SessionCall:
                     "too many reads on this stream wait for the client; read their results"
                 )
         except PaxosRsmError as error:
-            self._put_encoded(self._failed_read(message.id, error))
+            self._put_encoded(self._service.reads.failure(message.id, error))
             return
         if not message.requests:
-            # A ping must not wait behind a large response.
-            answer = cast(bytes, next(self._answer(message)))
-            self._queue.appendleft(_Message(answer, size))
-            self._count(size)
-            self.write()
+            self.answer_ping(message.id)
             return
-        self._reads_waiting += 1
         self._count(size)
         busiest = self._service.busiest
         busiest.left -= len(message.requests)
         if busiest.left <= 0:
-            busiest.take(message.requests, self._call, is_write=False)
-        read = _Read(message, self._answer(message), size, self._loop.time())
-        if message.serializable and not message.wait_ms and self._replica.has_caught_up:
-            self._replica.after_turn(partial(self._readable, read, 0))
-        else:
-            self._replica.when_readable(partial(self._readable, read))
+            busiest.take(message.requests, self.call, is_write=False)
+        read = SessionRead(self._service.reads, self, message, size)
+        self._reads[read] = None
+        read.begin()
 
-    def _readable(self, read: _Read, applied_slot: int | None) -> None:
-        if self.finished.done():
-            return
-        self._reads_waiting -= 1
-        read.ready_at = self._loop.time()
-        self._account(-read.size_bytes)
-        if applied_slot is None:
-            error = Unavailable("there is no leader to confirm a read; retry, or use another server")
-            self._put_encoded(self._failed_read(read.message.id, error))
-        else:
-            self._put(read)
-
-    def _wait(self, read: _Read) -> None:
-        """Executes a Read again after the next change, or answers it when its time is over."""
-        wake = self._asleep[id(read)] = partial(self._ask_again, read)
-        if self._needs_time:
-            self._needs_time = False
-            self._service.waiting.time.renew(partial(wake, True, has_time=True))
-            return
-        left_s = read.came_at + min(read.message.wait_ms, WAIT_MS_MAX) / 1000 - self._loop.time()
-        self._service.waiting.add(max(left_s, 0), wake, read.message.requests[0])
-
-    def _ask_again(self, read: _Read, may_wait: bool, *, has_time: bool = False) -> None:
-        if self.finished.done():
-            return
-        del self._asleep[id(read)]
-        read.steps = self._answer(read.message, may_wait, has_time=has_time)
-        self._queue.append(read)
+    def answer_ping(self, read_id: int) -> None:
+        """Answers before all other queued messages, because a ping must not wait behind a large response."""
+        answer = pb.ServerMessage(read_results=self._service.reads.head(read_id)).SerializeToString()
+        self._queue.appendleft(_Message(answer, len(answer)))
+        self._count(len(answer))
         self.write()
 
-    def _answer(
-        self, message: pb.Read, may_wait: bool = True, *, has_time: bool = False
-    ) -> Iterator[Encoded | _Pause]:
-        """Executes a Read and yields its ServerMessage. Pauses may come before that.
-
-        Yields empty bytes if a query has read an old time, unless ``has_time``. With ``may_wait``, does so also if the
-        only query of a Read that waits has an empty result.
-        """
-        replica = self._replica
-        applied_slot, leader_age_ms, begin_query = (
-            replica.applied_slot,
-            replica.leader_age_ms,
-            replica.begin_query,
-        )
-        identities, was_old = self._service.identities, self._service.waiting.time.was_old
-        recent = self._service.recent
-        results: list[Any] = []
-        is_large = needs_time = False
-        size_bytes = paused_at_bytes = 0
-        try:
-            for number, request in enumerate(message.requests):
-                is_expensive = size_bytes - paused_at_bytes > LARGE_BYTES and request not in recent
-                if is_expensive or (number and not number % QUERIES_PER_SLICE):
-                    paused_at_bytes = size_bytes
-                    yield _Pause.NEXT_TURN
-                result: Any = None
-                while result is None:
-                    if identities.is_on:
-                        if identities.has_ended(self._login):
-                            # The client repeats the query on a new stream, for which it has to log in again.
-                            raise Unavailable(
-                                "the user of this stream has got another password or was deleted"
-                            )
-                        if result := identities.query_refusal(self._login.caller, request):
-                            break
-                    if request in recent and recent[request][0] == self._replica.applied_slot:
-                        _, result, is_old = recent[request]
-                    else:
-                        result, is_old = begin_query(request), was_old()
-                    needs_time |= is_old
-                    if type(result) is not bytes and isinstance(result, Iterator):
-                        is_large, result = True, self._collected(request, result)
-                        result = yield from result
-                        continue
-                    result_bytes = len(result) if type(result) is bytes else 0
-                    size_bytes += result_bytes
-                    if result_bytes > LARGE_BYTES:
-                        self._service.keep(request, result, is_old)
-                    break
-                results.append(result)
-            self._needs_time = needs_time and not (has_time or message.serializable)
-            waits = may_wait and message.wait_ms > 0 and len(results) == 1
-            if self._needs_time or (waits and not results[0]):
-                yield b""
-                return
-            if size_bytes > LARGE_BYTES:
-                is_large = True
-                yield from self._room_for(size_bytes)
-            answer = pb.ReadResults(
-                id=message.id,
-                applied_slot=applied_slot,
-                leader_age_ms=min(leader_age_ms, 2**32 - 1),
-                cluster_id=self._service.cluster_id,
-            )
-            if not is_large:
-                answer.results.extend(results)
-            encoded = answer.SerializeToString()
-        except PaxosRsmError as error:
-            yield self._failed_read(message.id, error)
-        except Exception as error:
-            # Queries change nothing, so an error in one fails only its caller.
-            log.warning("the state machine raised an exception in a query", exc_info=error)
-            told = PaxosRsmError(
-                f"the state machine raised an exception in a query: {type(error).__name__}: {error}"
-            )
-            yield self._failed_read(message.id, told)
+    def enqueue(self, read: SessionRead) -> None:
+        del self._reads[read]
+        self._queue.append(read)
+        if self.waits:
+            self._write_soon()
         else:
-            yield _in_parts(encoded, results) if is_large else length_delimited(READ_RESULTS_FIELD, encoded)
-
-    def _room_for(self, size_bytes: int) -> Iterator[_Pause]:
-        self._has_room = True
-        while not self._call.has_room(size_bytes, self.write):
-            yield _Pause.UNTIL_READY
-
-    def _collected(
-        self, request: bytes, parts: Iterator[bytes]
-    ) -> Generator[_Pause, None, list[bytes] | None]:
-        """Returns the encoded parts of a large result. None: the query must be repeated (``large_answers.py``)."""
-        outcomes: list[list[bytes] | Exception | None] = []
-
-        def resume(outcome: list[bytes] | Exception | None = None) -> None:
-            outcomes.append(outcome)
             self.write()
-
-        # A Read that has room must not wait for another reader, which may be waiting for that room.
-        reading = None if self._has_room else Reading(request, self._replica.applied_slot, resume)
-        self._service.large.encode(parts, Recipient(self._call, resume, resume), reading)
-        del parts  # if another reader's parts are used, these must not keep a view of the store
-        while not outcomes:
-            yield _Pause.UNTIL_READY
-        self._has_room |= outcomes[0] is not None
-        if isinstance(outcomes[0], Exception):
-            raise outcomes[0]
-        return outcomes[0]
-
-    def _failed_read(self, read_id: int, error: PaxosRsmError) -> bytes:
-        cluster_id = self._service.cluster_id
-        answer = pb.ReadResults(id=read_id, failure=failure_of(error), cluster_id=cluster_id)
-        return length_delimited(READ_RESULTS_FIELD, answer.SerializeToString())
 
     # ---- SessionSink -------------------------------------------------------------------------------------
 
@@ -810,7 +611,7 @@ class SessionCall:
             cluster_id=self._service.cluster_id,
             member_id=self._service.member_id,
             # The server may add the caller to each frame.
-            frame_bytes_max=self._service.frame_bytes_max - (CALLER_BYTES_MAX if self._login.caller else 0),
+            frame_bytes_max=self._service.frame_bytes_max - (CALLER_BYTES_MAX if self.login.caller else 0),
             incarnation=self._service.incarnation if self._service.knows(self._service.incarnation) else 0,
         )
         self._say(opened=opened)
@@ -836,7 +637,7 @@ class SessionCall:
             self._put(_Results(first_seq, encoded, size))
 
     def _explain(self, frame: Pending) -> None:
-        self._slow.frame(self._call.peer(), frame, self._traceparents.pop(frame.first_seq, ()))
+        self._slow.frame(self.call.peer(), frame, self._traceparents.pop(frame.first_seq, ()))
 
     def failed(self, error: PaxosRsmError) -> None:
         self.end(error)
@@ -849,7 +650,7 @@ class SessionCall:
     def _put_encoded(self, data: bytes) -> None:
         self._put(_Message(data, len(data)))
 
-    def _put(self, item: _Results | _Message | _Read) -> None:
+    def _put(self, item: _Results | _Message) -> None:
         self._queue.append(item)
         self._count(item.size_bytes)
         if self.waits:
@@ -859,15 +660,15 @@ class SessionCall:
 
     def _count(self, size_bytes: int) -> None:
         self._account(size_bytes)
-        backlog = self._call.backlog
+        backlog = self.call.backlog
         is_overdrawn = backlog is not None and backlog.ledger.is_overdrawn and self.queued_bytes > SMALL_BYTES
         if is_overdrawn or self.queued_bytes > self._service.results_bytes_max:
             self._end_slow()
 
     def _account(self, size_bytes: int) -> None:
         self.queued_bytes += size_bytes
-        if self.queued_bytes > BACKLOG_FREE_BYTES or self._call.backlog is not None:
-            self._call.count_backlog(self.queued_bytes)
+        if self.queued_bytes > BACKLOG_FREE_BYTES or self.call.backlog is not None:
+            self.call.count_backlog(self.queued_bytes)
 
     def _end_slow(self) -> None:
         self.end(
@@ -891,49 +692,51 @@ class SessionCall:
         if self._is_writing or self._write_is_due or self.finished.done():
             return
         self._is_writing = True
-        queue, call = self._queue, self._call
+        queue, call = self._queue, self.call
         while not call.has_unsent:
-            self._account(-self._leaving_bytes)
-            self._leaving_bytes = 0
+            if self._leaving_bytes:
+                self._account(-self._leaving_bytes)
+                self._leaving_bytes = 0
             if not queue:
-                self._all_written()
+                if self._closing or self._draining:
+                    self._all_written()
                 break
             item = queue[0]
-            data: Any
-            if isinstance(item, _Read):
-                item.begun_at = item.begun_at or self._loop.time()
-                data = next(item.steps)
-                if type(data) is _Pause:
-                    if data is _Pause.NEXT_TURN:
-                        self._write_soon()
+            if isinstance(item, SessionRead):
+                if not self._continue(item):
                     break
-                if not data:
-                    queue.popleft()
-                    self._leave_room()
-                    self._wait(item)
-                    continue
-                if not item.message.wait_ms:
-                    self._slow.read(call.peer(), item.message, item.came_at, item.ready_at, item.begun_at)
             else:
-                data = _encoded(item) if isinstance(item, _Results) else item.encoded
-            queue.popleft()
-            self._leaving_bytes = item.size_bytes
-            if isinstance(data, list):
-                call.send_in_parts(data)
-            else:
-                call.send(data)
-            if self._has_room and type(item) is _Read:
-                self._leave_room()
+                self._leaving_bytes = queue.popleft().size_bytes
+                call.send(_encoded(item) if isinstance(item, _Results) else item.encoded)
         self._is_writing = False
 
-    def _leave_room(self) -> None:
-        self._has_room = False
-        self._call.use_room()
+    def _continue(self, read: SessionRead) -> bool:
+        """Takes the next step of the Read at the head of the queue. Returns whether it has left the queue."""
+        step = next(read.steps)
+        if step is Pause.NEXT_TURN:
+            self._write_soon()
+            return False
+        if step is Pause.UNTIL_READY:
+            return False
+        self._queue.popleft()
+        read.steps = NO_STEPS
+        if step is Pause.POSTPONED:
+            self._reads[read] = None
+        else:
+            self._leaving_bytes = read.size_bytes
+            if isinstance(step, list):
+                self.call.send_in_parts(step)
+            else:
+                self.call.send(step)
+        if read.has_room:
+            read.has_room = False
+            self.call.use_room()
+        return True
 
     def _all_written(self) -> None:
         if self._closing:
             self._finish()
-        elif self._draining and not self.waits:
+        elif not self.waits:
             stopping = self._service.stopping
             self.end(Unavailable("this server is stopping; use another one") if stopping else None)
 
@@ -941,12 +744,3 @@ class SessionCall:
 def _encoded(item: _Results) -> bytes:
     results = pb.Results(first_seq=item.first_seq, results=item.results)
     return length_delimited(RESULTS_FIELD, results.SerializeToString())
-
-
-def _in_parts(answer: bytes, results: Iterable[Encoded]) -> list[bytes]:
-    """Encodes a ServerMessage with an answer and its results as parts, without copying them."""
-    parts = [answer]
-    for result in results:
-        pieces = result if isinstance(result, list) else [result]
-        parts += (length_prefix(RESULT_OF_READ_FIELD, sum(map(len, pieces))), *pieces)
-    return [length_prefix(READ_RESULTS_FIELD, sum(map(len, parts))), *parts]

@@ -4,7 +4,7 @@
 
     unary call ------------- wire/server_call.py: on_ended -+
     frame of a session ----- replica/local_sessions.py -----+--> SlowRequests --> log, overview
-    Read of a session ------ session_service.py ------------+
+    Read of a session ------ session_reads.py --------------+
                                                             +--> spans (tracing.py)
 
 A fast request costs one comparison. A slow one is explained from the times of its entry in the log

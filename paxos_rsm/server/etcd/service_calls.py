@@ -25,14 +25,14 @@ from paxos_rsm.errors import (
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.large_range import Large, is_large
 from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE, KvError, PutResult, RangeResult
-from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.deadlines import Deadlines
 from paxos_rsm.server.etcd.response_headers import Headers
-from paxos_rsm.server.identity import Identities, Login, claim_of, status_of
-from paxos_rsm.server.large_answers import LargeAnswers, Reading, Recipient
+from paxos_rsm.server.identity import Login, claim_of, status_of
+from paxos_rsm.server.large_answers import Reading, Recipient
 from paxos_rsm.server.leadership import Leadership, requires_leader
+from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.rpc import StatusError, status_code_of, status_of_error
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
@@ -120,20 +120,16 @@ class EtcdCalls:
     """Executes calls for all services of a server. Without ``own_sessions`` only reads are possible."""
 
     def __init__(
-        self,
-        replica: ReplicaLoop,
-        own_sessions: OwnSessions | None,
-        headers: Headers,
-        tuning: Tuning,
-        identities: Identities,
+        self, queries: Queries, own_sessions: OwnSessions | None, headers: Headers, tuning: Tuning
     ) -> None:
-        self.identities = identities
+        self._queries = queries
+        self.identities = queries.identities
         self.busiest = Busiest(self.identities.client_of, has_store=own_sessions is not None)
-        self._replica = replica
+        replica = self._replica = queries.replica
         self._own = cast(OwnSessions, own_sessions)
         self._leadership = Leadership(replica, tuning)
         self.headers = headers
-        self.large = LargeAnswers()
+        self.large = queries.large
         self.request_bytes_max = tuning.request_bytes_max
         self._timeout_s = tuning.request_timeout_ms / 1000
         self.loop = asyncio.get_running_loop()
@@ -206,25 +202,17 @@ class EtcdCalls:
 
     def query(self, reads: Iterable[Read]) -> None:
         """Answers calls from the local state at once."""
-        try:
-            self._replica.require_state()
-        except PaxosRsmError as error:
-            self.refuse_reads(reads, error)
-            return
-        is_led, identities = self._leadership.has_leader, self.identities
+        is_led, is_guarded = self._leadership.has_leader, self.identities.is_on
         for read in reads:
             query, request, call = read
-            if call.waits_for_client(partial(self.query, (read,))):
+            if call.connection.unsent_bytes and call.waits_for_client(partial(self.query, (read,))):
                 continue
             if not is_led and requires_leader(call):
                 self.fail(call, status_of(NO_LEADER))
                 continue
             try:
-                # Checks the rights in this step, so that they are those of the state that answers.
-                refusal = None
-                if identities.is_on:
-                    refusal = identities.command_refusal(identities.caller(call), request)
-                result = refusal or query(request)
+                caller = self.identities.caller(call) if is_guarded else None
+                result = self._queries.execute(query, request, caller)
             except Exception as error:
                 self.fail(call, error)
             else:

@@ -33,6 +33,7 @@ from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.etcd.watch_hub import WatchHub
 from paxos_rsm.server.etcd.watch_service import WatchService
 from paxos_rsm.server.identity import Client, Identities
+from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.rpc import Methods, by_path, methods_of
 from paxos_rsm.server.signed_tokens import signed_tokens
 from paxos_rsm.wire.codes import StatusCode
@@ -67,7 +68,8 @@ class EtcdServices:
             store, tuning.auth_token_ttl, signed=signed_tokens(tuning.auth_token), audit=audit
         )
         replica.watch_install(identities.installing)
-        calls = self.calls = EtcdCalls(replica, own, headers, tuning, identities)
+        self.queries = Queries(replica, machine, identities)
+        calls = self.calls = EtcdCalls(self.queries, own, headers, tuning)
         self.maintenance = MaintenanceService(replica, machine, calls)
         check = partial(check_call, calls)
         self.methods = {

@@ -23,7 +23,7 @@ PROGRAMS = (
     ),
     Mutant(
         name="read-without-a-leader-is-answered",
-        at="server.session_service:SessionCall._readable",
+        at="server.queries:PendingQuery._confirmed",
         old="applied_slot is None",
         new="False",
         rule="rule 8",

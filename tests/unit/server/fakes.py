@@ -45,12 +45,11 @@ from paxos_rsm.server.etcd.response_headers import Headers
 from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.identity import SERVER, Identities
-from paxos_rsm.server.large_answers import LargeAnswers
 from paxos_rsm.server.listening import client_account
+from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.rpc import StatusError, status_of_error
 from paxos_rsm.server.session_service import SessionService
 from paxos_rsm.server.slow_requests import SlowRequests
-from paxos_rsm.server.waiting_queries import WaitingQueries
 from paxos_rsm.storage.writer import SYNC_SECONDS
 from paxos_rsm.transport.handshake import LEVEL
 from paxos_rsm.wire.codes import StatusCode
@@ -298,12 +297,6 @@ class FakeReplica:
     def when_readable(self, done):
         self.read().add_done_callback(lambda read: done(None if read.exception() else read.result()))
 
-    def query(self, request):
-        return self.machine.query(request)
-
-    def begin_query(self, request):
-        return getattr(self.machine, "begin_query", self.machine.query)(request)
-
     def require_state(self):
         """The state is always there."""
 
@@ -417,19 +410,19 @@ def guard(machine, *users, permission=None):
         machine.execute(Authenticate(user, user, machine.access.revision), root)
 
 
-def make_sessions(replica, settings, identities=None, waiting=None):
+def make_sessions(replica, settings, identities=None):
     """Returns the service of sessions. None of its requests counts as slow."""
-    slow, waiting = SlowRequests(replica, 0, has_store=True), waiting or WaitingQueries(replica)
-    identities = identities or Identities(None)
-    busiest = Busiest(identities.client_of, has_store=True)
-    return SessionService(replica, settings, INCARNATION, identities, slow, waiting, busiest, LargeAnswers())
+    queries = Queries(replica, replica.kv, identities or Identities(None))
+    busiest = Busiest(queries.identities.client_of, has_store=True)
+    return SessionService(queries, settings, INCARNATION, SlowRequests(replica, 0, has_store=True), busiest)
 
 
 def etcd_calls(replica, **tuning):
     """Returns the common parts of etcd's services, on a replica that runs the key-value store."""
     machine, settings = replica.kv, config(**tuning).tuning
     headers = Headers(replica, CLUSTER, MEMBER, lambda: machine.revision)
-    return EtcdCalls(replica, OwnSessions(replica, settings), headers, settings, Identities(None))
+    queries = Queries(replica, machine, Identities(None))
+    return EtcdCalls(queries, OwnSessions(replica, settings), headers, settings)
 
 
 def screen():
@@ -450,6 +443,7 @@ class FakeCall:
     has_unsent = is_over = is_complete = False
     on_cancelled = backlog = None
     ready_at = 0.0
+    connection = SimpleNamespace(unsent_bytes=0)
 
     def __init__(self, remaining_s=None, metadata=()):
         self.response = asyncio.get_running_loop().create_future()
@@ -468,9 +462,6 @@ class FakeCall:
 
     def certificate(self):
         return None
-
-    def waits_for_client(self, _go_on):
-        return False
 
     def answer(self, response):
         self.response.set_result(response)

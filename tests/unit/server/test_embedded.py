@@ -11,6 +11,7 @@ from paxos_rsm.errors import Unavailable, UnknownOutcome
 from paxos_rsm.server import embedded
 from paxos_rsm.server.embedded import EmbeddedCalls
 from paxos_rsm.server.identity import Identities
+from paxos_rsm.server.queries import Queries
 from paxos_rsm.testing import InProcessCluster
 from tests.unit.server.fakes import FakeReplica, config
 
@@ -38,7 +39,7 @@ async def test_three_programs_share_a_shop():
 async def test_without_a_leader_the_outcome_is_unknown_after_a_time_and_no_timer_stays(monkeypatch):
     monkeypatch.setattr(embedded, "TIMEOUT_S", 0.05)
     replica = FakeReplica(leader=False)
-    calls = EmbeddedCalls(replica, Identities(replica.kv), config().tuning, None)
+    calls = EmbeddedCalls(Queries(replica, replica.kv, Identities(replica.kv)), config().tuning)
     for timeout_s in (0.01, None):
         with pytest.raises(UnknownOutcome):
             await calls.submit(b"", timeout_s=timeout_s)

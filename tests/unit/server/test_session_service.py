@@ -189,7 +189,7 @@ async def test_a_read_waits_for_its_index(stage):
 )
 async def test_a_query_with_a_bug_fails_its_caller_only(stage, query, words):
     """Reads are answered within the replica's turn, where an exception would stop the server."""
-    stage.replica.begin_query = query
+    stage.replica.machine.begin_query = query
     client = stage.client()
     for number in (1, 2):
         failure = (await client.read(number, get(b"a"))).failure
@@ -198,9 +198,9 @@ async def test_a_query_with_a_bug_fails_its_caller_only(stage, query, words):
 
 
 async def test_a_long_read_lets_the_loop_have_its_turns(stage):
-    seen, query = set(), stage.replica.begin_query
+    seen, query = set(), stage.replica.machine.begin_query
     async with other_work() as work:
-        stage.replica.begin_query = lambda request: seen.add(work.turns) or query(request)
+        stage.replica.machine.begin_query = lambda request: seen.add(work.turns) or query(request)
         answer = await stage.client().read(1, *[get(b"a")] * 2_000)
     assert len(answer.results) == 2_000
     assert len(seen) >= 2_000 // 256
@@ -208,7 +208,7 @@ async def test_a_long_read_lets_the_loop_have_its_turns(stage):
 
 async def test_equal_queries_with_a_large_result_are_executed_once(stage):
     asked, large = [], b"r" * 300_000
-    stage.replica.begin_query = lambda request: asked.append(request) or large
+    stage.replica.machine.begin_query = lambda request: asked.append(request) or large
     answer = await stage.client().read(1, b"a", b"a", b"b", b"b")
     assert list(answer.results) == [large] * 4
     assert asked == [b"a", b"b"]
@@ -224,7 +224,7 @@ async def test_a_read_that_has_room_does_not_wait_for_an_equal_one_that_waits_fo
         yield large
 
     async with staged(account=account) as stage:
-        stage.replica.begin_query = steps
+        stage.replica.machine.begin_query = steps
         both = asyncio.create_task(stage.client().read(1, b"first", b"second"))
         await until(lambda: stage.answers.large_bytes)
         one = asyncio.create_task(stage.client().read(1, b"second"))

@@ -17,6 +17,7 @@ from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.remote import AsyncObject
 from paxos_rsm.server.embedded import EmbeddedCalls
 from paxos_rsm.server.identity import Identities
+from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.waiting_queries import QUERIES_PER_SLICE, WaitingQueries
 from paxos_rsm.wire.codes import StatusCode
 from tests.unit.objects.test_events import Auction, Bid
@@ -47,8 +48,9 @@ class Stage:
 
 @pytest.fixture
 async def stage():
-    replica, waiting = auction()
-    service = make_sessions(replica, config(), waiting=waiting)
+    replica = FakeReplica(ObjectMachine(Auction()))
+    service = make_sessions(replica, config())
+    waiting = service.reads.queries.waiting
     async with serving(service.methods()) as (_, channel):
         client = SessionClient(channel)
         await client.open()
@@ -96,7 +98,7 @@ async def test_a_user_without_permission_is_refused_at_once():
     machine = StoreWithObjects(KvCodec(), {"auction": ObjectMachine(Auction())})
     machine.time_out([Timeout(timer, version) for timer, version in machine.versions.items()], Position(1, 0))
     replica = FakeReplica(machine)
-    service = make_sessions(replica, config(), Identities(machine), WaitingQueries(replica, machine))
+    service = make_sessions(replica, config(), Identities(machine))
     guard(machine, "anna")
     async with serving(service.methods()) as (_, channel):
         for user, expected in (("anna", Outcome.REFUSED), ("root", Outcome.RETURNED)):
@@ -202,7 +204,7 @@ async def test_many_of_them_let_the_loop_have_its_turns():
 
 async def test_a_program_that_is_a_server_waits_for_a_confirmed_answer():
     replica = FakeReplica(ObjectMachine(Inventory()))
-    calls = EmbeddedCalls(replica, Identities(None), config().tuning, WaitingQueries(replica, replica.kv))
+    calls = EmbeddedCalls(Queries(replica, replica.kv, Identities(None)), config().tuning)
     shop = AsyncObject(calls, Inventory)
     await shop.add("bolt", 3)
     replica.hold()  # others may have taken the bolts, and this server does not know it yet
