@@ -16,6 +16,9 @@ If a stream breaks, the client opens another one, to any server, with the number
 commands whose results it does not have, with the same sequence numbers. A command that was executed before is not
 executed again, and returns its first result. Commands of a session are executed in the order of their numbers.
 
+A busy server stops reading the stream, so a client must read while it writes. Meanwhile the server sends signs of
+life: Opened, or an empty ReadResults with id 0. Earlier releases refuse frames and Reads with RESOURCE_EXHAUSTED.
+
 The log contains each Frame exactly as the client has sent it.
 """
 
@@ -141,7 +144,7 @@ Global___Open: _TypeAlias = Open  # noqa: Y015
 
 @_typing.final
 class Opened(_message.Message):
-    """Repeated while large frames wait for their turn, and when there is room for a frame that was refused."""
+    """Repeated while frames wait for their turn and the server executes others."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -11,7 +11,7 @@ from paxos_rsm.client.commands import range_query, range_result
 from paxos_rsm.client.namespace import Namespace
 from paxos_rsm.client.reads import Answer
 from paxos_rsm.client.types import KeyValue
-from paxos_rsm.errors import InvalidArgument, ResourceExhausted
+from paxos_rsm.errors import InvalidArgument
 
 PAGE_BYTES = 512 * 1024
 """Intended size of a page: far below gRPC's default limit of 4 MiB."""
@@ -48,13 +48,7 @@ class AsyncScan:
         """Returns the next keys, or none at the end. Raises Compacted if the revision was compacted meanwhile."""
         request = self._request
         while not self._done:
-            try:
-                answer = await self._query(range_query(request), request.serializable)
-            except ResourceExhausted:
-                if request.limit == 1:
-                    raise
-                request.limit = max(1, request.limit // 4)
-                continue
+            answer = await self._query(range_query(request), request.serializable)
             page = await range_result(answer, self._namespace.length)
             request.revision = request.revision or page.revision
             request.serializable = False  # another server may not have reached this revision yet

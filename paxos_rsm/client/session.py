@@ -6,6 +6,9 @@ queued while the socket was full. Calls have no timers; one *alarm* rings at the
 The first call opens the stream, and the first command registers the session. A stream that is lost while no caller
 waits is replaced at the next call.
 
+A busy server stops reading, and calls wait in the queues. Older servers refuse frames and Reads instead, which counts
+as a loss of the stream.
+
 At its deadline, a command that was sent fails with UnknownOutcome. Everything else was not executed, and fails with the
 error that says why (``_too_late``).
 """
@@ -17,7 +20,7 @@ from functools import partial
 
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.client.endpoints import RNG, may_repeat
+from paxos_rsm.client.endpoints import may_repeat
 from paxos_rsm.client.failures import (
     MAY_SUCCEED_LATER,
     NO_USER,
@@ -35,7 +38,6 @@ from paxos_rsm.client.wire import SESSION_METHOD, read_message
 from paxos_rsm.errors import (
     ClientError,
     DeadlineExceeded,
-    ResourceExhausted,
     SessionExpired,
     Unavailable,
     UnknownOutcome,
@@ -65,13 +67,6 @@ NOT_EXECUTED = _refusals(OLD_REVISION) | WITHOUT_USER
 
 NO_SESSION = (NO_USER, UNKNOWN_USER)
 """Errors with which every server refuses a session to a client without a user."""
-
-REFUSED_PAUSE_S = 0.01
-REFUSED_PAUSE_S_MAX = 1.0
-REPEATED_BYTES_PER_S = 512 * 1024
-"""Rate at which a client sends refused commands again, because each attempt costs the busy server time."""
-REPEATED_PAUSE_S_MAX = 4.0
-"""Maximum pause at this rate. A server that has room again ends it earlier."""
 
 
 class SessionStream(ServerStream[pb.ServerMessage]):
@@ -104,13 +99,6 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         self._heard = False
         self._probe_due = False
         self._frame_next = False
-        # Pauses that the server asked for.
-        self._frames_held = False
-        self._reads_held = False
-        self._leave = ""
-        self._holds: list[asyncio.TimerHandle] = []
-        self._refusals = 0
-        self._refusal = ""
         self.when_connected: Callable[[], None] = lambda: None
         """Called after the first message of each new stream."""
         self._alarm: asyncio.TimerHandle | None = None
@@ -218,10 +206,6 @@ class SessionStream(ServerStream[pb.ServerMessage]):
 
     def _too_late(self) -> ClientError:
         """Returns the error for a query, or for a command that was never sent, at its deadline."""
-        if self._refusal:
-            return ResourceExhausted(
-                f"not executed: the servers were overloaded until the deadline: {self._refusal}; retry later"
-            )
         if self.trouble:
             return Unavailable(
                 f"not executed: no server worked before the deadline; the last one: {self.trouble}"
@@ -251,11 +235,6 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         self._heard = False
         self._window.stream_lost()
         self._reads.stream_lost()
-        for hold in self._holds:
-            hold.cancel()
-        self._holds.clear()
-        self._frames_held = self._reads_held = False
-        self._leave = ""
 
     def _next_message(self) -> bytes | None:
         message = self._next_of_any()
@@ -285,18 +264,15 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         # Commands and queries take turns.
         self._frame_next = not self._frame_next
         if self._frame_next:
-            return self._next_frame() or self._next_read()
-        return self._next_read() or self._next_frame()
+            return self._next_frame() or self._reads.next_message(self.cluster_id)
+        return self._reads.next_message(self.cluster_id) or self._next_frame()
 
     def _next_frame(self) -> bytes | None:
-        if self._frames_held or not self._opened:
+        if not self._opened:
             return None
         if self._window.pending and not self._window.in_flight:
             self._leader_asked()
         return self._window.next_message()
-
-    def _next_read(self) -> bytes | None:
-        return None if self._reads_held else self._reads.next_message(self.cluster_id)
 
     # ---- checks of the server ----------------------------------------------------------------------------
 
@@ -312,8 +288,6 @@ class SessionStream(ServerStream[pb.ServerMessage]):
     def _progressed(self) -> None:
         """The server has returned a result."""
         self._lookout.progressed()
-        self._refusals = 0
-        self._refusal = ""
         self.ring.succeeded()
 
     # ---- from the server ---------------------------------------------------------------------------------
@@ -365,10 +339,6 @@ class SessionStream(ServerStream[pb.ServerMessage]):
             raise LostError(said) from None
         self._incarnation = opened.incarnation
         self._reads.request_bytes_max = frame_bytes_max
-        if not self._leave:
-            self._frames_held = (
-                False  # a server that has refused frames repeats this message when it has room
-            )
         self._opened = True
         self._lookout.opened()
         self._wake()
@@ -396,13 +366,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
             # The server belongs to another cluster. (INVALID_ARGUMENT refers to the query.)
             self._reads.ask_again(read_id)
             self._leave_for_good(failure.message)
-        elif failure.code == StatusCode.UNAVAILABLE:
-            self._reads.ask_again(read_id)
-            raise LostError(f"UNAVAILABLE: {failure.message}")
         elif failure.code in MAY_SUCCEED_LATER:
-            self._reads.ask_again(read_id)
-            self._reads_held = True
-            self._hold(failure, self._release_reads)
+            raise LostError(f"{code_name(failure.code)}: {failure.message}")
         else:
             self._reads.failed(read_id, error_of(failure.code, failure.message))
             self._wake()
@@ -426,25 +391,15 @@ class SessionStream(ServerStream[pb.ServerMessage]):
                 self._fail_waiting(partial(error_of, failure.code, failure.message))
             elif failure.code in WRONG_FOR_EVER:
                 self._leave_for_good(failure.message)
-            raise LostError(said)
-        if not failure.not_executed:
-            # The outcome is unknown. If the frame is in the log, the answer comes when it is sent again.
-            raise LostError(said)
-        later, size_bytes = failure.code in MAY_SUCCEED_LATER, self._window.in_flight_bytes
-        error = None if later else error_of(failure.code, f"not executed: {failure.message}")
-        if not self._window.refused(failure.first_seq, error):
+        elif failure.not_executed and failure.code not in MAY_SUCCEED_LATER:
+            # Sending it again would not help, and skipping it would leave a gap. An earlier stream may have taken it.
             self._window.session_lost(
                 lambda: UnknownOutcome(
-                    f"a command was sent before and is refused now: {failure.message}. It may or may not have been "
-                    "executed: read the state to find out"
+                    f"the server has refused a command: {failure.message}. Commands without a result may or may not "
+                    "have been executed: read the state to find out"
                 )
             )
-            raise LostError(said)
-        if failure.code == StatusCode.UNAVAILABLE:
-            self._leave = said
-        if not self._frames_held:
-            self._frames_held = True
-            self._hold(failure, self._release_frames, size_bytes)
+        raise LostError(said)
 
     def _check_cluster(self, cluster_id: int) -> None:
         reason = self.of_another_cluster(cluster_id)
@@ -454,28 +409,3 @@ class SessionStream(ServerStream[pb.ServerMessage]):
     def _fail_waiting(self, error: Callable[[], ClientError]) -> None:
         self._window.fail_pending(error)
         self._reads.fail_all(error)
-
-    # ---- pauses that the server asked for ------------------------------------------------------------------
-
-    def _hold(self, failure: pb.Failure, release: Callable[[], None], size_bytes: int = 0) -> None:
-        """Calls ``release`` after a pause that doubles until the server accepts something."""
-        if failure.code == StatusCode.RESOURCE_EXHAUSTED:
-            self._refusal = failure.message
-        pause_s = min(REFUSED_PAUSE_S * 2.0 ** min(self._refusals, 16), REFUSED_PAUSE_S_MAX)
-        if failure.code == StatusCode.RESOURCE_EXHAUSTED:
-            pause_s = max(pause_s, min(size_bytes / REPEATED_BYTES_PER_S, REPEATED_PAUSE_S_MAX))
-        self._refusals += 1
-        loop = asyncio.get_running_loop()
-        self._holds = [hold for hold in self._holds if hold.when() > loop.time()]
-        self._holds.append(loop.call_later(pause_s * RNG.uniform(0.5, 1.0), release))
-
-    def _release_frames(self) -> None:
-        self._frames_held = False
-        if self._leave:
-            self._drop(self._leave)
-        else:
-            self._wake()
-
-    def _release_reads(self) -> None:
-        self._reads_held = False
-        self._wake()

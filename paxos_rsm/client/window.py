@@ -14,20 +14,13 @@ loss, and its result is dropped.
 **Loss of a stream.** Every command without a result is sent again to the next server, with its old number and in
 order. The cluster executes a number once and returns the first result again.
 
-**Refusal.** An overloaded server may refuse a frame before it is in the log, and then all later frames, which would
-leave a gap. Commands that are certainly not in the log lose their numbers and are pending again. That holds if no frame
-from theirs on is unanswered, and none was sent on an earlier stream (``_logged_below``). Other commands keep their
-numbers and are sent again.
-
 **Expiry.** If the cluster has expired the session, the commands in flight fail with SessionExpired and are never sent
 in another session. Pending ones wait for the new session.
 
 Pure: no clock, no socket. Times are seconds on the caller's clock.
 """
 
-from collections import deque
 from collections.abc import Callable, Container, Iterable
-from typing import NamedTuple
 
 from paxos_rsm.client.pending import Call, Queue, expire
 from paxos_rsm.client.wire import COMMAND_OVERHEAD_BYTES, FRAME_HEAD_BYTES_MAX, submit_message
@@ -41,14 +34,6 @@ FRAME_COMMANDS_MAX = 256
 
 class Command(Call[bytes]):
     __slots__ = ()
-
-
-class _Sent(NamedTuple):
-    """A frame on the present stream that is neither answered nor refused."""
-
-    first_seq: int
-    end_seq: int
-    """Number after the last command."""
 
 
 class Window:
@@ -73,12 +58,10 @@ class Window:
         self.in_flight: dict[int, Command] = {}
         self._in_flight_max = in_flight_max
         self._in_flight_bytes_max = in_flight_bytes_max
-        self.in_flight_bytes = 0
+        self._in_flight_bytes = 0
         """Total size of the commands that are sent and not answered."""
         self._frame_commands_max = frame_commands_max
         self._cursor = 1
-        self._logged_below = 1
-        self._sent: deque[_Sent] = deque()
         self._has_traces = False
         """Whether a caller has ever traced a command."""
 
@@ -100,8 +83,8 @@ class Window:
 
     @property
     def awaits_results(self) -> bool:
-        """Whether a frame on the present stream is neither answered nor refused."""
-        return bool(self._sent)
+        """Whether a frame on the present stream is not answered yet."""
+        return self.received_below < self._cursor
 
     def _all(self) -> Iterable[Command]:
         yield from self.in_flight.values()
@@ -118,7 +101,6 @@ class Window:
             return None
         first_seq = self._cursor
         self._cursor += len(commands)
-        self._sent.append(_Sent(first_seq, self._cursor))
         return submit_message(
             self.session, first_seq, self.received_below, commands, self._traceparents(first_seq)
         )
@@ -153,7 +135,7 @@ class Window:
         """Takes pending commands for the next frame and numbers them."""
         pending, in_flight = self.pending, self.in_flight
         frame_room = room = self.frame_bytes_max - FRAME_HEAD_BYTES_MAX
-        window_room = self._in_flight_bytes_max - self.in_flight_bytes
+        window_room = self._in_flight_bytes_max - self._in_flight_bytes
         seq = self.next_seq
         seq_end = min(seq + self._frame_commands_max, self.received_below + self._in_flight_max)
         commands: list[bytes] = []
@@ -177,7 +159,7 @@ class Window:
             window_room -= len(data)
             seq += 1
         self.next_seq = seq
-        self.in_flight_bytes = self._in_flight_bytes_max - window_room
+        self._in_flight_bytes = self._in_flight_bytes_max - window_room
         return commands
 
     def _too_large(self, size_bytes: int) -> InvalidArgument:
@@ -230,56 +212,15 @@ class Window:
                     else:
                         command.future.set_result(result)
         self.pending.extendleft(reversed(again))
-        self.in_flight_bytes -= size
+        self._in_flight_bytes -= size
         received_below, next_seq = self.received_below, self.next_seq
         while received_below < next_seq and received_below not in in_flight:
             received_below += 1
         self.received_below = received_below
-        sent = self._sent
-        while sent and sent[0].end_seq <= received_below:
-            sent.popleft()
         return len(in_flight) < before
 
-    def refused(self, first_seq: int, error: ClientError | None) -> bool:
-        """The frame at ``first_seq`` was refused before it was in the log. With ``error`` its commands fail.
-
-        Returns False if they may be in the log already: then the session cannot go on.
-        """
-        refused = next((each for each in self._sent if each.first_seq == first_seq), None)
-        if refused is None:
-            return True  # an earlier frame with the same commands was answered
-        self._sent.remove(refused)
-        self._cursor = min(self._cursor, max(first_seq, self.received_below))
-        if error is not None:
-            if first_seq < self._logged_below:
-                return False
-            for seq in range(first_seq, refused.end_seq):
-                if command := self.in_flight.get(seq):
-                    command.fail(type(error)(str(error)))
-        self._take_back()
-        return True
-
-    def _take_back(self) -> None:
-        """Makes refused commands pending again if they are certainly not in the log."""
-        may_be_logged = (each.end_seq for each in self._sent)
-        first_seq = max(self._logged_below, self.received_below, *may_be_logged)
-        numbers = range(self.next_seq - 1, first_seq - 1, -1)
-        if not all(seq in self.in_flight for seq in numbers):
-            return  # one of them was answered, so the refusal was wrong: they keep their numbers
-        for seq in numbers:
-            command = self.in_flight.pop(seq)
-            self.in_flight_bytes -= len(command.data)
-            if not command.future.done():
-                self.pending.appendleft(command)
-        self.next_seq = first_seq
-        self._cursor = min(self._cursor, first_seq)
-
     def stream_lost(self) -> None:
-        """The stream is lost. Frames that were sent and not refused may be in the log."""
-        for each in self._sent:
-            self._logged_below = max(self._logged_below, each.end_seq)
-        self._sent.clear()
-        self._take_back()
+        """The stream is lost. The next frames repeat everything in flight."""
         self._cursor = self.received_below
 
     # ---- failures ----------------------------------------------------------------------------------------
@@ -289,10 +230,9 @@ class Window:
         for command in self.in_flight.values():
             command.fail(make_error())
         self.in_flight.clear()
-        self._sent.clear()
-        self.in_flight_bytes = 0
+        self._in_flight_bytes = 0
         self.session = 0
-        self.next_seq = self.received_below = self._cursor = self._logged_below = 1
+        self.next_seq = self.received_below = self._cursor = 1
 
     def expire(self, now: float, pending_error: Callable[[], ClientError], situation: str = "") -> float:
         """Fails the commands whose deadline has passed. Returns the earliest deadline of the others, or infinity."""

@@ -49,9 +49,6 @@ LOG_SHARE = 16
 SMALL_FRAME_BYTES = 64 * 1024
 """Frames up to this size do not wait for room on the way through the log."""
 
-CLIENTS_SHARE = 0.75
-"""Share of the limit for pending bytes that large frames of clients can use. The rest is for all other frames."""
-
 
 @frozen
 class Pending:
@@ -73,6 +70,7 @@ class Attachment:
         """Number of the session; 0 until it is registered."""
         self.nonce = nonce
         self.pending: deque[Pending] = deque()
+        self.pending_bytes = 0
         self.postponed = 0
         """Number of frames at the end of ``pending`` that wait for room on the way through the log."""
         self.waits_since = 0
@@ -110,11 +108,7 @@ class Attachment:
             raise InvalidArgument(
                 f"a frame of {len(frame)} bytes is larger than the limit of {owner.settings.frame_bytes_max}"
             )
-        share = CLIENTS_SHARE if self.is_clients and len(frame) > SMALL_FRAME_BYTES else 1
-        if (
-            owner.pending_bytes
-            and owner.pending_bytes + len(frame) > share * owner.settings.pending_bytes_max
-        ):
+        if owner.pending_bytes and owner.pending_bytes + len(frame) > owner.settings.pending_bytes_max:
             raise ResourceExhausted(
                 f"{owner.pending_bytes} bytes are waiting for the log at this server, and the limit is "
                 f"{owner.settings.pending_bytes_max}; the frame was not accepted, send it again later"
@@ -122,6 +116,7 @@ class Attachment:
         if not self.pending:
             self.waits_since = owner.ticks.now
         self.pending.append(Pending(frame, first_seq, first_seq + count, owner.clock()))
+        self.pending_bytes += len(frame)
         owner.pending_bytes += len(frame)
         if self.postponed or (len(frame) > SMALL_FRAME_BYTES and not owner.has_room(frame)):
             # not simulated: frames are small
@@ -248,11 +243,6 @@ class LocalSessions:
         self.outgoing.append(expire_frame(session, last_seq))
         self._ask_turn()
 
-    @property
-    def clients_room_bytes(self) -> float:  # not simulated: only services use it
-        """Total size of the large frames that clients may submit now."""
-        return CLIENTS_SHARE * self.settings.pending_bytes_max - self.pending_bytes
-
     def has_room(self, frame: bytes) -> bool:  # not simulated: frames are small
         """Whether a large frame may be sent now. A single one always may."""
         return (
@@ -289,6 +279,7 @@ class LocalSessions:
         """Removes the first pending frame of ``session``."""
         is_postponed = session.postponed == len(session.pending)
         first = session.pending.popleft()
+        session.pending_bytes -= len(first.frame)
         self.pending_bytes -= len(first.frame)
         if is_postponed:  # not simulated: frames are small
             session.postponed -= 1

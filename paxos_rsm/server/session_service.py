@@ -10,16 +10,17 @@ A stream needs no task. Each step is a callback of the one before::
 
 Results that accumulate while the client does not read share a message. Reads are in ``session_reads.py``.
 
-**Limits.** Data that waits for its client to read is counted in bytes. A stream above the limit ends with
+**Back-pressure.** A message without room stays unread, and so do all behind it. HTTP/2's flow control then stops the
+client on this stream only. A Read has room while little waits for its client. A frame has room while few bytes wait for
+the log. Streams take turns for that room, frame by frame, and a session with very little in flight passes them.
+
+**Signs of life.** The server cannot answer pings that it does not read. So it regularly sends their answer unasked, and
+``Opened`` if it has executed commands meanwhile. Otherwise the client would send everything again to another server.
+Clients whose large frames wait in their :class:`Attachment` get ``Opened``, too. An attached session does not expire.
+
+**Slow clients.** Results of commands cannot wait for room. If too many bytes wait for a client, its stream ends with
 RESOURCE_EXHAUSTED. The server's account (wire/account.py) may end it earlier. Its session lives on: the client
 reconnects and repeats its requests, which are executed once.
-
-**Order.** A refused frame leaves a gap that only the client can fill. So all later frames are refused, too, until the
-client has sent everything again from there.
-
-**Large frames** may wait for others in :class:`Attachment`. Meanwhile the server repeats ``Opened`` to their clients.
-Otherwise they would try another server and send everything again there. Clients whose frames were refused get
-``Opened`` when there is room, in order of arrival.
 
 **Access control.** The server adds the user to each frame, and checks each query right before it is executed. Only a
 user can register a session, and no other user can open it again. Its stream ends when the user gets another password or
@@ -48,7 +49,7 @@ from paxos_rsm.errors import (
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.ground.varint import length_delimited
 from paxos_rsm.machines.kv.access import OLD_REVISION
-from paxos_rsm.replica.local_sessions import Attachment, Pending
+from paxos_rsm.replica.local_sessions import SMALL_FRAME_BYTES, Attachment, Pending
 from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.identity import Claim, Login, claim_of, status_of
 from paxos_rsm.server.leadership import Leadership
@@ -67,13 +68,19 @@ MESSAGE_BYTES_MAX = 1024 * 1024
 """Maximum size of a message with several results. A single result may be larger."""
 READ_BYTES = 1024
 """Counted size of a Read in addition to its message. A small one takes a hundred times its size in memory."""
+FRAMES_SHARE = 0.75
+"""Share of the limit for pending bytes that busy sessions can use. The rest is for other sessions and unary calls."""
+READS_SHARE = 0.75
+"""Share of a stream's limit for waiting data up to which it takes Reads. The rest is for the results of commands."""
+PING_ID = 0
+"""Id of the answer to a ping that the server sends unasked. The client library uses it for its pings."""
 SEQ_MAX = 2**63 - 1
 TRACEPARENT_MAX = 55
 """Length of a ``traceparent`` of W3C."""
 SESSION_TIMEOUT_MS_MIN = 1_000
 SESSION_TIMEOUT_MS_MAX = 86_400_000
 WAITING_S = 0.3
-"""Seconds between two messages to a client whose frames wait. It leaves a server after a second of silence."""
+"""Seconds between two messages to a client whose messages wait. It leaves a server after a second of silence."""
 GOODBYE_S = 0.2
 """Seconds that an ending stream waits for its client to read the reason."""
 
@@ -119,11 +126,10 @@ class SessionService:
         self._by_session: dict[int, SessionCall] = {}
         self._reminder: asyncio.TimerHandle | None = None
         self._executed = 0
-        self._refused: dict[SessionCall, int] = {}
-        """Streams whose frames had no room, and the sizes of these frames."""
-        self._invited: dict[SessionCall, tuple[int, float]] = {}
-        """Streams that were told that there is room for a frame of this size, and when."""
-        replica.watch_applied(self._invite)
+        self.local = replica.replica.local
+        self.line: dict[SessionCall, int] = {}
+        """Streams whose next frame has no room, in the order of their turns, and the sizes of these frames."""
+        replica.watch_applied(self._admit_soon)
         self.identities.watch(self._rights_changed)
 
     def knows(self, incarnation: int) -> bool:
@@ -142,6 +148,7 @@ class SessionService:
         streams = list(self.streams)
         for stream in streams:
             stream.drain()
+        self._admit_soon()
         if streams:
             await asyncio.wait([stream.finished for stream in streams], timeout=grace_s)
         for stream in streams:
@@ -156,46 +163,45 @@ class SessionService:
         call.on_waiting = self.remind
 
     def remind(self) -> None:
-        """Tells clients regularly that their frames wait, as long as some do and others are executed."""
+        """Tells clients regularly that their messages wait, as long as some do."""
         if self._reminder is None:
-            self._executed = self.replica.replica.local.executed
+            self._executed = self.local.executed
             self._reminder = asyncio.get_running_loop().call_later(WAITING_S, self._remind)
 
     def _remind(self) -> None:
         self._reminder = None
-        has_progressed = self.replica.replica.local.executed > self._executed
-        for stream in [each for each in self.streams if each.has_waiting_frames]:
-            if has_progressed:
-                stream.say_opened()
+        has_progressed = self.local.executed > self._executed
+        for stream in [each for each in self.streams if each.has_waiting_messages]:
+            stream.show_life(has_progressed)
             self.remind()
 
-    def refuse(self, stream: "SessionCall", size_bytes: int) -> None:
-        """Remembers to tell a client when there is room for its frame."""
-        self._refused.setdefault(stream, size_bytes)
+    def has_room(self, stream: "SessionCall", size_bytes: int) -> bool:
+        """Whether a frame of a stream may be submitted now. A single one always may."""
+        waiting_bytes, bytes_max = self.local.pending_bytes, self.local.settings.pending_bytes_max
+        if stream.pending_bytes + size_bytes > SMALL_FRAME_BYTES:
+            if next(iter(self.line), stream) is not stream:
+                return False
+            bytes_max = int(FRAMES_SHARE * bytes_max)
+        return not waiting_bytes or waiting_bytes + size_bytes <= bytes_max
 
-    def arrived(self, stream: "SessionCall") -> None:
-        """A client has sent a frame, perhaps because it was invited."""
-        self._invited.pop(stream, None)
+    def _admit_soon(self) -> None:
+        if self.line:
+            asyncio.get_running_loop().call_soon(self._admit)  # a turn may be in progress
 
-    def _invite(self) -> None:
-        if not self._refused:
-            return
-        now = asyncio.get_running_loop().time()
-        self._invited = {key: each for key, each in self._invited.items() if now - each[1] < WAITING_S}
-        local = self.replica.replica.local
-        room = local.clients_room_bytes - sum(size for size, _ in self._invited.values())
-        while self._refused:
-            stream, size = next(iter(self._refused.items()))
-            if size > room and local.pending_bytes:
-                return
-            del self._refused[stream]
-            self._invited[stream] = size, now
-            room -= size
-            stream.say_opened()
+    def _admit(self) -> None:
+        """Lets the streams in the line read on while there is room. A server that stops refuses their frames."""
+        has_admitted = True
+        while has_admitted:
+            has_admitted = False
+            for stream, size_bytes in list(self.line.items()):
+                if stream in self.line and (self.stopping or self.has_room(stream, size_bytes)):
+                    del self.line[stream]
+                    stream.read_on(has_room=True)
+                    has_admitted = True
 
     def forget(self, stream: "SessionCall") -> None:
-        self._refused.pop(stream, None)
-        self._invited.pop(stream, None)
+        self.line.pop(stream, None)
+        self._admit_soon()
         self.streams.discard(stream)
         if self._by_session.get(stream.session) is stream:
             del self._by_session[stream.session]
@@ -237,8 +243,10 @@ class SessionCall:
         self._service = service
         self._replica = service.replica
         self.call = call
-        self._held: list[bytes] | None = None
-        """Messages that wait until this server's state is new enough to check the client's token or session."""
+        self._is_admitted = False
+        """Whether the next message is a frame that has had its turn in the line."""
+        self._read_waits_bytes = 0
+        """Size of a Read that stays unread until less data waits for the client; 0 for none."""
         self._is_up_to_date = False
         """Whether this server's state is new enough to check who may open which session."""
         self._claim: Claim | None = None
@@ -254,7 +262,6 @@ class SessionCall:
         """Why the stream ends; None for an orderly end."""
         self._draining = False
         self._closing = False  # whether nothing more is queued
-        self._refused_seq = 0  # number from which the client must send again; 0 for none
         self._slow = service.slow
         self._traceparents: dict[int, list[str]] = {}
         """Spans of the callers of a frame, by the frame's first number."""
@@ -333,62 +340,67 @@ class SessionCall:
         self.write()
 
     @property
-    def has_waiting_frames(self) -> bool:
-        """Whether frames wait for room at the client or on the way through the log."""
-        arriving = self.call.incoming
-        return self._handle is not None and (
-            self._handle.postponed > 0 or (arriving is not None and arriving.place is not None)
-        )
+    def pending_bytes(self) -> int:
+        return 0 if self._handle is None else self._handle.pending_bytes
+
+    @property
+    def _is_stalled(self) -> bool:
+        """Whether a frame or a Read stays unread because it has no room."""
+        return self in self._service.line or self._read_waits_bytes > 0
+
+    @property
+    def has_waiting_messages(self) -> bool:
+        """Whether messages wait for room: here, at the client, or on the way through the log."""
+        arriving, handle = self.call.incoming, self._handle
+        is_postponed = handle is not None and handle.postponed > 0
+        return self._is_stalled or is_postponed or (arriving is not None and arriving.place is not None)
+
+    def show_life(self, has_progressed: bool) -> None:
+        """Tells the client that the server is alive, and whether it executes commands."""
+        if self.call.has_unsent:
+            return
+        if has_progressed and self._opened and self._handle is not None:
+            self._say_opened(self._handle.last_seq + 1)
+        if self._is_stalled:
+            self._answer_ping(PING_ID)
 
     @property
     def waits(self) -> bool:
         """Whether the client waits for something that needs a leader."""
         handle = self._handle
         has_asked = handle is not None and (not self._opened or bool(handle.pending))
-        return has_asked or bool(self._reads)
+        return has_asked or bool(self._reads) or self in self._service.line
 
     # ---- from the client ---------------------------------------------------------------------------------
 
     def received(self, data: bytes) -> None:
         if self._is_ending or self._ends_session:
             return
-        if self._waits_for_token(data):
-            return
         try:
-            self._take(parse(pb.ClientMessage, data))
+            if not self._service.identities.is_on:
+                self.login = NO_LOGIN
+            elif not self._identify():
+                self.call.put_back(data, waits_for_server=True)
+                self._replica.when_readable(lambda _: self.read_on())
+                return
+            self._take(data)
         except (PaxosRsmError, StatusError) as error:
             self.end(error)
         except Exception as error:
             self.end(StatusError(*status_of_error(error)))
 
-    def _waits_for_token(self, data: bytes) -> bool:
-        """Holds a message back if another server may have issued the token just now."""
-        if self._held:
-            self._held.append(data)
-            if sum(map(len, self._held)) > self._service.results_bytes_max:
-                self.end(ResourceExhausted("too many messages came before the client's token was checked"))
-            return True
-        if self._claim is not None or not self._service.identities.is_on:
-            return False
-        self._claim = claim_of(self.call)
-        if not self._service.identities.is_unknown(self._claim):
-            return False
-        self._held = [data]
-        self._replica.when_readable(self._token_checked)
-        return True
+    def read_on(self, *, has_room: bool = False) -> None:
+        """Continues with the message that was put back. ``has_room``: it is a frame, and its turn has come."""
+        self._is_admitted = has_room
+        if not self.finished.done():
+            self.call.resume(self.received)
 
     def _caught_up(self, applied_slot: int | None) -> None:
         if applied_slot is None:
-            self._held = None
             self.end(self._service.no_leader())
         else:
             self._is_up_to_date = True
-            self._token_checked(applied_slot)
-
-    def _token_checked(self, _applied_slot: int | None) -> None:
-        held, self._held = self._held or [], None
-        for data in held:
-            self.received(data)
+            self.read_on()
 
     def all_received(self) -> None:
         if self.call.is_over:
@@ -396,14 +408,18 @@ class SessionCall:
         else:
             self.drain()
 
-    def _identify(self) -> Login:
+    def _identify(self) -> bool:
+        """Sets ``login``. Returns False, once, for an unknown token: another server may have issued it just now."""
         identities = self._service.identities
         if self._claim is None:
             self._claim = claim_of(self.call)
+            if identities.is_unknown(self._claim):
+                return False
         caller, password_hash = identities.login_of(self._claim)
         if caller != identities.renewed(caller):
             raise status_of(OLD_REVISION)  # a signed token that is only valid for administration
-        return NO_LOGIN if caller is None else Login(caller._replace(is_relayed=False), password_hash)
+        self.login = NO_LOGIN if caller is None else Login(caller._replace(is_relayed=False), password_hash)
+        return True
 
     def check_login(self) -> None:
         """Ends the stream if its user may not have its session any more. Access control must be enabled."""
@@ -414,22 +430,23 @@ class SessionCall:
         elif (error := self._service.identities.session_refusal(self.login)) is not None:
             self.end(status_of(error))
 
-    def _take(self, message: pb.ClientMessage) -> None:
-        self.login = self._identify() if self._service.identities.is_on else NO_LOGIN
+    def _take(self, data: bytes) -> None:
+        """Handles a message, or puts ``data`` back."""
+        message = parse(pb.ClientMessage, data)
         match message.WhichOneof("message"):
             case "submit":
-                self._submit(message.submit.frame, message.submit.traceparents)
+                self._submit(message.submit, data)
             case "read":
-                self._ask(message.read)
+                self._ask(message.read, data)
             case "open":
-                self._open(message.open)
+                self._open(message.open, data)
             case "close":
                 self._ends_session = True
                 self.drain()
             case _:
                 raise InvalidArgument("a message on the stream is neither Open, Submit, Read nor Close")
 
-    def _open(self, message: pb.Open) -> None:
+    def _open(self, message: pb.Open, data: bytes) -> None:
         if self._handle is not None:
             raise InvalidArgument("a stream can only be opened once; use a new stream for another session")
         self._check_cluster(message.cluster_id)
@@ -442,7 +459,7 @@ class SessionCall:
         if has_to_know and not self._is_up_to_date:
             # A server that lags behind does not know new members, the owners of new sessions, nor new users with
             # certificates.
-            self._held = [pb.ClientMessage(open=message).SerializeToString()]
+            self.call.put_back(data, waits_for_server=True)
             self._replica.when_readable(self._caught_up)
             return
         if is_foreign:
@@ -478,54 +495,44 @@ class SessionCall:
         if not self._opened and not self._service.leadership.has_leader:
             self.end(self._service.no_leader())
 
-    def _submit(self, frame: bytes, traceparents: Sequence[str]) -> None:
-        """Passes a frame on, or refuses it. Raises InvalidArgument if it is no frame."""
+    def _submit(self, submit: pb.Submit, data: bytes) -> None:
+        """Passes a frame on, puts it back, or refuses it. Raises InvalidArgument if it is no frame."""
+        service, frame = self._service, submit.frame
+        is_admitted, self._is_admitted = self._is_admitted, False
         message = parse(pb.Frame, frame)
         first_seq = message.first_seq
-        caller = self.login.caller
-        if caller is not None:
-            frame += caller_field(caller)
-        self._service.arrived(self)
-        large = self.call.take_large()
+        if self.login.caller is not None:
+            frame += caller_field(self.login.caller)
         try:
             count = self._checked(message, len(frame))
             handle = self._handle
             if handle is None:
                 raise InvalidArgument("a frame came before Open; send Open first")
-            if self._draining:
+            if service.stopping:
                 raise Unavailable("this server is stopping; send the frame to another one")
-            if self._refused_seq and first_seq > self._refused_seq:
-                raise ResourceExhausted(
-                    f"an earlier frame was refused; send again from sequence number {self._refused_seq}"
-                )
+            if service.local.pending_bytes and not is_admitted and not service.has_room(self, len(frame)):
+                self.call.put_back(data, waits_for_server=True)
+                service.line[self] = len(frame)
+                service.remind()
+                return
             handle.submit(frame, first_seq, count)
-            busiest = self._service.busiest
-            busiest.left -= count
-            if busiest.left <= 0:
-                busiest.take(message.commands, self.call, is_write=True)
-            if large is not None:
-                self._large.append((first_seq + count, large))
-                large = None
-            if handle.postponed:
-                self._service.remind()
-            if traceparents and self._slow.tracing is not None:
-                self._traceparents[first_seq] = [
-                    each for each in traceparents[:count] if len(each) <= TRACEPARENT_MAX
-                ]
         except PaxosRsmError as error:
             if not first_seq:
                 raise  # a Failure without a sequence number concerns the whole stream
-            if isinstance(error, ResourceExhausted) and not self._refused_seq:
-                self._service.refuse(self, len(frame))
-            self._refused_seq = min(self._refused_seq or first_seq, first_seq)
             failure = failure_of(error, first_seq)
             failure.not_executed = True  # this frame was not passed on
             self._say(failure=failure)
-        else:
-            self._refused_seq = 0
-        finally:
-            if large is not None:
-                large.release()
+            return
+        service.busiest.left -= count
+        if service.busiest.left <= 0:
+            service.busiest.take(message.commands, self.call, is_write=True)
+        if (large := self.call.take_large()) is not None:
+            self._large.append((first_seq + count, large))
+        if handle.postponed:
+            service.remind()
+        if self._slow.tracing is not None and submit.traceparents:
+            traceparents = submit.traceparents[:count]
+            self._traceparents[first_seq] = [each for each in traceparents if len(each) <= TRACEPARENT_MAX]
 
     def _checked(self, frame: pb.Frame, size_bytes: int) -> int:
         """Returns the number of commands in a frame. Raises InvalidArgument if it must not enter the log."""
@@ -554,19 +561,24 @@ class SessionCall:
 
     # ---- reads -------------------------------------------------------------------------------------------
 
-    def _ask(self, message: pb.Read) -> None:
-        size = message.ByteSize() + (READ_BYTES if message.requests else 0)
+    def _ask(self, message: pb.Read, data: bytes) -> None:
+        size, bytes_max = len(data) + READ_BYTES, self._service.results_bytes_max
         try:
             self._check_cluster(message.cluster_id)
-            if self.queued_bytes + size > self._service.results_bytes_max:
-                raise ResourceExhausted(
-                    "too many reads on this stream wait for the client; read their results"
+            if size > bytes_max:
+                raise InvalidArgument(
+                    f"a Read of {len(data)} bytes is too large; split it, or raise --results-bytes-max ({bytes_max})"
                 )
         except PaxosRsmError as error:
             self._put_encoded(self._service.reads.failure(message.id, error))
             return
         if not message.requests:
-            self.answer_ping(message.id)
+            self._answer_ping(message.id)
+            return
+        if self.queued_bytes and not self._has_room_for_read(size):
+            self.call.put_back(data, waits_for_server=False)
+            self._read_waits_bytes = size
+            self._service.remind()
             return
         self._count(size)
         busiest = self._service.busiest
@@ -577,7 +589,11 @@ class SessionCall:
         self._reads[read] = None
         read.begin()
 
-    def answer_ping(self, read_id: int) -> None:
+    def _has_room_for_read(self, size_bytes: int) -> bool:
+        bytes_max = READS_SHARE * self._service.results_bytes_max
+        return not self.queued_bytes or self.queued_bytes + size_bytes <= bytes_max
+
+    def _answer_ping(self, read_id: int) -> None:
         """Answers before all other queued messages, because a ping must not wait behind a large response."""
         answer = pb.ServerMessage(read_results=self._service.reads.head(read_id)).SerializeToString()
         self._queue.appendleft(_Message(answer, len(answer)))
@@ -598,13 +614,9 @@ class SessionCall:
         self.session = session
         self._opened = True
         self._service.own(self)
-        self.say_opened(next_seq)
+        self._say_opened(next_seq)
 
-    def say_opened(self, next_seq: int = 0) -> None:
-        if not next_seq:
-            if self._handle is None:
-                return
-            next_seq = self._handle.last_seq + 1
+    def _say_opened(self, next_seq: int) -> None:
         opened = pb.Opened(
             session=self.session,
             next_seq=next_seq,
@@ -709,6 +721,9 @@ class SessionCall:
                 self._leaving_bytes = queue.popleft().size_bytes
                 call.send(_encoded(item) if isinstance(item, _Results) else item.encoded)
         self._is_writing = False
+        if self._read_waits_bytes and self._has_room_for_read(self._read_waits_bytes):
+            self._read_waits_bytes = 0
+            self._loop.call_soon(self.read_on)
 
     def _continue(self, read: SessionRead) -> bool:
         """Takes the next step of the Read at the head of the queue. Returns whether it has left the queue."""
@@ -736,7 +751,7 @@ class SessionCall:
     def _all_written(self) -> None:
         if self._closing:
             self._finish()
-        elif not self.waits:
+        elif not (self.waits or self.call.has_unread):
             stopping = self._service.stopping
             self.end(Unavailable("this server is stopping; use another one") if stopping else None)
 

@@ -213,7 +213,8 @@ class SimClient:
         try:
             handle.submit(frame, first_seq, count)
         except (Unavailable, ResourceExhausted):
-            self.window.refused(first_seq, None)
+            if handle is self._handle:
+                self._handle = None  # like a lost stream: the next step moves
 
     def _read(self) -> None:
         server = self._server

@@ -147,6 +147,7 @@ class ServerCall(RpcStream):
 
     __slots__ = (
         "_has_request",
+        "_is_delayed",
         "_room",
         "_unpacking",
         "_unread_room",
@@ -175,6 +176,8 @@ class ServerCall(RpcStream):
         self.request = b""
         """The request. Empty if the method takes a stream, or if the client has left before it was complete."""
         self._has_request = False
+        self._is_delayed = False
+        """Whether the unread messages wait for the server's work. Then the account does not blame the client."""
         self._unpacking: _Unpacking | None = None
         self.task: asyncio.Task[None] | None = None
         self.timer: asyncio.TimerHandle | None = None
@@ -245,10 +248,13 @@ class ServerCall(RpcStream):
         if self.method is None or self.method.takes_stream:
             if not self.is_over:
                 super().message_received(message)
-            if self.incoming is not None and (large := self.take_large()) is not None:
+            if (large := self.incoming) is not None and large.has_room:
+                self.incoming = None
+                large.arrived()
                 if self._messages:
                     self._unread_room = large
-                    large.wait_for_client()
+                    if not self._is_delayed:
+                        large.wait_for_client()
                     self.unread -= len(message)  # the room counts it
                     self.connection.unread_bytes -= len(message)
                 else:
@@ -305,12 +311,30 @@ class ServerCall(RpcStream):
             self.incoming = Holding(account.requests, self.connection.peer, self.evict)
         return self.incoming
 
+    def put_back(self, message: bytes, *, waits_for_server: bool) -> None:
+        """Leaves the message that ``on_message`` has just got unread, and later ones too, until ``resume``."""
+        self.on_message, self._is_delayed = None, waits_for_server
+        if self._messages is None:
+            self._messages = deque()
+        self._messages.appendleft(message)
+        if self._unread_room is not None and not waits_for_server:
+            self._unread_room.wait_for_client()
+        if self.incoming is not None:
+            self.count_unread()
+
+    @property
+    def has_unread(self) -> bool:
+        """Whether messages wait for ``resume``."""
+        return bool(self._messages)
+
     def take_large(self) -> Holding | None:
-        """Returns the room of the message that has just arrived on a stream, if it is large. The caller releases it."""
-        large = self.incoming
-        if large is None or not large.has_room:
+        """Returns the room of the message that ``on_message`` has just got, if it is large. The caller releases it."""
+        if (large := self._unread_room) is not None:
+            self._unread_room = None
+        elif (large := self.incoming) is not None and large.has_room:
+            self.incoming = None
+        else:
             return None
-        self.incoming = None
         large.arrived()
         return large
 
@@ -354,6 +378,7 @@ class ServerCall(RpcStream):
             connection.on_strikes()
 
     def all_taken(self) -> None:
+        self._is_delayed = False
         if self._unread_room is not None:
             self._unread_room.release()
             self._unread_room = None
@@ -375,7 +400,7 @@ class ServerCall(RpcStream):
 
     @property
     def waits_for_server(self) -> bool:
-        return self.is_held and self._unpacking is None
+        return self._is_delayed or (self.is_held and self._unpacking is None)
 
     @property
     def request_bytes(self) -> int:

@@ -205,8 +205,6 @@ class _OpenSession(SessionStream):
                 "an unknown command",
             )
         finally:
-            for handle in self._holds:
-                handle.cancel()
             self._fail_all()
             waiting = [*futures, *queries]
             for future in waiting:

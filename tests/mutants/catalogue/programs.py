@@ -29,7 +29,7 @@ PROGRAMS = (
         rule="rule 8",
         why="a server answers a read from its own state without a confirmation",
         tests=(
-            "tests/unit/server/test_session_service.py::test_a_read_without_a_leader_fails_and_the_stream_lives",
+            "tests/unit/server/test_session_reads.py::test_a_read_without_a_leader_fails_and_the_stream_lives",
         ),
     ),
     Mutant(

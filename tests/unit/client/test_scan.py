@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm import Compacted, InvalidArgument, ResourceExhausted
+from paxos_rsm import Compacted, InvalidArgument
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.scan import FIRST_LIMIT
 
@@ -75,18 +75,6 @@ async def test_within_a_namespace(kv):
     assert [each.key async for each in view.scan("k10", b"\0", descending=True)] == [
         b"k%02d" % n for n in reversed(range(10, 40))
     ]
-
-
-async def test_no_room_for_a_page_asks_for_less(kv, server):
-    for n in range(40):
-        await kv.put(f"k{n:02}", "x")
-    server.read_failures.extend([(8, "too much waits")] * 10_000)
-    pages = kv.scan(timeout_s=0.1)
-    with pytest.raises(ResourceExhausted, match="too much waits"):
-        await pages.next_page()
-    server.read_failures.clear()
-    await kv.get("k00")  # the session has paused, too
-    assert [each.key for each in await pages.next_page()] == [b"k00"]
 
 
 async def test_pages_that_are_none(kv, subtests):

@@ -1,19 +1,15 @@
 """A session with servers that refuse, stay silent, send invalid messages, or belong to another cluster."""
 
 import asyncio
-import time
 from dataclasses import replace
 
 import pytest
 
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.client import session as client_session
 from paxos_rsm.client.patience import Patience
 from paxos_rsm.errors import (
-    ClientError,
     DeadlineExceeded,
     InvalidArgument,
-    ResourceExhausted,
     Unavailable,
     UnknownOutcome,
 )
@@ -24,58 +20,19 @@ from tests.unit.client.fake_server import FakeCluster, FakeServer
 # ---- refusals --------------------------------------------------------------------------------------------
 
 
-async def test_what_is_refused_until_the_deadline_was_not_executed(cluster, server, connect):
+async def test_a_refusal_of_an_older_server_counts_as_a_lost_stream(cluster, server, connect):
     caller = connect(server)
-    await caller.submit("before")
-    server.refusals.extend([(StatusCode.RESOURCE_EXHAUSTED, "the queue is full")] * 10_000)
-    began = time.monotonic()
-    call = caller.submit("a")
-    await server.until(lambda: len(server.frames) > 8)
-    assert time.monotonic() - began > 0.5, "the pauses grow"
-    # The test lets the deadline expire during a pause. Between a frame and its refusal the outcome would be unknown.
-    session = caller.session
-    while not session._frames_held:  # noqa: ASYNC110
-        await asyncio.sleep(0)
-    (command,) = session._window.pending
-    command.deadline = 0.0
-    session._ring_alarm()
-    with pytest.raises(ResourceExhausted, match=r"not executed.*the queue is full"):
-        await call
-    server.refusals.clear()
-    assert await caller.submit("b") == b"2 raw:b"
-    assert cluster.executed == [raw("before"), raw("b")]
-
-
-async def test_calls_that_come_during_the_pause_wait_for_its_end(cluster, server, connect):
-    caller = connect(server)
-    await caller.submit("before")
-    server.refusals.extend([(StatusCode.RESOURCE_EXHAUSTED, "full")] * 10_000)
-    calls = []
-    for n in range(200):
-        calls.append(caller.submit(n))
-        await asyncio.sleep(0.0005)
-    assert len(server.frames) < 50, "one frame for each pause, not one for each call"
-    server.refusals.clear()
-    assert await asyncio.gather(*calls) == [b"%d raw:%d" % (n + 2, n) for n in range(200)]
-    assert cluster.executed == [raw("before"), *(raw(n) for n in range(200))]
-    assert server.streams == 1
-
-
-async def test_a_server_that_has_room_again_ends_the_pause(cluster, server, connect, monkeypatch):
-    monkeypatch.setattr(client_session, "REFUSED_PAUSE_S", 1_000.0)
-    monkeypatch.setattr(client_session, "REFUSED_PAUSE_S_MAX", 1_000.0)
-    caller = connect(server)
-    server.refusals.extend([(StatusCode.RESOURCE_EXHAUSTED, "full")] * 3)
-    server.invites = True
+    server.refusals.append((StatusCode.RESOURCE_EXHAUSTED, "full"))
     assert await caller.submit("a") == b"1 raw:a"
-    assert server.streams == 1
+    server.read_failures.append((StatusCode.RESOURCE_EXHAUSTED, "too many reads"))
+    assert (await caller.query()).result == b"1"
+    assert (server.streams, len(cluster.sessions)) == (3, 1)
 
 
 async def test_what_happened_before_a_success_is_no_excuse_after_it(cluster, start_server, connect):
     one, two = await start_server(), await start_server()
     caller = connect(one, two)
     one.lose_results = 1
-    two.refusals.append((StatusCode.RESOURCE_EXHAUSTED, "full"))
     assert await caller.submit("a") == b"1 raw:a"
     two.working.clear()
     with pytest.raises(DeadlineExceeded, match="has not answered in time"):
@@ -92,17 +49,6 @@ async def test_a_server_that_is_stopping_hands_its_clients_on(cluster, start_ser
     assert two.streams == 1
 
 
-async def test_what_is_refused_for_ever_fails_and_the_session_goes_on(cluster, server, connect):
-    caller = connect(server)
-    await caller.submit("before")
-    server.refusals.append((StatusCode.INVALID_ARGUMENT, "larger than 10 bytes; cut it"))
-    with pytest.raises(InvalidArgument, match="not executed: larger than 10 bytes; cut it"):
-        await caller.submit("a")
-    assert await caller.submit("b") == b"2 raw:b"
-    assert len(cluster.sessions) == 1
-    assert server.streams == 1
-
-
 async def test_a_command_that_is_too_large_is_refused_here(cluster, server, connect):
     server.frame_bytes_max = 1_000
     caller = connect(server)
@@ -110,22 +56,6 @@ async def test_a_command_that_is_too_large_is_refused_here(cluster, server, conn
     with pytest.raises(InvalidArgument, match="961 bytes"):
         await calls[1]
     assert [await calls[0], await calls[2]] == [b"1 raw:a", b"2 raw:b"]
-
-
-async def test_queries_are_refused_for_now_and_for_ever(server, connect):
-    caller = connect(server)
-    server.read_failures.extend([(StatusCode.RESOURCE_EXHAUSTED, "too many reads")] * 2)
-    assert (await caller.query()).result == b"0"
-    assert len(server.reads) == 3
-    server.read_failures.extend([(StatusCode.RESOURCE_EXHAUSTED, "too many reads")] * 10_000)
-    with pytest.raises(ResourceExhausted, match="too many reads"):
-        await caller.query(timeout_s=SHORT_S)
-    server.read_failures.clear()
-    good, bad = caller.query(), caller.query(request=b"bad:")
-    with pytest.raises(ClientError, match="always fails"):
-        await bad
-    assert (await good).result == b"0", "the other query of the message"
-    assert server.streams == 1
 
 
 # ---- servers that say nothing ----------------------------------------------------------------------------

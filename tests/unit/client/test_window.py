@@ -210,114 +210,6 @@ def test_a_deadline_leaves_what_was_sent_in_flight_with_an_unknown_outcome(drive
     assert driver.window.expire(9.0, never_sent) == math.inf
 
 
-# ---- refusals --------------------------------------------------------------------------------------------
-
-
-def test_refused_commands_are_pending_again_in_their_order(loop):
-    driver = Driver(loop, frame_commands_max=2)
-    driver.add("a", "b", "c", "d", "e", "f")
-    assert driver.sent() == [(1, "a b"), (3, "c d"), (5, "e f")]
-    driver.add("g")
-    assert driver.window.refused(3, None)
-    assert driver.window.next_seq == 7, "commands 5 and 6 may still be accepted"
-    assert driver.window.refused(5, None)
-    assert driver.window.next_seq == 3
-    assert [command.data for command in driver.window.pending] == [b"c", b"d", b"e", b"f", b"g"]
-    driver.answer(1, "A", "B")
-    assert driver.sent() == [(3, "c d"), (5, "e f"), (7, "g")]
-
-
-def test_refused_commands_leave_their_room_in_the_window(loop):
-    driver = Driver(loop, in_flight_bytes_max=10)
-    driver.add("xxxx", "yyyy")
-    assert driver.sent() == [(1, "xxxx yyyy")]
-    driver.window.refused(1, None)
-    assert driver.sent() == [(1, "xxxx yyyy")]
-
-
-def test_what_was_sent_on_an_earlier_stream_keeps_its_number_when_it_is_refused(driver):
-    (early,) = driver.add("a", deadline=1.0)
-    driver.sent()
-    driver.lose()
-    driver.add("b")
-    assert driver.sent() == [(1, "a"), (2, "b")]
-    driver.window.refused(1, None)
-    driver.window.refused(2, None)
-    assert driver.window.next_seq == 2, "only b was refused on every stream, so a keeps its number"
-    driver.window.expire(2.0, never_sent)
-    assert isinstance(early.exception(), UnknownOutcome)
-    assert driver.sent() == [(1, "a"), (2, "b")]
-
-
-def test_a_refusal_that_came_late_does_no_harm(loop):
-    driver = Driver(loop, frame_commands_max=1)
-    futures = driver.add("a", "b")
-    assert driver.sent() == [(1, "a"), (2, "b")]
-    driver.window.refused(1, None)
-    assert driver.sent() == [(1, "a"), (2, "b")], "the refusal of 2 has not arrived yet"
-    driver.window.refused(2, None)
-    assert driver.sent() == [(2, "b")]
-    driver.answer(1, "A")
-    driver.answer(2, "B")
-    driver.answer(2, "B")
-    assert [future.result() for future in futures] == [b"A", b"B"]
-    assert not driver.window.awaits_results
-
-
-def test_a_refusal_of_what_was_answered_meanwhile_is_ignored(driver):
-    driver.add("a")
-    driver.sent()
-    driver.answer(1, "A")
-    assert driver.window.refused(1, None)
-    assert driver.window.refused(1, InvalidArgument("no"))
-    assert driver.sent() == []
-
-
-def test_what_is_refused_for_ever_fails_and_the_rest_goes_on(loop):
-    driver = Driver(loop, frame_commands_max=2)
-    futures = driver.add("a", "b", "c", "d", "e")
-    driver.sent()
-    assert driver.window.refused(3, InvalidArgument("no"))
-    assert driver.window.refused(5, None)
-    assert [type(future.exception()) for future in futures[2:4]] == [InvalidArgument, InvalidArgument]
-    assert futures[2].exception() is not futures[3].exception()
-    driver.answer(1, "A", "B")
-    assert driver.sent() == [(3, "e")]
-
-
-def test_what_is_refused_for_ever_and_may_be_in_the_log_ends_the_session(driver):
-    driver.add("a")
-    driver.sent()
-    driver.lose()
-    driver.sent()
-    assert not driver.window.refused(1, InvalidArgument("no"))
-
-
-def test_a_server_that_refuses_what_it_has_executed_is_not_believed(loop):
-    driver = Driver(loop, frame_commands_max=2)
-    driver.add("a", "b")
-    driver.sent()
-    driver.answer(2, "B")
-    driver.window.refused(1, None)
-    assert driver.window.next_seq == 3
-    assert driver.sent() == [(1, "a")]
-
-
-def test_a_loss_takes_back_what_was_refused_but_not_what_may_be_under_way(loop):
-    driver = Driver(loop, frame_commands_max=1)
-    driver.add("a", "b", "c")
-    driver.sent()
-    driver.window.refused(2, None)
-    driver.window.stream_lost()
-    assert driver.window.next_seq == 4, "3 may be in the log, so 2 keeps its number"
-    driver.open()
-    driver.sent()
-    driver.window.refused(1, None)
-    driver.window.refused(2, None)
-    driver.window.refused(3, None)
-    assert driver.window.next_seq == 4, "1 and 3 may have reached the log before the loss"
-
-
 # ---- expiry ----------------------------------------------------------------------------------------------
 
 
@@ -358,9 +250,9 @@ class Log:
 
 
 class Chaos:
-    """Random losses, refusals, cancellations, deadlines, and late frames of closed streams."""
+    """Random losses, cancellations, deadlines, and late frames of closed streams."""
 
-    STEPS = ("add", "add", "send", "send", "serve", "serve", "lose", "refuse", "cancel", "late", "time")
+    STEPS = ("add", "add", "send", "send", "serve", "serve", "lose", "cancel", "late", "time")
 
     def __init__(self, loop, rng):
         self.rng = rng
@@ -389,12 +281,6 @@ class Chaos:
                 self.late += self.under_way
                 self.under_way.clear()
                 driver.lose(next_seq=len(self.log.executed) + 1)
-            case "refuse" if self.under_way:
-                at = rng.randrange(len(self.under_way))
-                refused = self.under_way[at:]
-                del self.under_way[at:]
-                for frame in refused:
-                    driver.window.refused(frame.first_seq, None)
             case "cancel" if self.futures:
                 rng.choice(list(self.futures.values())).cancel()
             case "late" if self.late:

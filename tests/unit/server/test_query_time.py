@@ -6,13 +6,14 @@ from datetime import datetime, timedelta
 import pytest
 
 from paxos_rsm import Replicated, command, query
-from paxos_rsm.machines.base import CLOCK, Position, Timeout
+from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.machines.kv.with_objects import StoreWithObjects
 from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.server import query_time
-from paxos_rsm.server.query_time import AGE_MS, QueryTime
-from paxos_rsm.testing import InProcessCluster
-from tests.unit.server.fakes import FakeReplica, until
+from paxos_rsm.server.query_time import AGE_MS
+from tests.stage import simulated, staged, staged_cluster, until
+
+pytestmark = simulated
 
 SHORT = timedelta(milliseconds=3 * AGE_MS)
 
@@ -38,62 +39,56 @@ class Shift(Replicated):
         return self.lasts() > SHORT
 
 
-@pytest.mark.parametrize("options", [{"machine": Shift}, {"objects": {"shift": Shift}}])
-async def test_time_passes_for_queries(options):
-    name = "shift" if "objects" in options else ""
-    async with InProcessCluster(3, **options) as cluster, cluster.client() as client, asyncio.timeout(60):
-        programs = [client, *(each._server for each in cluster)]
-        shifts = [each.object(Shift, name) for each in programs]
+@pytest.mark.parametrize("name", ["", "shift"])
+async def test_time_passes_for_queries(name):
+    def make_machine():
+        return StoreWithObjects(KvCodec(), {name: ObjectMachine(Shift())}) if name else ObjectMachine(Shift())
+
+    async with staged_cluster(2, make_machine) as stages, stages[1].client() as client:
+        shifts = [each.object(Shift, name) for each in (client, *(stage.server for stage in stages))]
         started = await shifts[0].start()
         for shift in shifts:
-            while not await shift.has_ended():
-                pass  # each turn asks for the time, but calls no command
+            while not await shift.has_ended():  # noqa: ASYNC110
+                await asyncio.sleep(0.05)  # each turn asks for the time, but calls no command
             lasted = await shift.lasts()
             assert await shift.wait_for(Shift.has_ended)
             assert await shift.start() >= started + lasted
             started = await shift.start()
 
 
-async def test_queries_do_not_wait_for_the_time_of_a_clock_that_was_set_back(monkeypatch):
-    monkeypatch.setattr(query_time, "REPEAT_S", 0.001)
-    machine = ObjectMachine(Shift())
-    replica = FakeReplica(machine)
-    day, told = [50_000], []
-    replica.day_ms = lambda: day[0]
-
-    def propose_time():
-        machine.time_out([Timeout(CLOCK, day[0])], Position(1, 0))
-        asyncio.get_running_loop().call_soon(replica.notify)
-
-    replica.propose_time = lambda: day.__setitem__(0, 10_000)  # and the proposal is lost
-    time = QueryTime(replica, machine)
-    time.renew(lambda: told.append("first"))
-    replica.propose_time = propose_time
-    time.renew(lambda: told.append("second"))
-    await until(lambda: told == ["first", "second"])
+async def test_queries_do_not_wait_for_the_time_of_a_clock_that_was_set_back():
+    async with staged(ObjectMachine(Shift())) as stage:
+        time, clock, told = stage.etcd.queries.waiting.time, stage.replica.turns.clock, []
+        day_ms = clock.day_ms
+        clock.day_ms, stage.replica.propose_time = (
+            lambda: day_ms() + 10**9,
+            lambda: None,
+        )  # the proposal is lost
+        time.renew(lambda: told.append("first"))
+        clock.day_ms = day_ms
+        del stage.replica.propose_time
+        time.renew(lambda: told.append("second"))
+        await until(lambda: told == ["first", "second"])
 
 
-async def test_a_time_that_is_lost_with_a_leader_is_proposed_again(monkeypatch):
-    monkeypatch.setattr(query_time, "REPEAT_S", 0.001)
-    machine = ObjectMachine(Shift())
-    replica = FakeReplica(machine)
-    proposed, told = [], []
-    replica.propose_time = lambda: proposed.append("time")
-    time = QueryTime(replica, machine)
-    assert not time.was_old()
-    machine.query(definition_of(Shift).methods["has_ended"].call((), {}))
-    assert not time.was_old(), "it has not started, so its time does not matter"
-    machine.query(definition_of(Shift).methods["hour"].call((), {}))
-    assert time.was_old()
-    assert not time.was_old(), "since the last call"
-    time.renew(lambda: told.append("in time"))
-    await until(lambda: len(proposed) > 2)
-    replica.notify()
-    assert not told
-    machine.time_out([Timeout(CLOCK, replica.day_ms() + 1)], Position(1, 0))
-    replica.notify()
-    await until(lambda: told)
-    asked = len(proposed)
-    time.renew(lambda: told.append("never"))
-    time.close()
-    assert len(proposed) == asked + 1
+async def test_a_time_that_is_lost_with_a_leader_is_proposed_again():
+    async with staged(ObjectMachine(Shift())) as stage:
+        time, methods = stage.etcd.queries.waiting.time, definition_of(Shift).methods
+        await asyncio.sleep(2 * AGE_MS / 1000)
+        stage.machine.query(methods["has_ended"].call((), {}))
+        assert not time.was_old(), "it has not started, so its time does not matter"
+        stage.machine.query(methods["hour"].call((), {}))
+        assert time.was_old()
+        assert not time.was_old(), "since the last call"
+        lost, told = [], []
+        stage.hold()
+        stage.replica.propose_time = lambda: lost.append("time")
+        time.renew(lambda: told.append("in time"))
+        await until(lambda: len(lost) > 1)
+        assert not told
+        del stage.replica.propose_time
+        stage.release()
+        await until(lambda: told)
+        time.renew(lambda: told.append("never"))
+        time.close()
+        assert time._repeat is None

@@ -119,7 +119,6 @@ class TestGoingElsewhere:
         monkeypatch.setattr(handle, "submit", refuse)
         until(simulation, lambda: client._handle is not handle, "it goes elsewhere")
         assert refused > 0
-        assert simulation.stage.fired["impatience"] == 1
         answered(simulation, client, 5)
 
 
