@@ -158,7 +158,7 @@ def run_chunk(target, seed, chunk, count, *, limit_time=False):
     rng = Random(f"{seed} {target.name} {chunk}")
     started = time.perf_counter()
     for at, (data, expected) in enumerate(inputs_of(target, rng, count)):
-        report.inputs += 1
+        report.inputs += target.cost
         weigh = (at + 1) * target.cost % MEMORY_EVERY == 0 or len(data) > 20_000
         if weigh:
             expected = None
@@ -166,7 +166,7 @@ def run_chunk(target, seed, chunk, count, *, limit_time=False):
         if limit_time:
             signal.setitimer(signal.ITIMER_PROF, INPUT_S_MAX)
         try:
-            report.outcomes[check(target, data, expected, weigh=weigh)] += 1
+            report.outcomes[check(target, data, expected, weigh=weigh)] += target.cost
         except (Exception, TooSlow) as error:
             report.failure = failure_of(target, data, error)
             break
