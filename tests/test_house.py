@@ -31,6 +31,7 @@ WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/replica/surroundings.py": "protocols, and the clocks of the system",
     "paxos_rsm/server/queries.py": "tests/unit/server/test_session_reads.py and test_embedded.py ask it",
     "paxos_rsm/settings/checks.py": "tests/unit/settings/test_definitions.py and test_config.py try each setting",
+    "paxos_rsm/sim/host.py": "the base of SimServer: tests/unit/sim/test_server.py",
     "paxos_rsm/sim/kv_reference.py": "tests/model compares it with the store",
     "paxos_rsm/testing/world/not_played.py": "an error, which tests/unit/testing/world/test_surroundings.py provokes",
     "paxos_rsm/testing/world/scene.py": "the base of World, which all tests beside it use",

@@ -72,6 +72,7 @@ class ReplicaLoop:
         blueprint: Blueprint,
         connect: Callable[["ReplicaLoop"], "Transport"],
         open_log: Callable[["ReplicaLoop"], LogWriter],
+        clock: Clock | None = None,
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self._loop.create_future()
@@ -110,7 +111,7 @@ class ReplicaLoop:
         """Records in the data directory that it was refused as a copy."""
         self.network = connect(self)
         self.writer = open_log(self)
-        self.turns = blueprint.build(self.network, Clock(blueprint.settings.tick_ms), self)
+        self.turns = blueprint.build(self.network, clock or Clock(blueprint.settings.tick_ms), self)
         self.replica, self.snapshots = self.turns.replica, self.turns.snapshots
         self.file_watch = FileWatch(
             blueprint.directory, self.writer, self.turns, self._from_thread, self.failed
@@ -121,13 +122,16 @@ class ReplicaLoop:
 
     async def start(self) -> None:
         """Restores the snapshot, replays the log after it into the state machine, and connects to the peers."""
-        await asyncio.to_thread(self.snapshots.restore)
+        await asyncio.to_thread(self._restore)
         for _ in self.turns.start():
             await asyncio.sleep(0)
         self._running = True
         self.file_watch.start()
         await self.network.start()
         self.ask_turn()
+
+    def _restore(self) -> None:
+        self.snapshots.restore()
 
     async def take_last_snapshot(self) -> bool:
         """Stops executing commands. Returns whether a snapshot then contains everything that was executed."""

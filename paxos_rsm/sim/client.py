@@ -13,7 +13,7 @@ from paxos_rsm.paxos.types import Slot
 from paxos_rsm.replica.local_sessions import Attachment
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.network import Network
+from paxos_rsm.sim.network import MessageNetwork
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.server import SimServer
@@ -63,7 +63,7 @@ class SimClient:
     def __init__(
         self,
         number: int,
-        network: Network,
+        network: MessageNetwork,
         oracle: Oracle,
         executions: Executions,
         history: list[Asked] | None,
@@ -123,7 +123,7 @@ class SimClient:
         if server is None or not server.up or server.life != self._life or self._handle is None:
             self._move()
             return
-        if server.paused_until > stage.now and rnd.random() < 0.9:
+        if server.is_paused and rnd.random() < 0.9:
             return
         waits = self.window.has_commands or not self._is_open
         if waits and stage.now - self._heard_at > self._world.patience_ticks * TICK_UNITS:
@@ -158,9 +158,7 @@ class SimClient:
     def _move(self) -> None:
         self._leave()
         numbers = [self.home] if self.home is not None else list(self._servers)
-        able = [
-            n for n in numbers if self._servers[n].up and self._servers[n].paused_until <= self._stage.now
-        ]
+        able = [n for n in numbers if self._servers[n].up and not self._servers[n].is_paused]
         if not able:
             return
         server = self._servers[self._random.choice(able)]
@@ -170,7 +168,7 @@ class SimClient:
         server.call(self._attach, server)
 
     def _attach(self, server: SimServer) -> None:
-        self._handle = server.replica.attach(self._sink, self.window.session)
+        self._handle = server.loop.attach(self._sink, self.window.session)
 
     def _leave(self, *, ended: bool = False) -> None:
         self._sink.current = False
@@ -230,7 +228,7 @@ class SimClient:
             if applied is None:
                 self._stage.fire("read refused")
                 return
-            server.serves(asked_at, applied)
+            server.loop.serves(asked_at, applied)
             if applied != server.replica.machine.applied_slot:
                 raise Broken("8", f"a read at slot {applied} gets the state of another slot")
             result = server.replica.machine.query(request)
@@ -241,7 +239,7 @@ class SimClient:
             self.note(True, request, result, called_at)
 
         self.reading += 1
-        server.call(server.replica.read, done)
+        server.call(server.loop.when_readable, done)
 
     # ---- answers ---------------------------------------------------------------------------------------------
 

@@ -1,12 +1,13 @@
-"""The clocks of a simulated server. The one for read leases behaves like ``CLOCK_BOOTTIME``.
+"""The clocks of a simulated server, apart from that of its ticks, which its machine has.
 
-It runs while the server is paused and never goes back within a process. The next process may read any value, because
-the machine may have rebooted. Its speed changes now and then: true time or faster, by at most the drift that the
-servers assume. It depends only on the seed and the time, not on how often it is read.
+The clock for read leases behaves like ``CLOCK_BOOTTIME``. It runs while the server is paused and never goes back within
+a process. The next process may read any value, because the machine may have rebooted. Its speed changes now and then:
+true time or faster, by at most the drift that the servers assume. It depends only on the seed and the time, not on how
+often it is read.
 """
 
 from paxos_rsm.replica.surroundings import Clock
-from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_US, Scenario
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, TICK_US, UNIT_US, Scenario
 from paxos_rsm.sim.stage import Stage
 
 BEGINS_MS = 1_800_000_000_000
@@ -19,8 +20,8 @@ SPELL_TICKS = (ELECTION_TICKS // 2, 2 * ELECTION_TICKS, 10 * ELECTION_TICKS)
 
 class SimClock(Clock):
     def __init__(self, stage: Stage, number: int, world: Scenario) -> None:
-        self.tick = float(world.tick_units[(number - 1) % len(world.tick_units)])
-        self.now = lambda: stage.now
+        self.tick = TICK_US / 1e6
+        self.now = stage.loop.time
         self._stage = stage
         self._day_random = stage.chance(f"time of day {number}")
         self._ahead_ms = 0

@@ -33,7 +33,7 @@ class Copies(Losses):
         if self.over or named is None or server.node != copy.model.host or server.node not in named.everybody:
             return []
         members = [each for each in self._up() if each.node in named.everybody and not each.spoilt]
-        return [each for each in members if each is not server and each.paused_until <= self._stage.now]
+        return [each for each in members if each is not server and not each.is_paused]
 
     def _is_witness(self, peer: SimServer, server: SimServer, copy: Copy) -> bool:
         seen = peer.seen[server.node]

@@ -9,11 +9,13 @@ A server that dies before it has done so has lost its disk. So there are two way
 
 from functools import partial
 
+from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
+from paxos_rsm.sim.host import SNAPSHOTS
 from paxos_rsm.sim.losses import Losses
 from paxos_rsm.sim.scenario import ELECTION_TICKS
-from paxos_rsm.sim.server import DIRECTORY, SNAPSHOTS, SimServer
+from paxos_rsm.sim.server import SimServer
 
-LOG = f"{DIRECTORY}/log"
+LOG = f"{DATA_DIRECTORY}/log"
 HARMS = (
     "segments",
     "oldest segment",
@@ -52,7 +54,7 @@ class Deletions(Losses):
 
     def _can_notice(self, server: SimServer) -> bool:
         has_state = server.replica.machine.applied_slot and not server.replica.node.log.waits_for_state
-        return bool(has_state) and server.exposure is None and server.paused_until <= self._stage.now
+        return bool(has_state) and server.exposure is None and not server.is_paused
 
     def _at_one(self, server: SimServer, harm: str) -> bool:
         # Alone and with an empty directory, a server would found another cluster.
@@ -66,11 +68,11 @@ class Deletions(Losses):
 
     def _at_once(self, server: SimServer, harm: str) -> None:
         server.disarm()
-        server.finish_work_on_files()
+        server.finish_jobs()
         if server.up and self._can_notice(server):
             self._harm(server, harm)
             server.look_at_files(server.end_exposure)
-            server.finish_work_on_files()
+            server.finish_jobs()
 
     def _saved(self, server: SimServer) -> None:
         server.spoilt, server.rotten = False, not server.end_exposure()
@@ -86,10 +88,14 @@ class Deletions(Losses):
             "log": [LOG],
             "snapshots": [SNAPSHOTS],
             "log and snapshots": [LOG, SNAPSHOTS],
-            "directory": [DIRECTORY],
-            "one file": [self._random.choice([path for path in files.paths(DIRECTORY) if path != spared])],
+            "directory": [DATA_DIRECTORY],
+            "one file": [
+                self._random.choice([path for path in files.paths(DATA_DIRECTORY) if path != spared])
+            ],
         }[harm]
-        exposure.stops_votes = harm != "truncation" and not {segments[-1], LOG, DIRECTORY}.isdisjoint(paths)
+        exposure.stops_votes = harm != "truncation" and not {segments[-1], LOG, DATA_DIRECTORY}.isdisjoint(
+            paths
+        )
         for path in paths:
             (files.truncate if harm == "truncation" else files.delete)(path)
         self._stage.tell(f"n{server.number} loses {harm}: {', '.join(paths)}")

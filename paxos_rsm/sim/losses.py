@@ -12,17 +12,18 @@ the servers could not find out which state is right.
 from paxos_rsm.paxos.configuration_changes import AddMember, Change, RemoveMember, ReplaceMember, resized
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.sim.network import Network
+from paxos_rsm.sim.host import SNAPSHOTS
+from paxos_rsm.sim.network import MessageNetwork
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.scenario import TICK_UNITS
-from paxos_rsm.sim.server import DIRECTORY, SNAPSHOTS, SimServer, number_of
-from paxos_rsm.storage.memory import MemoryFiles, PowerLost
+from paxos_rsm.sim.server import SimServer, number_of
+from paxos_rsm.storage.memory import PowerLost
 
 
 class Trouble:
     """What all sources of faults use. ``purpose`` names their random numbers."""
 
-    def __init__(self, network: Network, oracle: Oracle, purpose: str) -> None:
+    def __init__(self, network: MessageNetwork, oracle: Oracle, purpose: str) -> None:
         self._stage = network.stage
         self._world = network.world
         self._network = network
@@ -137,22 +138,9 @@ class Losses(Trouble):
         down = [s for s in self._servers.values() if not s.up and not s.lost and s.node]
         if not down or not self._may_lose(server := self._random.choice(down)):
             return False
-        # Not in the lock file: it has the id of this process, and servers do not read it.
-        paths = [path for path in server.files.paths(DIRECTORY) if not path.endswith("/LOCK")]
-        if not paths:
+        if not server.disk.flip_bit():
             return False
         server.spoilt = True
-        rnd = self._random
-        segments = [path for path in paths if path.startswith(f"{DIRECTORY}/log/")]
-        path = rnd.choice(segments if segments and rnd.random() < 0.8 else paths)
-        # Most of a segment is zeros, between its header and its records and after them.
-        try:
-            data = server.files.read(path)
-        except PowerLost:
-            return False  # a power failure was armed before the server died
-        written = [at for at, byte in enumerate(data) if byte]
-        at = rnd.choice(written) if written and rnd.random() < 0.9 else rnd.randrange(len(data) or 1)
-        server.files.flip(path, 8 * at + rnd.randrange(8))
         return True
 
     def _wipe(self, server: SimServer) -> bool:
@@ -163,7 +151,7 @@ class Losses(Trouble):
             return False
         server.spoilt = True
         server.kill()
-        server.files = MemoryFiles()
+        server.disk.wipe()
         return True
 
     # ---- snapshots -------------------------------------------------------------------------------------------
@@ -184,7 +172,7 @@ class Losses(Trouble):
                 server.rotten = True  # set before the next line, which may raise
                 server.files.sync_directory(SNAPSHOTS)
             else:
-                server.files.flip(path, rnd.randrange(8 * len(server.files.read(path)) or 1))
+                server.disk.flip_bit(path)
         except PowerLost:
             return False  # a power failure was armed before the server died
         server.rotten = True
@@ -194,12 +182,12 @@ class Losses(Trouble):
 
     def _diverge(self, server: SimServer) -> bool:
         named = self._oracle.configuration
-        if named is None or server.node not in named.everybody or not server.can_go_wrong:
+        if named is None or server.node not in named.everybody or not server.loop.can_go_wrong:
             return False
         right = {s.node for s in self._servers.values() if not (s.spoilt or s.rotten or s.suspect)}
         if len(named.nodes) < 3 or not named.nodes <= right or not self._state_lives_without(server):
             return False
-        server.go_wrong(self._random.getrandbits(31) | 1)
+        server.loop.go_wrong(self._random.getrandbits(31) | 1)
         return True
 
 

@@ -15,11 +15,13 @@ from paxos_rsm.sim.geography import Geography
 from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, Scenario
 from paxos_rsm.sim.server import SimServer, entries_of, number_of
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.transport.handshake import LEVEL_OF, Hello, Reason, Refusal, check_hello, check_own_log
+from paxos_rsm.transport.handshake import LEVEL, LEVEL_OF, Hello, Reason, Refusal, check_hello, check_own_log
 
 RETRY_TICKS = 2
 GRACE_TICKS = 20
 """Maximum ticks for which streams with a removed member stay open."""
+UPGRADED_AT = 80 * TICK_UNITS
+"""Time at which all servers get the newest version of a VersionedStateMachine."""
 LATE_TICKS_MAX = 50 * ELECTION_TICKS
 LATE_TICKS = (2 * ELECTION_TICKS, 8 * ELECTION_TICKS, LATE_TICKS_MAX)
 """Maximum delays in ticks. For each late message, one of them is drawn."""
@@ -29,7 +31,7 @@ Letter = tuple[NodeId, NodeId, int, int, int, int, Message]
 record, and the message."""
 
 
-class Network:
+class MessageNetwork:
     def __init__(self, stage: Stage, world: Scenario) -> None:
         self.stage = stage
         self.world = world
@@ -49,6 +51,9 @@ class Network:
         self._last_arrival: dict[tuple[int, int], int] = {}
 
     # ---- streams ---------------------------------------------------------------------------------------------
+
+    def peers_of(self, server: SimServer) -> "PlayedPeers":
+        return PlayedPeers(self, server)
 
     def came_up(self, peer: SimServer) -> None:
         """Connects a server that has started with the others."""
@@ -283,6 +288,62 @@ class Network:
             raise Broken("wire", f"{message} comes out of its wire format as {decoded}")
         self.stage.fired["encoded"] += 1
         return decoded
+
+
+class PlayedPeers:
+    """The network as one process sees it, instead of ``transport/transport.py``. See ``Peers``."""
+
+    def __init__(self, network: MessageNetwork, server: SimServer) -> None:
+        self._network = network
+        self._server = server
+        self._has_pending = False
+
+    async def start(self) -> None:
+        self._network.came_up(self._server)
+
+    def send(self, envelopes: list[Envelope]) -> None:
+        server = self._server
+        server.loop.says(envelopes)
+        if server.armed is None:
+            self._network.send(server, envelopes)
+            return
+        for envelope in envelopes:
+            server.effect()
+            self._network.send(server, [envelope])
+
+    def form(self, configuration: Configuration) -> None:
+        self._has_pending = any(not member.incarnation for member in configuration.members)
+        self._server.book.form(configuration)
+        self._network.formed(self._server)
+
+    def arrived(self) -> list[Member]:
+        return self._network.arrived(self._server) if self._has_pending else []
+
+    def all_know(self, message: type) -> bool:
+        return self._network.all_know(self._server.number, message)
+
+    def distances_ms(self) -> Mapping[NodeId, int]:
+        return {} if self._server.is_old else self._network.distances_ms(self._server.number)
+
+    def least_level(self) -> int:
+        return LEVEL if self._all_are_new else 0
+
+    def least_versions(self) -> Mapping[int, int]:
+        return {
+            timer: version if self._all_are_new else 1
+            for timer, version in self._server.loop.watched.versions.items()
+        }
+
+    def other_forms(self) -> Mapping[int, set[int | None]]:
+        return {
+            timer: {form if self._all_are_new else 0}
+            for timer, form in self._server.loop.watched.forms.items()
+        }
+
+    @property
+    def _all_are_new(self) -> bool:
+        """Whether all servers have the newest version of the state machine."""
+        return self._network.stage.now > UPGRADED_AT or max(self._server.loop.watched.versions.values()) == 1
 
 
 def _bytes_of(message: Message) -> int:

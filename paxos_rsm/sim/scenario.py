@@ -22,6 +22,7 @@ from paxos_rsm.storage.segments import SEGMENT_BYTES_MIN
 TICK_UNITS = 1000
 UNIT_US = 250
 """Microseconds in a unit of a correct clock. A tick has 250 ms."""
+UNIT_S = UNIT_US / 1e6
 TICK_US = TICK_UNITS * UNIT_US
 ELECTION_TICKS = 8
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from paxos_rsm.codec.frames import register_frame
 from paxos_rsm.sim.losses import Trouble
-from paxos_rsm.sim.network import Network
+from paxos_rsm.sim.network import MessageNetwork
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.sim.server import SimServer
@@ -25,7 +25,7 @@ from paxos_rsm.sim.weather import Weather
 class Siege(Trouble):
     """Besieges one leader at a time, independently of other faults."""
 
-    def __init__(self, network: Network, oracle: Oracle, weather: Weather) -> None:
+    def __init__(self, network: MessageNetwork, oracle: Oracle, weather: Weather) -> None:
         super().__init__(network, oracle, "siege")
         self._weather = weather
         self._ticks = self._world.hold_ticks or ELECTION_TICKS // 2
@@ -50,7 +50,7 @@ class Siege(Trouble):
 
     def _lay(self) -> bool:
         """Performs step 1."""
-        able = [s for s in self._servers.values() if s.up and s.paused_until <= self._stage.now]
+        able = [s for s in self._servers.values() if s.up and not s.is_paused]
         leaders = [server for server in able if server.leads]
         if not leaders or len(able) < 2:
             return False
@@ -81,7 +81,7 @@ class Siege(Trouble):
         else:
             self._isolate(leader)
             if rnd.random() < 0.3 and leader.up:
-                leader.paused_until = self._stage.now + rnd.randint(1, 2 * self._ticks) * TICK_UNITS
+                leader.pause(rnd.randint(1, 2 * self._ticks) * TICK_UNITS)
                 self._stage.schedule(
                     leader.paused_until - self._stage.now, self._weather.look, leader, leader.life
                 )

@@ -15,11 +15,12 @@ from typing import Any
 from paxos_rsm.errors import InvariantViolation, MachineFailed
 from paxos_rsm.replica.comparison import Verdict
 from paxos_rsm.sim.answer_checks import judge
+from paxos_rsm.sim.checked_loop import Judges
 from paxos_rsm.sim.client import SimClient
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken, SimFailure, SimResult
 from paxos_rsm.sim.kv_reference import Ended
-from paxos_rsm.sim.network import Network
+from paxos_rsm.sim.network import MessageNetwork
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.read_lease_checks import ReadLeaseChecks
 from paxos_rsm.sim.scenario import ELECTION_TICKS, ENTRY_BYTES, SPARES, TICK_UNITS, Scenario
@@ -84,18 +85,17 @@ class Simulation:
         self._due = 0
         self._is_judged = workload is None
         self.history: list[Asked] | None = [] if history or self._is_judged else None
-        self.network = Network(stage, self.world)
+        self.network = MessageNetwork(stage, self.world)
         first, spares = self.world.servers, SPARES if self.world.changes else 0
         self.servers = self.network.peers
+        judges = Judges(self.oracle, self.executions, read_leases)
         for number in range(1, first + spares + 1):
             self.servers[number] = SimServer(
                 number,
                 stage,
                 self.world,
                 self.network,
-                self.oracle,
-                self.executions,
-                read_leases,
+                judges,
                 joins=number > first,
             )
         self.clients = [self._client(number) for number in range(1, self.world.clients + 1)]
@@ -120,8 +120,8 @@ class Simulation:
         failure: SimFailure | None = None
         stage = self.stage
         try:
-            self._play()
-            self._heal()
+            stage.perform(self._play)
+            stage.perform(self._heal)
             if self._is_judged and self.history is not None:
                 for client in self.unary_clients:
                     client.judge()
@@ -212,7 +212,7 @@ class Simulation:
             probe.give_up()  # its server may have been removed
         for server in self._members():
             if server.up:
-                server.compare_digest()
+                server.loop.compare_digest()
                 server.replica.node.check()
 
     def _wait_until_whole(self, probes: list[SimClient]) -> None:

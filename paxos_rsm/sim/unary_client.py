@@ -10,7 +10,7 @@ from paxos_rsm.errors import ResourceExhausted, UnknownOutcome
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.network import Network
+from paxos_rsm.sim.network import MessageNetwork
 from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.server import SimServer
 from paxos_rsm.sim.workload import Asked, KvWorkload
@@ -55,7 +55,7 @@ class _Call:
 
 class UnaryClient:
     def __init__(
-        self, number: int, network: Network, executions: Executions, history: list[Asked] | None
+        self, number: int, network: MessageNetwork, executions: Executions, history: list[Asked] | None
     ) -> None:
         self.number = number
         self._stage = stage = network.stage
@@ -87,10 +87,10 @@ class UnaryClient:
         if self._is_over:
             return
         self._act_later()
-        world, now = self._network.world, self._stage.now
-        since = now - world.patience_ticks * TICK_UNITS
+        world = self._network.world
+        since = self._stage.now - world.patience_ticks * TICK_UNITS
         self._awaited = [each for each in self._awaited if not each.is_answered and each.called_at > since]
-        able = [s for s in self._network.peers.values() if s.up and s.paused_until <= now]
+        able = [s for s in self._network.peers.values() if s.up and not s.is_paused]
         if able and len(self._awaited) < world.in_flight_max:
             self._call(self._random.choice(able))
 

@@ -1,6 +1,5 @@
 """Starts and ends the random faults of a run of members (faults.py), each at its own rate."""
 
-import errno
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
@@ -19,9 +18,9 @@ from paxos_rsm.paxos.configuration_changes import (
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.sim.copies import Copies
 from paxos_rsm.sim.deletions import Deletions
-from paxos_rsm.sim.network import Network
+from paxos_rsm.sim.network import MessageNetwork
 from paxos_rsm.sim.oracle import Oracle
-from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_S
 from paxos_rsm.sim.server import SimServer, number_of
 
 CONTESTS_MAX = 6
@@ -36,7 +35,7 @@ SPELL = 0.04
 class Weather(Copies):
     """Injects the faults of a run. Permanent losses are in losses.py and copies.py."""
 
-    def __init__(self, network: Network, oracle: Oracle) -> None:
+    def __init__(self, network: MessageNetwork, oracle: Oracle) -> None:
         super().__init__(network, oracle, "weather")
         self._busy_random = self._stage.chance("busy servers")
         self._renewals_random = self._stage.chance("renewals")
@@ -116,8 +115,8 @@ class Weather(Copies):
         self.over = True
         self._network.cut = set()
         for server in self._servers.values():
-            server.paused_until = 0
-            server.sync_units = 1
+            server.resume()
+            server.disk.sync_s = UNIT_S
             server.lazy = 0.0
             server.disarm()
             if server.is_old:
@@ -161,7 +160,7 @@ class Weather(Copies):
 
     def is_there(self, server: SimServer, life: int) -> bool:
         """Whether faults still happen, and this process of a server runs and is not paused."""
-        return not self.over and server.up and server.life == life and server.paused_until <= self._stage.now
+        return not self.over and server.up and server.life == life and not server.is_paused
 
     def look(self, server: SimServer, life: int) -> None:
         """Reads from a server if it is there."""
@@ -202,7 +201,7 @@ class Weather(Copies):
     def _pause(self, server: SimServer) -> None:
         # A few pauses are longer than an election and a lease together.
         elections = 9 if self._busy_random.random() < 0.2 else 3
-        server.paused_until = self._stage.now + self._ticks(elections * ELECTION_TICKS)
+        server.pause(self._ticks(elections * ELECTION_TICKS))
         # Its first action afterwards, before it receives any message sent meanwhile.
         self._stage.schedule(server.paused_until - self._stage.now, self._stir, server, server.life)
         if self._busy_random.random() < 0.5:
@@ -210,7 +209,7 @@ class Weather(Copies):
 
     def _tell_alive(self, server: SimServer, life: int) -> None:
         """Sends signs of life during a pause that stands for one long command, not for a stopped process."""
-        if server.up and server.life == life and server.paused_until > self._stage.now:
+        if server.up and server.life == life and server.is_paused:
             self._network.tell_alive(server)
             self._stage.schedule(ELECTION_TICKS // 4 * TICK_UNITS, self._tell_alive, server, life)
 
@@ -232,7 +231,7 @@ class Weather(Copies):
     def _stir(self, server: SimServer, life: int, healed: bool = False) -> None:
         if self.over is not healed or not server.up or server.life != life:
             return
-        if server.paused_until > self._stage.now:
+        if server.is_paused:
             return
         if server.leads:
             frame = register_frame(self._random.getrandbits(63) | 1, 60_000)
@@ -254,16 +253,15 @@ class Weather(Copies):
             slow = self._random.sample(up, self._random.randint(len(up) // 2 + 1, len(up)))
             self._stage.fire("slow disks at a majority")
         for each in slow:
-            each.sync_units = units
+            each.disk.sync_s = units * UNIT_S
         return True
 
     def _sync_error(self, server: SimServer) -> None:
-        server.files.fail("fdatasync", 1, errno.EIO)
+        server.disk.fail_next_sync()
 
     def _full_disk(self, server: SimServer) -> None:
-        # Not even an empty file fits, or only an empty file.
-        server.files.capacity_bytes = server.files.used_bytes - self._random.randint(0, 1)
-        self._stage.schedule(self._ticks(6 * ELECTION_TICKS), setattr, server.files, "capacity_bytes", None)
+        server.disk.fill(copies_on_write=False)
+        self._stage.schedule(self._ticks(6 * ELECTION_TICKS), server.disk.free_space)
 
     # ---- snapshots -------------------------------------------------------------------------------------------
 
@@ -287,12 +285,12 @@ class Weather(Copies):
         return True
 
     def _snapshot_of(self, server: SimServer) -> None:
-        if not self.over and server.up and server.formed and server.paused_until <= self._stage.now:
+        if not self.over and server.up and server.formed and not server.is_paused:
             server.feed(server.snapshots.take)
 
     def _interrupt(self) -> bool:
-        """Causes a power failure while a snapshot is taken, sent, fetched or installed."""
-        busy = [s for s in self._up() if s.file_work or s.replica.transfer.fetching]
+        """Causes a power failure while a snapshot is taken, fetched or installed."""
+        busy = [server for server in self._up() if server.loop.works_on_snapshot]
         if not busy:
             return False
         server = self._random.choice(busy)
@@ -448,7 +446,7 @@ class Weather(Copies):
 
     def _coup(self) -> bool:
         """Lets another server win an election while the leader cannot hear the new one, or any server."""
-        leaders = [server for server in self._up() if server.leads and server.paused_until <= self._stage.now]
+        leaders = [server for server in self._up() if server.leads and not server.is_paused]
         others = [server for server in self._up() if not server.leads and server.replica.node.may_lead]
         if not leaders or not others:
             return False

@@ -15,9 +15,11 @@ import asyncio
 import heapq
 import itertools
 from asyncio import base_events
-from collections import defaultdict
-from collections.abc import Callable, Coroutine
+from collections import defaultdict, deque
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
+from functools import partial
 from random import Random
 from types import BuiltinMethodType
 from typing import Any, Protocol
@@ -27,9 +29,11 @@ from paxos_rsm.sim.engine.machine import Machine
 CURRENT: ContextVar["Process | None"] = ContextVar("process", default=None)
 """The process whose code runs. None for the world itself."""
 
+START_S = 1_000.0
+"""True time at which a loop starts."""
 ROUND_S = 2e-6
 """Seconds that pass in each round of callbacks, so that a program which polls does not stop the clock."""
-EXECUTOR_S = 1e-4
+JOB_S = 1e-4
 """Seconds until a thread has done its job."""
 
 
@@ -54,6 +58,10 @@ class Process:
         self.is_frozen = False
         self.held: list[asyncio.Handle] = []
         """Callbacks that wait until the process is thawed. Those of a killed process stay here."""
+        self.jobs: deque[tuple[Callable[[], Any], asyncio.Future[Any]]] = deque()
+        """Work for threads, with the futures of the results. One job is done after the other."""
+        self.draw_job_s: Callable[[], float] = lambda: JOB_S
+        self._job_timer: asyncio.TimerHandle
         self.sockets: dict[Connected, None] = {}
         self._tasks: list[asyncio.Task[Any]] = []
         """References to the tasks. Otherwise Python could free them."""
@@ -61,12 +69,49 @@ class Process:
         self.context.run(CURRENT.set, self)
 
     def run(self, main: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
-        task = self.context.run(self.loop.create_task, main)
+        task = self.context.copy().run(self.loop.create_task, main)
         self._tasks.append(task)
         return task
 
     def call(self, callback: Callable[..., Any], *arguments: Any) -> None:
         self.loop.call_soon(callback, *arguments, context=self.context.run(copy_context))
+
+    def call_now(self, callback: Callable[..., Any], *arguments: Any) -> None:
+        """Runs a callback in this process at once, then all that become ready in it. Call it from outside."""
+        self.context.copy().run(callback, *arguments)
+        self.loop.settle(self)
+
+    # ---- threads -------------------------------------------------------------------------------------------
+
+    def add_job(self, work: Callable[[], Any]) -> "asyncio.Future[Any]":
+        future = self.loop.create_future()
+        self.jobs.append((work, future))
+        if len(self.jobs) == 1:
+            self._plan_job()
+        return future
+
+    def finish_jobs(self) -> None:
+        """Does all jobs at once, also those that follow from them. Call it from outside."""
+        self.loop.settle(self)
+        while self.jobs and self.is_alive:
+            self._job_timer.cancel()
+            self.call_now(self._do_job)
+
+    def _plan_job(self) -> None:
+        self._job_timer = self.loop.call_later(self.draw_job_s(), self._do_job)
+
+    def _do_job(self) -> None:
+        work, future = self.jobs.popleft()
+        if self.jobs:
+            self._plan_job()
+        if future.cancelled():
+            return
+        try:
+            future.set_result(work())
+        except Exception as error:
+            future.set_exception(error)
+
+    # ---- faults --------------------------------------------------------------------------------------------
 
     def kill(self, *, silently: bool = False) -> None:
         """``silently``: the machine has lost its power, so peers are not notified."""
@@ -83,9 +128,10 @@ class Process:
         self.is_frozen = True
 
     def thaw(self) -> None:
-        self.is_frozen = False
-        held, self.held = self.held, []
-        self.loop.resume(self, held)
+        if self.is_frozen:
+            self.is_frozen = False
+            held, self.held = self.held, []
+            self.loop.resume(self, held)
 
 
 class _Handle(asyncio.Handle):
@@ -98,7 +144,7 @@ class _Handle(asyncio.Handle):
 
 class SimulatedLoop(base_events.BaseEventLoop):
     def __init__(self, random: Random) -> None:
-        self.now = 1_000.0
+        self.now = START_S
         """True time in seconds."""
         super().__init__()
         self.random = random
@@ -122,7 +168,11 @@ class SimulatedLoop(base_events.BaseEventLoop):
 
     def after(self, delay_s: float, callback: Callable[..., Any], *arguments: Any) -> None:
         """Schedules a callback in true time, outside all processes."""
-        self._push(self.now + delay_s, asyncio.Handle(callback, arguments, self, Context()))
+        self.at(self.now + delay_s, callback, *arguments)
+
+    def at(self, true_s: float, callback: Callable[..., Any], *arguments: Any) -> None:
+        """Like :meth:`after`. Callbacks for the same time run in the order in which they were scheduled."""
+        self._push(true_s, asyncio.Handle(callback, arguments, self, Context()))
 
     def set_clock_rate(self, machine: Machine, rate: float) -> None:
         """Changes the speed of a machine's clocks, and of its timers."""
@@ -162,20 +212,7 @@ class SimulatedLoop(base_events.BaseEventLoop):
         return timer
 
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:  # type: ignore[override]
-        """Runs the function at once. Its result is available a little later."""
-        future = self.create_future()
-
-        def finish(set_outcome: Callable[[Any], None], outcome: Any) -> None:
-            if not future.done():
-                set_outcome(outcome)
-
-        try:
-            result = func(*args)
-        except Exception as error:
-            self.call_later(EXECUTOR_S, finish, future.set_exception, error)
-        else:
-            self.call_later(EXECUTOR_S, finish, future.set_result, result)
-        return future
+        return here().add_job(partial(func, *args))
 
     async def shutdown_default_executor(self, timeout: float | None = None) -> None:
         """See asyncio."""
@@ -200,8 +237,31 @@ class SimulatedLoop(base_events.BaseEventLoop):
         """Makes callbacks ready, before the others of their process."""
         self._runnable[process][:0] = handles
 
+    def settle(self, process: Process) -> None:
+        """Runs the callbacks of one process until none is ready. No time passes."""
+        while process in self._runnable:
+            self._run_ready(process)
+
+    @contextmanager
+    def as_running(self) -> Iterator[None]:
+        """Makes this the running loop for a caller that runs the rounds itself, even in a task of another loop."""
+        outer = asyncio._get_running_loop()
+        task = asyncio.current_task() if outer is not None else None
+        if task is not None:
+            asyncio._leave_task(task.get_loop(), task)
+        asyncio._set_running_loop(self)
+        try:
+            yield
+        finally:
+            asyncio._set_running_loop(outer)
+            if task is not None:
+                asyncio._enter_task(task.get_loop(), task)
+
     def _run_once(self) -> None:
-        """Runs a round: all callbacks that are ready, process by process."""
+        self.run_round()
+
+    def run_round(self) -> None:
+        """Runs all callbacks that are ready, process by process."""
         timers, runnable = self._timers, self._runnable
         if not runnable:
             while timers and timers[0][2].cancelled():
@@ -238,6 +298,9 @@ class SimulatedLoop(base_events.BaseEventLoop):
         task.serial = next(self._serial)  # type: ignore[attr-defined]
         task.process = CURRENT.get()  # type: ignore[attr-defined]
         return task
+
+    def __del__(self, *_: object) -> None:
+        """Does not warn: a simulated loop has nothing to close."""
 
     def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
         """See asyncio."""

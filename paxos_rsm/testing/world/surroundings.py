@@ -6,7 +6,7 @@
 ``time.thread_time``, ``process_time``                simulated: each reading is one millisecond higher
 ``random``, ``secrets``, ``uuid4``, ``os.urandom``    simulated: drawn from the seed
 sockets that are passed to the event loop             simulated (sockets.py)
-``asyncio.to_thread``, executors                      simulated: the function runs at once
+``asyncio.to_thread``, executors                      simulated: the function runs a little later, on the event loop
 ``logging``, reading and writing files, environment   unchanged
 ``time.sleep``, threads, blocking sockets             refused
 subprocesses, ``os.fork``, grpcio's channels          refused

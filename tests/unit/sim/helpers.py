@@ -178,5 +178,5 @@ def wait_for_whole(simulation):
     until(simulation, lambda: is_whole(simulation), "a whole cluster", 2000)
     answered(simulation, simulation.clients[0], 5)
     for server in simulation.servers.values():
-        server.compare_digest()
+        server.loop.compare_digest()
         server.replica.node.check()

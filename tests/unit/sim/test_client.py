@@ -187,15 +187,24 @@ class TestReads:
             simulation.network.cut |= {(client.home, other), (other, client.home)}
         until(simulation, lambda: simulation.stage.fired["read refused"] > 0)
 
-    def test_wrong_ones_are_broken(self, monkeypatch):
+    def test_one_from_the_state_of_another_slot_is_broken(self):
         simulation, client = started()
         server = client._server = the_leader(simulation)
         with broken("8", "gets the state of another slot"):
             server.feed(_read_at_once, client, server, 1)
+
+    def test_a_wrong_answer_is_broken(self, monkeypatch):
+        simulation, client = started()
+        server = client._server = the_leader(simulation)
         simulation.oracle.applied_through = server.replica.machine.applied_slot
-        with monkeypatch.context() as patched, broken("11", "was answered b'nonsense'"):
-            patched.setattr(server.replica.machine, "query", lambda request: b"nonsense")
+        monkeypatch.setattr(server.replica.machine, "query", lambda request: b"nonsense")
+        with broken("11", "was answered b'nonsense'"):
             server.feed(_read_at_once, client, server)
+
+    def test_a_stale_one_is_broken(self):
+        simulation, client = started()
+        server = client._server = the_leader(simulation)
+        simulation.oracle.applied_through = server.replica.machine.applied_slot
         simulation.oracle.applied_through += (
             1  # another server has applied a slot that this one does not know
         )

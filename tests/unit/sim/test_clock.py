@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.sim.clock import SimClock
 from paxos_rsm.sim.scenario import TICK_UNITS, TICK_US
 from paxos_rsm.sim.stage import Stage
-from tests.unit.sim.helpers import world
+from tests.unit.sim.helpers import pass_units, world
 
 TICKS = 300
 
@@ -18,7 +18,7 @@ def read(drift_percent, step_units, seed=1, number=1):
     clock = SimClock(stage, number, world(drift_percent=drift_percent))
     told = []
     for _ in range(TICKS * TICK_UNITS // step_units):
-        stage.now += step_units
+        pass_units(stage, step_units)
         told.append(clock.read_us())
     return told
 
@@ -50,7 +50,7 @@ def test_another_process_finds_it_anywhere_and_as_fast_as_it_was():
     other.restart()
     before = other.read_us()
     assert before > 0
-    stage.now += TICK_UNITS
+    pass_units(stage, TICK_UNITS)
     assert other.read_us() - before == clock.read_us() == TICK_US
     other.restart()
     assert other.read_us() != before + TICK_US

@@ -3,7 +3,7 @@
 from paxos_rsm.sim.geography import CHANGE_UNITS_MAX, Geography
 from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.stage import Stage
-from tests.unit.sim.helpers import world
+from tests.unit.sim.helpers import pass_units, world
 
 
 def history(distance_units):
@@ -12,8 +12,9 @@ def history(distance_units):
     geography = Geography(stage, world(distance_units=distance_units))
     geography.connect([(1, 2)])
     seen = []
-    for stage.now in range(0, 10 * CHANGE_UNITS_MAX, TICK_UNITS):
+    while stage.now < 10 * CHANGE_UNITS_MAX:
         seen.append((geography.one_way_units(2, 1), geography.distance_ms(1, 2)))
+        pass_units(stage, TICK_UNITS)
     return seen
 
 

@@ -29,27 +29,26 @@ class TestRestored:
     def test_the_first_members_begin_with_the_state_and_others_get_it(self):
         simulation = busy(restored=True, change=0.001)
         leader = next(server for server in simulation.servers.values() if server.leads)
-        assert {s._watched.marks.beginning for s in simulation.servers.values() if s.up} == {7}
+        assert {s.loop.watched.marks.beginning for s in simulation.servers.values() if s.up} == {7}
         added = simulation.servers[4]
         member = replace(added.introduction, member_id=204, promote=True)
         leader.feed(leader.replica.member_requests.ask, 5, AddMember(member), lambda outcome: None)
         play(simulation, 5)
         configuration = leader.configuration
         simulation.weather.start_added(configuration)
-        until(simulation, lambda: added.up and added.replica.machine.applied_slot > 0, "it has a state")
-        assert simulation.stage.fired["installed a snapshot"]
-        assert added._watched.marks.beginning == 7
-        added.compare_digest()
+        until(simulation, lambda: simulation.stage.fired["installed a snapshot"], "it has a state")
+        assert added.loop.watched.marks.beginning == 7
+        added.loop.compare_digest()
 
     def test_a_state_that_began_elsewhere_is_seen(self):
         simulation, server = busy_follower(restored=True)
-        server._watched.marks.beginning = 0
+        server.loop.watched.marks.beginning = 0
         until(simulation, lambda: is_whole(simulation))
         for other in simulation.servers.values():
             if other is not server:
-                other.compare_digest()
+                other.loop.compare_digest()
         with broken("7", "has another state than others"):
-            server.compare_digest()
+            server.loop.compare_digest()
 
     @SEEDS
     def test_worlds(self, seed):
@@ -70,7 +69,7 @@ class TestWrongStates:
         until(simulation, lambda: server.wrong, "it finds out")
         assert server.snapshots.installing
         with broken("8", "its state is wrong or missing"):
-            server.serves(1, 1)
+            server.loop.serves(1, 1)
         until(simulation, lambda: fired["rebuilt"] == 1, "it is rebuilt")
         assert not simulation._is_wrong(server)
         assert not server.wrong
@@ -95,7 +94,7 @@ class TestWrongStates:
     def test_old_snapshots_of_one_that_was_rebuilt_are_seen(self):
         _, server = busy_follower(diverge=0.001)
         with broken("7", "still has snapshots of the old state"):
-            server._expect_rebuilt()
+            server.loop._expect_rebuilt()
 
     @SEEDS
     def test_worlds(self, seed):

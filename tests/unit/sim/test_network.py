@@ -12,7 +12,7 @@ from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch, ConfigChange
 from paxos_rsm.sim import network as network_module
-from paxos_rsm.sim.network import GRACE_TICKS, LATE_TICKS_MAX, RETRY_TICKS, Network
+from paxos_rsm.sim.network import GRACE_TICKS, LATE_TICKS_MAX, RETRY_TICKS, MessageNetwork
 from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.sim.server import Seen
 from paxos_rsm.sim.stage import Stage
@@ -102,7 +102,7 @@ class Net:
 
     def __init__(self, *, seed=1, connected=True, count=2, **changes):
         self.stage = Stage(seed, True)
-        self.network = Network(self.stage, world(**changes))
+        self.network = MessageNetwork(self.stage, world(**changes))
         self.all = [Listener(number, self.network) for number in range(1, count + 1)]
         self.network.peers = {each.number: each for each in self.all}
         self.a, self.b = self.all[:2]

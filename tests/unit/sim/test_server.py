@@ -5,9 +5,10 @@ import errno
 import pytest
 
 from paxos_rsm.paxos.messages import Accept
-from paxos_rsm.sim import server as server_module
-from paxos_rsm.sim.server import DIRECTORY, SNAPSHOTS
-from paxos_rsm.storage.memory import CrashMode, MemoryFiles
+from paxos_rsm.sim.engine import disk
+from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
+from paxos_rsm.sim.host import SNAPSHOTS
+from paxos_rsm.storage.memory import CrashMode
 from tests.unit.sim.helpers import (
     answered,
     broken,
@@ -28,7 +29,7 @@ from tests.unit.sim.helpers import (
 
 def only(monkeypatch, mode):
     """Makes every power failure lose data in this way."""
-    monkeypatch.setattr(server_module, "CRASH_MODES", (mode,))
+    monkeypatch.setattr(disk, "CRASH_MODES", (mode,))
 
 
 def listen(simulation, server):
@@ -63,7 +64,7 @@ class TestBoots:
 
 
 class TestLossOfPower:
-    @pytest.mark.parametrize("mode", server_module.CRASH_MODES, ids=lambda mode: mode.value)
+    @pytest.mark.parametrize("mode", disk.CRASH_MODES, ids=lambda mode: mode.value)
     def test_nothing_that_was_said_is_lost(self, mode, monkeypatch):
         only(monkeypatch, mode)
         simulation = busy(sync_units=2000)
@@ -134,7 +135,7 @@ class TestLossOfPower:
 
 
 def newest_segment(server):
-    return max(path for path in server.files.paths(f"{DIRECTORY}/log") if not path.endswith(".new"))
+    return max(path for path in server.files.paths(f"{DATA_DIRECTORY}/log") if not path.endswith(".new"))
 
 
 class TestDisks:
@@ -166,20 +167,20 @@ class TestDisks:
         simulation, server = busy_follower()
         server.kill()
         server.spoilt = True
-        server.files.flip(f"{DIRECTORY}/identity", 77)
+        server.files.flip(f"{DATA_DIRECTORY}/identity", 77)
         server.boot()
         assert not server.up
         assert "identity" in server.lost
         assert server.lost in server.describe()
         assert simulation.stage.fired["damage found"] == 1
-        server.files.flip(f"{DIRECTORY}/identity", 77)
+        server.files.flip(f"{DATA_DIRECTORY}/identity", 77)
         server.boot()  # the damage remains
         assert not server.up
 
     def test_a_sound_directory_that_does_not_open_is_told(self):
         _, server = busy_follower()
         server.kill()
-        server.files.flip(f"{DIRECTORY}/identity", 77)
+        server.files.flip(f"{DATA_DIRECTORY}/identity", 77)
         with broken("liveness", f"n{server.number} does not start on an undamaged directory"):
             server.boot()
 
@@ -188,7 +189,7 @@ class TestDisks:
         older = server.files.clone()
         answered(simulation, simulation.clients[0], 10)
         server.kill()
-        server.files = older
+        server.disk.files = older
         with broken("4", "came back with promise"):
             server.boot()
 
@@ -197,7 +198,7 @@ class TestDisks:
         node = server.node
         server.kill()
         server.spoilt = True
-        server.files = MemoryFiles()
+        server.disk.wipe()
         server.boot()
         assert (server.up, server.node != node) == (True, True)
         until(simulation, lambda: not server.up, "it is refused")
@@ -209,7 +210,7 @@ class TestDisks:
     def test_being_refused_on_its_own_directory_is_told(self):
         simulation, server = busy_follower()
         server.kill()
-        server.files = MemoryFiles()
+        server.disk.wipe()
         server.boot()
         with broken("9", f"n{server.number} is refused although it has its own directory"):
             play(simulation, 50)
@@ -238,6 +239,6 @@ def test_what_will_be_forgotten_is_what_its_newest_snapshot_holds():
     server = follower(simulation)
     assert server.forgotten_through == 0
     server.feed(server.snapshots.take)
-    until(simulation, lambda: not server.file_work)
+    until(simulation, lambda: not server.snapshots.taking)
     (path,) = server.files.paths(SNAPSHOTS)
     assert server.forgotten_through == int(path.rpartition("/")[2].partition(".")[0]) > 0

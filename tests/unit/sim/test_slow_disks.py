@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_S
 from tests.unit.sim.helpers import answered, busy, the_leader, until
 
 TIMEOUT_UNITS = ELECTION_TICKS * TICK_UNITS
@@ -15,7 +15,7 @@ def slowed(timeouts, *, slow, servers=3):
     simulation = busy(servers=servers)
     leader = the_leader(simulation)
     for server in sorted(simulation.servers.values(), key=lambda each: each is not leader)[:slow]:
-        server.sync_units = int(timeouts * TIMEOUT_UNITS)
+        server.disk.sync_s = int(timeouts * TIMEOUT_UNITS) * UNIT_S
     return simulation, leader
 
 

@@ -5,7 +5,7 @@ from dataclasses import replace
 from paxos_rsm.paxos.types import Noop
 from paxos_rsm.replica.replica import Effects
 from paxos_rsm.sim import network
-from paxos_rsm.sim.server import SNAPSHOTS
+from paxos_rsm.sim.host import SNAPSHOTS
 from paxos_rsm.storage.snapshot_files import SnapshotStore
 from paxos_rsm.transport.handshake import PeerBook
 from tests.unit.sim import helpers
@@ -124,6 +124,15 @@ class TestDamage:
         assert not server.rotten
         assert not server.replica.node.log.waits_for_state
 
+    def test_a_server_that_gave_up_its_right_state_may_start_without_one(self):
+        """If a wrong state has spread to a majority, the server with the right one puts its snapshots aside."""
+        simulation, server = compacted_follower()
+        server.wrong = True
+        server.snapshots._put_aside()
+        server.kill()
+        server.boot()
+        assert simulation.stage.fired["state missing"] == 1
+
     def test_one_that_is_lost_as_the_power_goes_is_known_to_be(self):
         simulation, server = compacted_follower()
         server.kill()
@@ -137,9 +146,9 @@ class TestDamage:
     def test_a_log_that_no_snapshot_reaches_is_told(self):
         _, server = compacted_follower()
         newest = server.snapshots._store.newest()
-        server._expect_snapshot(newest.slot)
+        server.loop._expect_snapshot(newest.slot)
         with broken("7", "has no durable snapshot of them"):
-            server._expect_snapshot(newest.slot + 1)
+            server.loop._expect_snapshot(newest.slot + 1)
         server.kill()
         for path in server.files.paths(SNAPSHOTS):
             server.files.remove(path)
@@ -160,8 +169,8 @@ class TestDamage:
         server = follower(simulation)
         server.feed(server.snapshots.take)
         with broken("7", "has no durable snapshot of them"):
-            until(simulation, lambda: not server.file_work)
-            server._expect_snapshot(1)
+            until(simulation, lambda: not server.snapshots.taking)
+            server.loop._expect_snapshot(1)
 
     def test_applying_to_a_state_that_is_replaced_is_told(self):
         simulation = busy(sync_units=3000)
@@ -169,7 +178,7 @@ class TestDamage:
         server.boot()
         until(simulation, lambda: server.snapshots.installing, "it installs one", 4000)
         with broken("7", "applies slots while its state is being replaced"):
-            server.apply(Effects(decided=[(1, Noop())]))
+            server.loop.apply(Effects(decided=[(1, Noop())]))
 
 
 class TestOldCopies:

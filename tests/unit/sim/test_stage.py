@@ -1,6 +1,12 @@
 """The simulated time, the order of simultaneous events, random numbers, and the hash of a run."""
 
+import asyncio
+
+import pytest
+
+from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.stage import Stage
+from tests.unit.sim.helpers import pass_units
 
 
 def stage(seed=1, *, traced=False):
@@ -15,8 +21,7 @@ def test_what_is_due_sooner_comes_first_and_equals_in_the_order_they_were_planne
 
     for delay, what in [(5, "a"), (3, "b"), (5, "c"), (0, "d"), (5, "e"), (3, "f")]:
         at.schedule(delay, see, what)
-    for _ in range(6):
-        at.next()
+    pass_units(at, 5)
     assert seen == [(0, "d"), (3, "b"), (3, "f"), (5, "a"), (5, "c"), (5, "e")]
 
 
@@ -30,10 +35,24 @@ def test_what_is_planned_for_now_comes_after_all_that_is_due_already():
     at.schedule(4, first)
     at.schedule(4, seen.append, "second")
     at.schedule(5, seen.append, "later")
-    for _ in range(4):
-        at.next()
+    pass_units(at, 5)
     assert seen == ["first", "second", "planned meanwhile", "later"]
     assert at.now == 5
+
+
+def test_an_error_of_a_callback_is_raised_after_its_round():
+    at = stage()
+    at.loop.call_soon(int, "no number")
+    with pytest.raises(ValueError, match="no number"):
+        at.next()
+
+
+async def test_it_runs_its_own_event_loop_in_a_task_of_another():
+    outer, at = asyncio.get_running_loop(), stage()
+    task = at.loop.create_task(asyncio.sleep(1))
+    pass_units(at, 5 * TICK_UNITS)
+    assert task.done()
+    assert asyncio.get_running_loop() is outer
 
 
 def test_chance_is_a_function_of_seed_and_purpose():

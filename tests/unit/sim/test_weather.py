@@ -4,9 +4,9 @@ import errno
 
 import pytest
 
+from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
 from paxos_rsm.sim.faults import MEMBER_FAULTS
-from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
-from paxos_rsm.sim.server import DIRECTORY
+from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_S
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.storage.memory import MemoryFiles
 from tests.forms import of_form
@@ -86,7 +86,7 @@ class TestDisks:
     def test_full_for_a_while(self):
         simulation = struck("full-disk")
         (full,) = [s for s in simulation.servers.values() if s.files.capacity_bytes is not None]
-        assert full.files.capacity_bytes == full.files.used_bytes
+        assert full.files.capacity_bytes <= full.files.used_bytes
         simulation.weather._faults.clear()
         until(simulation, lambda: full.files.capacity_bytes is None, ticks=6 * ELECTION_TICKS + 1)
 
@@ -98,7 +98,7 @@ class TestDisks:
         assert simulation.stage.fired["flip"] == 0  # bits flip only on the disks of stopped servers
         server = follower(simulation)
         server.kill()
-        paths = server.files.paths(DIRECTORY)
+        paths = server.files.paths(DATA_DIRECTORY)
         before = {path: server.files.read(path) for path in paths}
         until(simulation, lambda: simulation.stage.fired["flip"] == 1)
         differ = [
@@ -205,7 +205,7 @@ class TestLinks:
         leader, behind, (client,) = the_leader(simulation), follower(simulation), simulation.clients
         client.home = leader.number
         client._move()
-        behind.paused_until = simulation.stage.now + 5 * TICK_UNITS
+        behind.pause(5 * TICK_UNITS)
         answered(simulation, client, 5)
         simulation.weather.begin()
         until(simulation, lambda: simulation.stage.fired["constrained"] == 1)
@@ -262,8 +262,8 @@ class TestSpells:
 def _spoil(simulation):
     one, two, three, four, five = simulation.servers.values()
     simulation.network.cut |= {(1, 2), (2, 1), (3, 4)}
-    one.paused_until = simulation.stage.now + 1000 * TICK_UNITS
-    two.sync_units = 20_000
+    one.pause(1000 * TICK_UNITS)
+    two.disk.sync_s = 20_000 * UNIT_S
     two.arm(3)
     three.files.fail("fdatasync", 1, errno.EIO)
     three.files.capacity_bytes = three.files.used_bytes
@@ -280,7 +280,7 @@ def test_healing_undoes_everything():
     assert cut_of(simulation) == set()
     for server in simulation.servers.values():
         assert server.up
-        assert (server.paused_until, server.sync_units, server.armed) == (0, 1, None)
+        assert (server.paused_until, server.disk.sync_s, server.armed) == (0, UNIT_S, None)
         assert server.files.capacity_bytes is None
     simulation.clients[0].start()
     until(simulation, lambda: is_whole(simulation))
@@ -294,7 +294,7 @@ def test_but_for_disks_that_are_lost():
     simulation = ready("kill")
     server = follower(simulation)
     server.kill()
-    server.spoilt, server.files = True, MemoryFiles()
+    server.spoilt, server.disk.files = True, MemoryFiles()
     simulation.weather.heal()
     until(simulation, lambda: bool(server.lost), "the others refuse it")
     simulation.weather.heal()

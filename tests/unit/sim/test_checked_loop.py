@@ -8,9 +8,9 @@ from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.replica.comparison import Difference, Verdict
 from paxos_rsm.replica.replica import Replica
 from paxos_rsm.replica.turns import REBUILDS_MAX
+from paxos_rsm.sim.checked_loop import CHECK_TURNS
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.scenario import TICK_UNITS
-from paxos_rsm.sim.server import CHECK_TURNS
 from tests.unit.sim.helpers import (
     broken,
     busy,
@@ -28,7 +28,7 @@ class TestInputs:
     def test_a_paused_server_does_nothing_and_then_goes_on(self):
         simulation = busy()
         server = the_leader(simulation)
-        server.paused_until = simulation.stage.now + 30 * TICK_UNITS
+        server.pause(30 * TICK_UNITS)
         frozen = server.replica.node.ticks.now, server.replica.node.decided_through
         pass_units(simulation.stage, 30 * TICK_UNITS - 1)
         assert (server.replica.node.ticks.now, server.replica.node.decided_through) == frozen
@@ -75,25 +75,25 @@ class TestWhatTheOracleSees:
     def test_nothing_is_sent_that_is_not_on_disk(self, monkeypatch):
         """The server treats its writes as durable too early."""
         simulation, server = busy_follower(sync_units=2000)
-        submit = server._disk.submit
+        submit = server.loop.writer.submit
 
         def hasty(batch, writes, sync=True):
             submit(batch, writes, sync)
             server.replica.durable(batch)
 
-        monkeypatch.setattr(server._disk, "submit", hasty)
+        monkeypatch.setattr(server.loop.writer, "submit", hasty)
         with pytest.raises(Broken) as caught:
             play(simulation, 100)
         assert caught.value.rule == "4"
 
     def test_another_state_than_elsewhere(self):
         simulation, server = busy_follower(digest_slots=1)
-        server.compare_digest()
+        server.loop.compare_digest()
         store = simulation.workload.machine()
         store.apply(encode_command(Put(b"k0", b"nobody wrote this")), Position(1, 0))
-        server._watched.restore(store.snapshot())
+        server.loop.watched.restore(store.snapshot())
         with broken("7", "has another state than others after slot"):
-            server.compare_digest()
+            server.loop.compare_digest()
 
     def test_a_slot_applied_twice(self, monkeypatch):
         simulation, server = busy_follower()
