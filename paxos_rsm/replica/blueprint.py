@@ -1,4 +1,4 @@
-"""Puts a member together, in the same way in a server and in the simulator."""
+"""Puts a member together."""
 
 from paxos_rsm.codec.frames import decode_frame
 from paxos_rsm.ground.structs import frozen

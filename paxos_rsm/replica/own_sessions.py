@@ -26,8 +26,7 @@ from typing import Any, Protocol
 from paxos_rsm.codec.frames import CALLER_BYTES_MAX, commands_frame
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, Unavailable, UnknownOutcome
 from paxos_rsm.machines.base import Caller
-from paxos_rsm.replica.api import SessionSink
-from paxos_rsm.replica.local_sessions import Attachment
+from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.settings.definitions import Tuning
 
 SESSION_COUNT = 8
@@ -41,19 +40,6 @@ FRAME_HEAD_BYTES = 64
 """Maximum size of a frame without its commands."""
 
 log = logging.getLogger(__name__)
-
-
-class SessionHost(Protocol):
-    """The server of the sessions: a :class:`~paxos_rsm.replica.loop.ReplicaLoop`, or a simulated one."""
-
-    def attach(self, sink: SessionSink) -> Attachment:
-        """Registers and attaches a session. Raises Unavailable if the server is stopping."""
-
-    def before_turn(self, prepare: Callable[[], None]) -> None:
-        """Calls ``prepare()`` once, right before the next turn, which includes what it submits."""
-
-    def watch_leader(self, changed: Callable[[bool], None]) -> None:
-        """Calls ``changed(has_leader)`` now and on every change."""
 
 
 class Waiter(Protocol):
@@ -81,7 +67,7 @@ def fail(waiter: Waiter, error: BaseException) -> None:
 class OwnSessions:
     def __init__(
         self,
-        host: SessionHost,
+        host: ReplicaLoop,
         tuning: Tuning,
         *,
         session_count: int = SESSION_COUNT,
@@ -234,7 +220,7 @@ class OwnSessions:
 class _OwnSender:
     """Numbers and sends the commands of one session of the server, as a client does. Implements SessionSink."""
 
-    def __init__(self, owner: OwnSessions, host: SessionHost) -> None:
+    def __init__(self, owner: OwnSessions, host: ReplicaLoop) -> None:
         self.number = 0
         self.waiting: dict[int, Waiter] = {}
         """Waiters of sent commands by sequence number."""

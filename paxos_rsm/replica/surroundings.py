@@ -1,4 +1,4 @@
-"""The network and the clocks of a member. A server or the simulator provides them, as its ``MemberHost`` (turns.py)."""
+"""The network and the clocks of a member. A server or the simulator provides them."""
 
 import asyncio
 import time
@@ -44,7 +44,7 @@ class Clock:
 
     def __init__(self, tick_ms: int) -> None:
         self.tick = tick_ms / 1000
-        """The time between two ticks, in the unit of :attr:`now`."""
+        """Seconds between two ticks."""
         self.now: Callable[[], float] = asyncio.get_running_loop().time
         """Returns the time of the event loop, in seconds."""
 

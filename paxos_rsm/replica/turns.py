@@ -1,4 +1,4 @@
-"""Drives the turns of a replica, in a server and in the simulator. The clock may have any unit."""
+"""The order of the effects in a turn of a replica, and the work of its ticks. It needs no event loop."""
 
 import logging
 import math
@@ -32,7 +32,7 @@ NOTHING = Effects()
 
 
 class MemberHost(SnapshotHost, Protocol):
-    """What a server or the simulator does for its member."""
+    """What the turns need from the ``ReplicaLoop`` (loop.py)."""
 
     def ask_turn(self) -> None:
         """Lets a turn follow soon, because there is something to send."""

@@ -451,7 +451,7 @@ class SimServer(Host):
             except Exception as error:
                 self._stop(error)
 
-        self._enter(lambda: self.process.run(run()))
+        self._enter(self.process.run, run())
 
     def finish_jobs(self) -> None:
         """Does all work on files at once."""
