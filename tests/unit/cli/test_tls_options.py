@@ -7,8 +7,9 @@ import pytest
 
 from paxos_rsm.cli.options import Settings
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.testing import InProcessCluster
 from tests.unit.cli.helpers import refused, run
-from tests.unit.client.fake_server import FakeCluster, FakeServer
+from tests.unit.client.taps import Tap
 
 
 def test_which_connections_use_tls(authority):
@@ -36,9 +37,16 @@ def test_a_file_that_cannot_be_used(tmp_path):
         Settings(cert_file=str(missing)).prepare_endpoints()
 
 
-async def test_commands_with_tls(authority):
-    server = FakeServer(FakeCluster())
-    await server.start(authority.server(ca_file=authority.file).for_server())
+@pytest.fixture
+async def server(authority):
+    async with InProcessCluster(1) as cluster:
+        tap = Tap(cluster["n1"]._server)
+        await tap.start(authority.server(ca_file=authority.file).for_server())
+        yield tap
+        await tap.stop()
+
+
+async def test_commands_with_tls(authority, server):
     client = authority.client()
     env = {
         "PAXOS_RSM_ENDPOINTS": server.endpoint,
@@ -48,23 +56,20 @@ async def test_commands_with_tls(authority):
         "PAXOS_RSM_DIAL_TIMEOUT": "1000s",
         "PAXOS_RSM_COMMAND_TIMEOUT": "1000s",
     }
-    try:
-        assert (await asyncio.to_thread(run, "put", "k", "v", env=env)).output == "OK\n"
-        for changed, words in (
-            (
-                {"PAXOS_RSM_ENDPOINTS": f"http://{server.endpoint}"},
-                "it speaks TLS; connect with https:// in front of its address",
-            ),
-            (
-                {"PAXOS_RSM_CACERT": str(client.cert_file)},
-                f"Error: no server can be used: https://{server.endpoint}: no trusted authority has signed its "
-                "certificate; name the certificate of its authority as CA file\n",
-            ),
-            (
-                {"PAXOS_RSM_CERT": "", "PAXOS_RSM_KEY": ""},
-                "it accepts only clients with a certificate; give a certificate and its key",
-            ),
-        ):
-            assert words in await asyncio.to_thread(refused, "get", "k", code=1, env=env | changed)
-    finally:
-        await server.stop()
+    assert (await asyncio.to_thread(run, "put", "k", "v", env=env)).output == "OK\n"
+    for changed, words in (
+        (
+            {"PAXOS_RSM_ENDPOINTS": f"http://{server.endpoint}"},
+            "it speaks TLS; connect with https:// in front of its address",
+        ),
+        (
+            {"PAXOS_RSM_CACERT": str(client.cert_file)},
+            f"Error: no server can be used: https://{server.endpoint}: no trusted authority has signed its "
+            "certificate; name the certificate of its authority as CA file\n",
+        ),
+        (
+            {"PAXOS_RSM_CERT": "", "PAXOS_RSM_KEY": ""},
+            "it accepts only clients with a certificate; give a certificate and its key",
+        ),
+    ):
+        assert words in await asyncio.to_thread(refused, "get", "k", code=1, env=env | changed)

@@ -1,7 +1,8 @@
-"""Fake servers for each test, and checks that the client leaves no task, warning or unread exception behind."""
+"""A real server and its taps for each test. Checks that clients leave no task, warning or unread exception."""
 
 import asyncio
 import os
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -11,8 +12,11 @@ from paxos_rsm import AsyncClient
 from paxos_rsm.client import core
 from paxos_rsm.client.patience import Patience
 from paxos_rsm.client.session import SessionStream
+from paxos_rsm.config import Tuning
+from paxos_rsm.testing import InProcessCluster
+from tests.stage import TUNING, staged, until
 from tests.unit.client.calls import LONG_S, Caller
-from tests.unit.client.fake_server import FakeCluster, FakeServer
+from tests.unit.client.taps import Tap
 
 HERE = f"{Path(__file__).parent}{os.sep}"
 
@@ -24,40 +28,71 @@ def pytest_collection_modifyitems(items):
             item.add_marker(pytest.mark.filterwarnings("error"))
 
 
+@pytest.fixture
+def make_machine():
+    """Makes the state machine of a cluster. None is the key-value store."""
+    return lambda: None
+
+
 @pytest_asyncio.fixture
-async def cluster(monkeypatch):
-    """Creates a cluster. At the end it checks that its clients obeyed the protocol and left nothing behind."""
+async def start_cluster(request, make_machine, monkeypatch):
+    """Starts clusters of one server, and returns that Server. Checks at the end that clients left nothing behind.
+
+    In a test that is ``simulated``, it runs on the stage. Otherwise it has real sockets, for threads and TLS.
+    """
     monkeypatch.setattr(core, "CLOSE_S", LONG_S)  # a busy machine may need more than a second
-    loop = asyncio.get_running_loop()
+    loop, is_simulated = asyncio.get_running_loop(), "simulated_loop" in request.fixturenames
+    if is_simulated:
+        for module in ("client.leases", "ground.kept_alive"):
+            monkeypatch.setattr(f"paxos_rsm.{module}.steady_s", loop.time)
     unread = []
     loop.set_exception_handler(lambda _, context: unread.append(context))
     before = asyncio.all_tasks()
-    cluster = FakeCluster()
-    yield cluster
+
+    async def start(**tuning):
+        if is_simulated:
+            return (await stack.enter_async_context(staged(make_machine(), **tuning))).server
+        cluster = InProcessCluster(1, tuning=Tuning(**TUNING))
+        stack.push_async_callback(cluster.close)
+        await cluster.start(wait=False)
+        replica = cluster["n1"]._server._replica
+        await until(lambda: replica.replica.node.may_lead)
+        replica.replica.node.start_election()  # instead of waiting for its time-out
+        await until(lambda: replica.has_caught_up)
+        return cluster["n1"]._server
+
+    async with AsyncExitStack() as stack:
+        yield start
     left = asyncio.all_tasks() - before - {asyncio.current_task()}
     if left:
-        # gRPC's own tasks are still ending. They wait for its threads, which may be slow on a busy machine.
         _, left = await asyncio.wait(left, timeout=LONG_S)
-    assert cluster.offences == []
     assert not left, "the client left tasks behind"
     assert unread == []
 
 
 @pytest_asyncio.fixture
+async def cluster(start_cluster):
+    return await start_cluster()
+
+
+@pytest.fixture
+def machine(cluster):
+    return cluster._machine
+
+
+@pytest_asyncio.fixture
 async def start_server(cluster):
-    """Starts servers of the cluster (or of another), and stops them at the end."""
-    servers = []
+    """Starts taps of the cluster (or of another), and stops them at the end."""
+    taps = []
 
     async def start(of=None, tls=None):
-        number = len(servers) + 1
-        server = FakeServer(of or cluster, f"n{number}", number)
-        servers.append(server)
-        await server.start(tls and tls.for_server())
-        return server
+        taps.append(Tap(of or cluster))
+        await taps[-1].start(tls and tls.for_server())
+        return taps[-1]
 
     yield start
-    for server in servers:
-        await server.stop()
+    for tap in taps:
+        await tap.stop()
 
 
 @pytest_asyncio.fixture

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import os
 import pickle
 
 import pytest
@@ -19,21 +20,25 @@ from paxos_rsm import (
 )
 from paxos_rsm.client.async_client import IN_FLIGHT_MAX
 from paxos_rsm.errors import ClientError
+from tests.stage import simulated
+from tests.unit.client.calls import Journal
+
+pytestmark = simulated
 
 
-async def test_another_state_machine(kv, cluster):
+@pytest.mark.parametrize("make_machine", [Journal])
+async def test_another_state_machine(kv):
     assert await kv.submit(b"raw:x") == b"1 raw:x"
     assert await kv.query(b"raw:") == b"1"
     assert await kv.query(b"raw:", serializable=True) == b"1"
     with pytest.raises(InvalidArgument, match="bytes, not str"):
         await kv.submit("raw:x")
-    cluster.store.apply = lambda command: b"17"
     with pytest.raises(ClientError, match="another state machine"):
         await kv.put("k", "v")
 
 
 async def test_time_outs_of_a_call_and_of_the_client(server):
-    server.working.clear()
+    server.hold()
     async with AsyncClient(server.endpoint, timeout_s=0.1) as kv:
         loop = asyncio.get_running_loop()
         call = asyncio.create_task(kv.put("k", "v", timeout_s=30))
@@ -42,7 +47,7 @@ async def test_time_outs_of_a_call_and_of_the_client(server):
             await kv.get("k")
         assert loop.time() - began < 20
         assert not call.done()
-        server.working.set()
+        server.release()
         assert (await call).revision == 2
 
 
@@ -66,32 +71,33 @@ async def test_arguments_that_make_no_sense(kv, subtests):
             AsyncClient(**({"endpoints": "a:1"} | wrong))
 
 
-async def test_the_session_time_out_is_asked_for(server, cluster):
+async def test_the_session_time_out_is_asked_for(server):
     async with AsyncClient(server.endpoint, session_timeout_s=12.5) as kv:
         await kv.put("k", "v")
-    assert cluster.session_timeouts_ms == [12_500]
+    assert server.opens[0].session_timeout_ms == 12_500
 
 
 # ---- the key-value store --------------------------------------------------------------------------------
 
 
-async def test_put_and_get(kv, server):
+async def test_put_and_get(kv, server, cluster):
     assert await kv.put("k", "grüße") == PutResult(2)
     found = await kv.get("k")
     assert (found.key, found.value) == (b"k", "grüße".encode())
     assert (found.version, found.create_revision, found.mod_revision, found.revision) == (1, 2, 2, 2)
-    assert (found.applied_slot, found.leader_age_ms) == (2, 3)
+    assert found.applied_slot == cluster._replica.applied_slot
     replaced = await kv.put(b"k", b"\xff", prev_kv=True)
     assert replaced == PutResult(3, KeyValue(b"k", "grüße".encode(), 1, 2, 2))
     assert await kv.put("other", "", prev_kv=True) == PutResult(4, None)
     assert (await kv.get("other")).value == b""
     assert await kv.get("other")
-    missing = await kv.get("nothing")
-    assert missing == GetResult(b"nothing", None, 0, 0, 0, 4, 4, 3)
+    server.edit = lambda said: setattr(said.read_results, "leader_age_ms", 3)
+    missing, slot = await kv.get("nothing"), cluster._replica.applied_slot
+    assert missing == GetResult(b"nothing", None, 0, 0, 0, 4, slot, 3)
     assert not missing
     await kv.get("k", serializable=True)
     stale = await kv.range(prefix="k", serializable=True)
-    assert (stale.applied_slot, stale.leader_age_ms) == (4, 3)
+    assert (stale.applied_slot, stale.leader_age_ms) == (slot, 3)
     assert [read.serializable for read in server.reads] == [False] * 4 + [True, True]
 
 
@@ -112,9 +118,9 @@ async def test_range(kv):
     assert not counted.kvs
 
 
-async def test_a_transaction_that_only_reads_does_not_go_through_the_log(kv, cluster):
+async def test_a_transaction_that_only_reads_does_not_go_through_the_log(kv, server):
     assert not await kv.txn([Compare.exists("k")], [], [Op.range(prefix="k")])
-    assert cluster.executed == []
+    assert server.frames == []
 
 
 async def test_revisions_out_of_range_and_compaction(kv):
@@ -139,6 +145,17 @@ async def test_delete(kv):
     with pytest.raises(InvalidArgument, match="prefix=''"):
         await kv.delete()
     assert await kv.delete(prefix="") == 1
+
+
+async def test_a_fork_cannot_use_what_was_connected_before_it(kv, monkeypatch):
+    async with kv.watch("k"):
+        await kv.put("k", "v")
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "getpid", lambda: 1)
+            for call in (kv.put, kv.get, lambda key: kv.watch(key).start()):
+                with pytest.raises(ClientError, match="this process is a fork of it: make a new client"):
+                    await call("k")
+        await kv.put("k", "v")
 
 
 def test_misuse_is_explained():

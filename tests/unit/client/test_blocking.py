@@ -101,15 +101,15 @@ async def test_closing_the_client_ends_everything(server):
     await in_thread(work)
 
 
-async def test_a_lease(server, cluster):
+async def test_a_lease(server):
     def work(kv):
         with kv.lease(2) as lease:
             kv.put("k", "v", lease=lease)
             assert lease.alive
-            assert lease.remaining() == 7
+            assert lease.remaining() <= 2
             assert kv.time_to_live(lease, keys=True).keys == (b"k",)
             lease.check()
-            cluster.store.end_lease(lease.id)
+            kv.revoke(lease.id)
             assert lease.lost.wait(20)
             with pytest.raises(LeaseLost, match="it had ended"):
                 lease.check()
@@ -120,7 +120,7 @@ async def test_a_lease(server, cluster):
     await run(server, work)
 
 
-async def test_a_lock_that_is_lost(server, cluster):
+async def test_a_lock_that_is_lost(server):
     def work(kv):
         lock = kv.lock("l", ttl_s=2)
         with pytest.raises(LeaseLost):
@@ -131,7 +131,7 @@ async def test_a_lock_that_is_lost(server, cluster):
             kv.lock("l").acquire(timeout_s=0.1)
         lost, lease = lock.lost, lock.lease
         assert lease is lock.lease
-        cluster.store.end_lease(lease.id)
+        kv.revoke(lease.id)
         assert lost.wait(20)
         assert not lock.held
         with pytest.raises(LeaseLost):

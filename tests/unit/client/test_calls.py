@@ -12,6 +12,7 @@ from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.local.ports import PortHolder
 from paxos_rsm.local.proxy import REVERSE, Link
 from paxos_rsm.wire.codes import StatusCode
+from tests.stage import simulated, until
 from tests.unit.client.calls import LONG_S
 
 METHOD = "/paxos_rsm.v1.Lease/LeaseLeases"
@@ -27,14 +28,16 @@ async def ask(asked, method=METHOD, timeout_s=LONG_S):
     return await asked.ask(method, pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse, timeout_s)
 
 
+@simulated
 async def test_the_next_server_is_asked_where_one_is_down(start_server):
     one, two = await start_server(), await start_server()
     await one.stop()
     asked = calls(one, two)
-    assert await ask(asked, timeout_s=math.inf) == pb.LeaseLeasesResponse()
+    assert (await ask(asked, timeout_s=math.inf)).header.revision == 1
     assert asked.ring.current == two.endpoint, "later calls begin with the server that answered"
 
 
+@simulated
 async def test_a_server_that_does_not_answer_is_left_after_a_while(start_server, monkeypatch):
     one, two = await start_server(), await start_server()
     one.says("LeaseLeases", None)
@@ -46,6 +49,7 @@ async def test_a_server_that_does_not_answer_is_left_after_a_while(start_server,
         await ask(calls(one), timeout_s=0.3)
 
 
+@simulated
 async def test_what_a_server_says_is_raised(server):
     with pytest.raises(InvalidArgument, match=r"does not offer /paxos_rsm\.v1\.Lease/Nothing"):
         await ask(calls(server), "/paxos_rsm.v1.Lease/Nothing")
@@ -57,11 +61,12 @@ async def test_what_a_server_says_is_raised(server):
         await ask(calls(server))
 
 
+@simulated
 async def test_close_ends_what_is_asked(server):
     server.says("LeaseLeases", None)
     asked = calls(server)
     task = asyncio.create_task(ask(asked))
-    await server.until(lambda: server.asked)
+    await until(lambda: server.calls)
     await asked.close()
     with pytest.raises(Unavailable, match="closed"):
         await task

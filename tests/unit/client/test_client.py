@@ -21,6 +21,7 @@ from paxos_rsm import (
     AsyncScan,
     AsyncWatch,
     Client,
+    ClientError,
     Compare,
     Election,
     Lease,
@@ -118,7 +119,7 @@ async def test_closing_a_view_does_not_close_the_client(server):
     assert server.closes == 1
 
 
-async def test_many_threads_share_one_client(server, cluster):
+async def test_many_threads_share_one_client(server):
     def work():
         with Client(server.endpoint, timeout_s=30) as kv, ThreadPoolExecutor(16) as pool:
             revisions = list(pool.map(lambda n: kv.put("k", str(n)).revision, range(400)))
@@ -127,7 +128,7 @@ async def test_many_threads_share_one_client(server, cluster):
 
     await in_thread(work)
     assert server.streams == 1
-    assert len(cluster.sessions) == 1
+    assert len(server.opens) == 1
 
 
 def background_threads():
@@ -147,6 +148,12 @@ async def test_close_ends_the_thread_and_may_come_twice(server):
             kv.get("k")
 
     await in_thread(work)
+
+
+async def test_an_async_client_belongs_to_one_loop(kv):
+    await kv.put("k", "v")
+    with pytest.raises(ClientError, match="another event loop"):
+        await in_thread(asyncio.run, kv.get("k"))
 
 
 async def test_a_watch_keeps_its_client_and_ends_when_it_is_forgotten(server):
@@ -206,11 +213,10 @@ while any('AsyncClient.put' in repr(task) for task in asyncio.all_tasks(kv._back
 """
 
 
-async def test_ctrl_c_ends_the_call(server, cluster):
-    server.working.clear()
+async def test_ctrl_c_ends_the_call(server):
+    server.hold()
     assert await run(server, INTERRUPT) == "interrupted\n"
-    server.working.set()
-    assert cluster.executed == []
+    assert server.frames == []
 
 
 FORK = """

@@ -8,49 +8,39 @@ import pytest
 from paxos_rsm import AsyncClient, LeaseLost, Member, Unavailable, UnknownOutcome
 from paxos_rsm._proto import cluster_pb2
 from paxos_rsm.client import core
+from tests.stage import settle, simulated, staged_cluster, until
+
+pytestmark = simulated
 
 
-def listed(server, *urls, name=""):
-    return cluster_pb2.ClusterMember(
-        ID=server.member_id,
-        name=name or server.name,
-        peerURLs=["http://127.0.0.1:1"],
-        clientURLs=urls or [f"http://{server.endpoint}"],
-    )
-
-
-async def test_members_and_their_endpoints(start_server):
-    one, two = await start_server(), await start_server()
-    one.listed = [listed(two), listed(one, f"http://{one.endpoint}", "https://127.0.0.1:9")]
-    async with AsyncClient(one.endpoint, timeout_s=30) as kv:
+async def test_members_and_their_endpoints():
+    async with staged_cluster() as stages, stages[1].client(timeout_s=30) as kv:
+        given, config = stages[1].endpoint, stages[0].config
         members = await kv.members()
         assert members[0] == Member(
-            1, "n1", ("http://127.0.0.1:1",), (f"http://{one.endpoint}", "https://127.0.0.1:9")
+            config.member_id, "n1", (config.peer_url,), (f"http://{stages[0].endpoint}",)
         )
-        assert [member.name for member in members] == ["n1", "n2"]
-        assert kv.endpoints == (one.endpoint,), "reading the members does not change the endpoints"
+        assert [member.name for member in members] == ["n1", "n2", "n3"]
+        assert kv.endpoints == (given,), "reading the members does not change the endpoints"
         assert await kv.refresh_endpoints() == kv.endpoints
-        assert set(kv.endpoints) == {one.endpoint, two.endpoint}
+        assert set(kv.endpoints) == {each.endpoint for each in stages}
         await kv.put("k", "v")
-        await one.stop()
+        await stages[1].crash()
         assert (await kv.get("k")).value == b"v", "the client uses the new endpoints"
-        two.listed = [listed(two, "http://127.0.0.2:1")]
-        assert await kv.refresh_endpoints() == ("127.0.0.2:1", one.endpoint), "the given endpoints stay"
 
 
 async def test_endpoints_are_refreshed_with_a_connection(start_server):
     one, two = await start_server(), await start_server()
-    one.listed = two.listed = [listed(one), listed(two)]
+    other = cluster_pb2.ClusterMember(ID=2, name="n2", clientURLs=[f"http://{two.endpoint}"])
+    one.says("MemberList", cluster_pb2.MemberListResponse(members=[other]))
     async with AsyncClient(one.endpoint, timeout_s=30, refresh_endpoints_s=1000) as kv:
         await kv.put("k", "v")
-        refresher = kv._core._refresher
-        if refresher is not None:
-            await refresher
-        assert set(kv.endpoints) == {one.endpoint, two.endpoint}
+        await settle()
+        assert kv.endpoints == (two.endpoint, one.endpoint), "the given endpoints stay"
         one.end_streams()
-        two.end_streams()
         await kv.put("k", "v")
-        assert one.lists + two.lists == 1, "the second comes too soon"
+        await settle()
+        assert len(one.calls_of("MemberList") + two.calls_of("MemberList")) == 1, "the second comes too soon"
 
 
 async def test_close_leaves_nothing_behind(server, monkeypatch):
@@ -64,11 +54,11 @@ async def test_close_leaves_nothing_behind(server, monkeypatch):
     await lock.acquire()
     waiting = asyncio.create_task(kv.lock("l", ttl_s=60).acquire())
     consumer = asyncio.create_task(kv.watch("nothing").next())
-    await server.watch.until(lambda: len(server.watch.creates) == 3)
-    server.working.clear()
+    await until(lambda: len(server.creates) == 3)
+    server.hold()
     frames = len(server.frames)
     granting = asyncio.create_task(kv.lease(60).grant())
-    await server.until(lambda: len(server.frames) > frames)
+    await until(lambda: len(server.frames) > frames)
     await kv.close()
     await kv.close()
     with pytest.raises(UnknownOutcome):

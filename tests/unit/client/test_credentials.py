@@ -6,24 +6,43 @@ import pytest
 import pytest_asyncio
 
 from paxos_rsm import AsyncClient, Client, InvalidArgument
-from paxos_rsm._proto import admin_pb2, cluster_pb2
-from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm._proto import admin_pb2, auth_pb2, cluster_pb2
 from paxos_rsm.client.calls import ask_one
-from paxos_rsm.client.credentials import STATUS, Credentials, _token_of, credentials_from
+from paxos_rsm.client.credentials import NOT_ENABLED, STATUS, Credentials, _token_of, credentials_from
 from paxos_rsm.client.endpoints import advertised, credentials_of, parse_endpoints
 from paxos_rsm.client.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, UNKNOWN_USER
 from paxos_rsm.client.session import WITHOUT_USER, _refusals
+from paxos_rsm.machines.kv.access import Permission, Right
+from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode
+from tests.stage import settle, simulated, until
 from tests.unit.client.calls import LONG_S
+from tests.unit.client.test_watch_stream import cancel_all
+from tests.unit.server.fakes import guard
 
-ANN = {"user": "ann", "password": "hers"}
+pytestmark = simulated
+
+ANN = {"user": "ann", "password": "pw"}
+
+
+def admit_ann(machine):
+    guard(machine, "ann", permission=Permission(Right.READ_WRITE, b"\0", b"\0"))
+
+
+def token_of(call):
+    return dict(call.invocation_metadata()).get("token")
+
+
+def logins(server):
+    return len(server.calls_of("Authenticate"))
 
 
 @pytest_asyncio.fixture
-async def ann(server):
-    """A client of a server that admits only Ann."""
-    server.users.passwords = {"ann": "hers"}
+async def ann(server, machine):
+    """A client of a server with access control."""
+    admit_ann(machine)
     async with AsyncClient(server.endpoint, timeout_s=LONG_S, **ANN) as kv:
         yield kv
 
@@ -33,8 +52,9 @@ async def test_every_call_has_the_token_of_one_login(server, ann):
         await ann.put("k", "v")
         assert (await watch.next()).value == b"v"
     assert await ann.leases() == []
-    assert server.users.logins == 1
-    assert set(server.users.seen) == {"token1"}
+    assert logins(server) == 1
+    assert len({token_of(call) for call in server.calls[1:]} - {None}) == 1
+    assert all(map(token_of, server.calls[1:]))
 
 
 @pytest.mark.parametrize(
@@ -45,32 +65,40 @@ async def test_every_call_has_the_token_of_one_login(server, ann):
         (StatusCode.INVALID_ARGUMENT, OLD_REVISION),
     ],
 )
-async def test_a_refused_token(refusal, server, cluster, ann):
+async def test_a_refused_token(refusal, server, ann):
     """Streams, leases and calls log in again. Nothing is lost or executed twice."""
-    server.users.refusal = refusal
+    ended = set()
+
+    def admit(call):
+        if token_of(call) in ended:
+            raise StatusError(*refusal)
+
+    def end_tokens():
+        ended.update(filter(None, map(token_of, server.calls)))
+
+    server.admit = admit
     async with ann.watch("k") as watch, ann.lease(1) as lease:
         for value in (b"1", b"2", b"3"):
             await ann.put("k", value)
-            server.lose_results = 1
-            server.users.tokens.clear()
-            server.watch.end_streams()
+            server.instead_of_a_result()
+            end_tokens()
+            server.end_streams("Watch")
             server.end_streams()
             renewed = len(server.kept_alive)
-            await server.until(lambda renewed=renewed: len(server.kept_alive) > renewed)
+            await until(lambda renewed=renewed: len(server.kept_alive) > renewed)
         assert [(await watch.next()).value for _ in range(3)] == [b"1", b"2", b"3"]
         assert lease.alive
-    server.users.tokens.clear()
+    end_tokens()
     assert await ann.leases() == []
     assert (await ann.get("k")).version == 3
 
 
-async def test_a_watch_is_refused_because_of_its_token(server, ann):
+async def test_a_watch_is_refused_because_of_its_token(server, ann, cluster):
     async with ann.watch("k") as watch:
-        server.users.tokens.clear()
-        server.watch.cancel_all(f"rpc error: code = Unauthenticated desc = {INVALID_TOKEN}")
+        cancel_all(cluster, f"rpc error: code = Unauthenticated desc = {INVALID_TOKEN}")
         await ann.put("k", "v")
         assert (await watch.next()).value == b"v"
-    assert server.users.logins > 1
+    assert logins(server) > 1
 
 
 async def test_the_status_needs_no_login_while_there_is_no_leader(server):
@@ -83,21 +111,20 @@ async def test_the_status_needs_no_login_while_there_is_no_leader(server):
 
 
 async def test_a_slow_login_outlives_the_attempt_that_needed_it(server):
-    server.users.passwords = {"ann": "hers"}
-    server.users.hashed.clear()
-    credentials = Credentials("ann", "hers")
+    credentials = Credentials("ann", "pw")
     channels = [Channel(server.endpoint) for _ in range(2)]
     first, second = (asyncio.create_task(credentials.token(channel)) for channel in channels)
-    await server.users.is_hashing.wait()
+    server.says("Authenticate", None)
+    await until(lambda: logins(server))
     first.cancel()
     await channels[0].close()
-    server.users.hashed.set()
-    assert await second == "token1"
-    assert server.users.logins == 1
+    server.calls[0].answer(auth_pb2.AuthenticateResponse(token="late").SerializeToString())
+    assert await second == "late"
+    assert logins(server) == 1
 
 
-async def test_a_wrong_password_is_told_at_once(server):
-    server.users.passwords = {"ann": "hers"}
+async def test_a_wrong_password_is_told_at_once(server, machine):
+    admit_ann(machine)
     async with AsyncClient(server.endpoint, timeout_s=LONG_S, user="ann", password="geheim") as kv:
         for call in (kv.put("k", "v"), kv.get("k"), kv.leases(), kv.watch("k").start()):
             with pytest.raises(InvalidArgument) as caught:
@@ -113,55 +140,75 @@ def test_an_answer_without_a_token(subtests):
             _token_of(answer)
 
 
+def refuse_results(server, refusals):
+    """Replaces the next results of commands or queries."""
+
+    def edit(said):
+        for results in (said.results.results, said.read_results.results):
+            if results and refusals:
+                results[0] = refusals.pop()
+
+    server.edit = edit
+
+
+async def test_access_control_is_enabled_later(server, machine):
+    """A client has no valid token while access control is off. When a call is refused, the client logs in."""
+    machine.execute(Put(b"k", b"v"))
+    async with AsyncClient(server.endpoint, timeout_s=LONG_S, **ANN) as kv:
+        assert await kv.get("k")
+        admit_ann(machine)
+        assert (await kv.get("k")).value == b"v"
+        assert logins(server) == 2
+
+
 @pytest.mark.parametrize("refusal", sorted(WITHOUT_USER))
-async def test_access_control_is_enabled_later(refusal, server, cluster, monkeypatch):
-    """A client has no token while access control is off. When a call is refused, the client logs in."""
-    query = cluster.store.query
+async def test_a_query_that_was_refused_is_repeated(refusal, server, ann):
+    refuse_results(server, [refusal])
+    assert not await ann.get("k")
+    assert len(server.reads) == 2
+
+
+@pytest.mark.parametrize(
+    "status", [(StatusCode.FAILED_PRECONDITION, NOT_ENABLED), (StatusCode.UNIMPLEMENTED, "")]
+)
+async def test_older_servers_give_no_token(status, server):
+    server.says("Authenticate", status)
     async with AsyncClient(server.endpoint, timeout_s=LONG_S, **ANN) as kv:
         assert await kv.put("k", "v")
-        assert server.users.seen == [None]
-        server.users.passwords = {"ann": "hers"}
-        monkeypatch.setattr(
-            cluster.store, "query", lambda data: query(data) if server.users.logins else refusal
-        )
-        assert (await kv.get("k")).value == b"v"
-        assert server.users.seen == [None, "token1"]
+    assert token_of(server.calls[-1]) is None
 
 
 @pytest.mark.parametrize("refusal", sorted(_refusals(OLD_REVISION) | _refusals(NO_USER)))
-async def test_a_command_that_was_refused_is_repeated(refusal, cluster, ann, monkeypatch):
-    apply, refused = cluster.store.apply, [refusal, refusal]
-    monkeypatch.setattr(cluster.store, "apply", lambda data: refused.pop() if refused else apply(data))
-    assert (await ann.put("k", "v")).revision == 2
-    assert (await ann.get("k")).version == 1
+async def test_a_command_that_was_refused_is_repeated(refusal, server, ann):
+    refuse_results(server, [refusal] * 2)
+    assert await ann.put("k", "v")
+    assert [frame.first_seq for frame in server.frames] == [1, 2, 3]
 
 
-async def test_without_a_password_the_refusal_is_told(server, cluster, kv, monkeypatch):
-    for words in (NO_USER, UNKNOWN_USER):
-        server.open_failure = pb.Failure(code=StatusCode.INVALID_ARGUMENT, message=words)
-        with pytest.raises(InvalidArgument, match=f"^{words}$"):
-            await kv.put("k", "v")
-    server.open_failure = None
-    of_store = max(WITHOUT_USER)
-    monkeypatch.setattr(cluster.store, "apply", lambda _: of_store)
-    monkeypatch.setattr(cluster.store, "query", lambda _: of_store)
+async def test_without_a_password_the_refusal_is_told(server, machine, kv):
+    refuse_results(server, [max(WITHOUT_USER)])
+    with pytest.raises(InvalidArgument, match=NO_USER):
+        await kv.put("k", "v")
+    admit_ann(machine)
+    await settle()
     for call in (kv.put("k", "v"), kv.get("k")):
-        with pytest.raises(InvalidArgument, match="etcdserver: user name is empty"):
+        with pytest.raises(InvalidArgument, match=f"^{NO_USER}$"):
             await call
+    server.refuse("open", StatusCode.INVALID_ARGUMENT, UNKNOWN_USER)  # a certificate without a user
+    with pytest.raises(InvalidArgument, match=f"^{UNKNOWN_USER}$"):
+        await kv.put("k", "v")
 
 
 @pytest.mark.parametrize(
     ("words", "login"), [(INVALID_TOKEN, ANN), (NO_USER, ANN), (OLD_REVISION, ANN), (OLD_REVISION, {})]
 )
-async def test_a_session_is_refused_until_the_client_logs_in(words, login, server):
+async def test_a_session_is_refused_until_the_client_logs_in(words, login, server, machine):
     """A client with a certificate, which has no password, only tries again."""
-    server.open_failure = pb.Failure(code=StatusCode.INVALID_ARGUMENT, message=words)
+    server.refuse("open", StatusCode.INVALID_ARGUMENT, words)
+    if login:
+        admit_ann(machine)
     async with AsyncClient(server.endpoint, timeout_s=LONG_S, **login) as kv:
-        putting = asyncio.create_task(kv.put("k", "v"))
-        await server.until(lambda: bool(server.opens))
-        server.users.passwords = {"ann": "hers"} if login else {}
-        server.open_failure = None
-        assert await putting
+        assert await kv.put("k", "v")
 
 
 def test_further_members_get_the_same_user():

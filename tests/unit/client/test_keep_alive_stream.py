@@ -5,18 +5,17 @@ import asyncio
 import pytest
 
 from paxos_rsm import InvalidArgument, Unavailable
-from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.keep_alive_stream import KeepAliveStream
-from paxos_rsm.machines.kv.types import LeaseGrant
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
-from tests.unit.client.fake_server import FakeCluster
+from paxos_rsm.wire.codes import RpcError, StatusCode
+from tests.stage import simulated
+
+pytestmark = simulated
 
 
 @pytest.fixture
-async def servers(cluster, start_server):
+async def servers(kv, start_server):
     for lease in (7, 8):
-        cluster.store.machine.execute(LeaseGrant(60, lease))
+        await kv.grant(60, id=lease)
     return [await start_server(), await start_server()]
 
 
@@ -49,20 +48,13 @@ async def test_a_cancelled_keep_alive_is_not_sent(stream, servers):
     assert sorted(each.kept_alive for each in servers) == [[], [8]]
 
 
-async def test_a_refusal_concerns_one_lease(stream, servers, monkeypatch):
-    answer = servers[0].LeaseKeepAlive
-
-    async def refuse(requests, context):
-        lease = pb.LeaseKeepAliveRequest.FromString(await context.read()).ID
-        if lease == 7:
-            raise StatusError(StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
-        await context.write(pb.LeaseKeepAliveResponse(ID=lease, TTL=60).SerializeToString())
-        await answer(requests, context)
+async def test_a_refusal_concerns_one_lease(stream, servers):
+    def refuse(response):
+        if response.ID == 7:
+            raise RpcError(StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
 
     for server in servers:
-        await server.stop()
-        monkeypatch.setattr(server, "LeaseKeepAlive", refuse)
-        await server.start()
+        server.edit = refuse
     refused, kept = stream.renew(7), stream.renew(8)
     with pytest.raises(InvalidArgument, match="permission denied"):
         await refused
@@ -70,9 +62,9 @@ async def test_a_refusal_concerns_one_lease(stream, servers, monkeypatch):
 
 
 async def test_a_server_of_another_cluster_does_not_say_that_a_lease_has_ended(start_server):
-    stray = await start_server(FakeCluster(99))
+    stray = await start_server()
     stream = KeepAliveStream([stray.endpoint], {7}, lambda cluster_id: f"it is of cluster {cluster_id}")
-    with pytest.raises(InvalidArgument, match="it is of cluster 99"):
+    with pytest.raises(InvalidArgument, match="it is of cluster"):
         await stream.renew(7)
     await stream.close()
 

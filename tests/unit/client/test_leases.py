@@ -17,15 +17,18 @@ from paxos_rsm import (
 )
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.ground import lease_ids
-from paxos_rsm.ground.steady_clock import steady_s
+from paxos_rsm.machines.kv.types import LeaseRevoke
+from tests.stage import simulated, until
+
+pytestmark = simulated
 
 
-def requests(cluster, kind):
-    commands = [pb.KvCommand.FromString(each) for each in cluster.executed]
+def requests(server, kind):
+    commands = [pb.KvCommand.FromString(each) for frame in server.frames for each in frame.commands]
     return [each for each in commands if each.WhichOneof("request") == kind]
 
 
-async def test_entering_grants_and_leaving_revokes(kv, cluster):
+async def test_entering_grants_and_leaving_revokes(kv):
     async with kv.lease(10) as lease:
         assert lease.id
         assert lease.ttl_s == 10
@@ -33,7 +36,7 @@ async def test_entering_grants_and_leaving_revokes(kv, cluster):
         await kv.put("k", "v", lease=lease)
         assert (await kv.get("k")).lease == lease.id
         assert await kv.leases() == [lease.id]
-        assert await lease.remaining() == 7
+        assert await lease.remaining() in (9, 10)
     assert not lease.alive
     assert not lease.lost.is_set(), "revoking a lease is no loss"
     assert not await kv.get("k")
@@ -85,19 +88,19 @@ async def test_a_question_while_it_is_being_granted_does_not_lose_it(kv):
     await lease.revoke()
 
 
-async def test_it_keeps_itself_alive_until_the_servers_say_that_it_has_ended(kv, cluster, server):
+async def test_it_keeps_itself_alive_until_the_servers_say_that_it_has_ended(kv, server, machine):
     async with kv.lease(60) as lease:
-        cluster.store.end_lease(lease.id)
+        machine.execute(LeaseRevoke(lease.id))
         assert await lease.remaining() == 0
         assert not lease.alive
     async with kv.lease(2) as lease:
         granted_until = lease._deadline
-        await server.until(lambda: len(server.kept_alive) >= 2)
+        await until(lambda: len(server.kept_alive) >= 2)
         assert lease.alive
         assert lease._deadline > granted_until
         told = []
         lease.when_lost(lambda: told.append("lost"))
-        cluster.store.end_lease(lease.id)
+        machine.execute(LeaseRevoke(lease.id))
         async with asyncio.timeout(20):
             await lease.lost.wait()
         assert told == ["lost"]
@@ -109,33 +112,34 @@ async def test_it_keeps_itself_alive_until_the_servers_say_that_it_has_ended(kv,
     assert kv._core.leases == set()
 
 
-async def test_time_counts_from_the_sending(kv, cluster, server):
+async def test_time_counts_from_the_sending(kv, server):
     await kv.put("k", "v")
-    server.working.clear()
-    before = steady_s()
+    server.hold()
+    loop = asyncio.get_running_loop()
+    before = loop.time()
     granting = asyncio.create_task(kv.lease(60).grant())
-    await server.until(lambda: len(server.frames) == 2)
-    sent_by = steady_s()
+    await until(lambda: len(server.frames) == 2)
+    sent_by = loop.time()
     await asyncio.sleep(0.2)
-    server.working.set()
+    server.release()
     lease = await granting
     assert before + 60 <= lease._deadline <= sent_by + 60
     await lease.revoke()
 
 
 @pytest.mark.parametrize(("number", "revoked"), [(0, 1), (7, 0), (8, 1)])
-async def test_a_cancelled_grant_ends_a_lease_of_its_own_and_no_other(kv, cluster, server, number, revoked):
+async def test_a_cancelled_grant_ends_a_lease_of_its_own_and_no_other(kv, server, number, revoked):
     async with kv.lease(60, id=7) as lease:
-        server.working.clear()
+        server.hold()
         granting = asyncio.create_task(kv.lease(60, id=number).grant())
-        await server.until(lambda: len(server.frames) == 2)
+        await until(lambda: len(server.frames) == 2)
         granting.cancel()
         with pytest.raises(asyncio.CancelledError):
             await granting
-        server.working.set()
+        server.release()
         await kv._core.clean_up.wait(60)
-        assert len(requests(cluster, "lease_grant")) == 2
-        assert len(requests(cluster, "lease_revoke")) == revoked
+        assert len(requests(server, "lease_grant")) == 2
+        assert len(requests(server, "lease_revoke")) == revoked
         assert lease.alive
         assert await kv.leases() == [7]
 
@@ -166,7 +170,8 @@ async def test_the_bare_calls(kv, server):
     await kv.put("b", "", lease=5)
     assert await kv.keep_alive_once(granted) == 10
     assert await kv.keep_alive_once(4) == 0
-    assert await kv.time_to_live(5, keys=True) == TimeToLive(5, 7, 20, (b"b",))
+    await asyncio.sleep(2.5)
+    assert await kv.time_to_live(5, keys=True) == TimeToLive(5, 17, 20, (b"b",))
     assert await kv.time_to_live(granted) == TimeToLive(granted.id, 7, 10)
     assert not await kv.time_to_live(4)
     assert await kv.leases() == sorted([5, granted.id])

@@ -1,7 +1,5 @@
 """The members: their status, changes, and moving the leadership."""
 
-import socket
-
 import pytest
 
 from paxos_rsm._proto import admin_pb2, maintenance_pb2
@@ -11,7 +9,10 @@ from paxos_rsm.client.calls import Calls
 from paxos_rsm.client.members import add_member, ask_members, change_member, find_member, move_leader
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.wire.codes import StatusCode
+from tests.stage import simulated, staged_cluster
 from tests.unit.client.calls import LONG_S
+
+pytestmark = simulated
 
 LEADER = pb.ClusterMember(ID=1, name="n1", peerURLs=["http://127.0.0.2:1"], clientURLs=["http://127.0.0.2:2"])
 NEW = pb.ClusterMember(ID=9, peerURLs=["http://127.0.0.3:1"], isLearner=True)
@@ -20,57 +21,43 @@ NEW = pb.ClusterMember(ID=9, peerURLs=["http://127.0.0.3:1"], isLearner=True)
 # ---- status ------------------------------------------------------------------------------------------------
 
 
-def member(server, *urls):
-    return admin_pb2.MemberStatus(
-        member_id=server.member_id, name=server.name, client_urls=urls or [f"http://{server.endpoint}"]
-    )
+def member(number, *urls):
+    return admin_pb2.MemberStatus(member_id=number, name=f"n{number}", client_urls=urls)
 
 
-async def three(start_server):
-    servers = [await start_server() for _ in range(3)]
-    for server in servers:
-        server.members = [member(each) for each in servers]
-    return servers
+async def test_who_does_not_answer_is_listed_with_the_reason():
+    async with staged_cluster() as stages:
+        await stages[1].crash()
+        for asked in ([0], [0, 1], [0, 1, 2], [2, 1, 0]):
+            rows = await ask_members([stages[n].endpoint for n in asked], LONG_S)
+            expected = [(stages[n].config.name, stages[n].config.member_id) for n in (0, 2, 1)]
+            assert [(row.name, row.member_id) for row in rows] == expected, asked
+            silent = rows[-1]
+            assert silent.error.startswith("UNAVAILABLE")
+            assert (silent.endpoint, silent.role) == (stages[1].endpoint, "")
 
 
-async def test_who_does_not_answer_is_listed_with_the_reason(start_server):
-    servers = await three(start_server)
-    await servers[1].stop()
-    for asked in ([0], [0, 1], [0, 1, 2], [2, 1, 0]):
-        rows = await ask_members([servers[n].endpoint for n in asked], LONG_S)
-        assert [(row.name, row.member_id) for row in rows] == [("n1", 1), ("n3", 3), ("n2", 2)], asked
-        silent = rows[-1]
-        assert silent.error.startswith("UNAVAILABLE")
-        assert (silent.endpoint, silent.role) == (servers[1].endpoint, "")
-    urls = (f"http://{servers[1].endpoint}", f"http://localhost:{servers[1].port}")
-    servers[0].members = [member(servers[0]), member(servers[1], *urls)]
-    rows = await ask_members([servers[0].endpoint], LONG_S)
-    assert [(row.name, bool(row.error)) for row in rows] == [("n1", False), ("n2", True)], "n2 has one row"
-
-
-async def test_who_takes_too_long_is_given_up():
-    with socket.socket() as deaf:
-        deaf.bind(("127.0.0.1", 0))
-        deaf.listen()
-        rows = await ask_members([f"127.0.0.1:{deaf.getsockname()[1]}"], 0.2)
+async def test_who_takes_too_long_is_given_up(server):
+    server.says("Status", None)
+    rows = await ask_members([server.endpoint], 0.2)
     assert rows[0].error == "no answer within 0.2 s"
 
 
 async def test_a_member_at_two_addresses_is_one_row(start_server):
-    server = await start_server()
-    other = f"localhost:{server.port}"
-    server.members = [member(server, f"http://{server.endpoint}", f"http://{other}")]
-    rows = await ask_members([server.endpoint, other], LONG_S)
-    assert [(row.name, row.endpoint) for row in rows] == [("n1", server.endpoint)]
-
-
-async def test_a_member_that_cannot_be_asked_is_listed_too(start_server, cluster):
-    server = await start_server()
-    server.members = [
-        member(server),
-        admin_pb2.MemberStatus(member_id=2, name="n2"),
-        admin_pb2.MemberStatus(member_id=3, name="n3", client_urls=["https://127.0.0.1:2379"]),
+    one, two = await start_server(), await start_server()
+    await two.stop()
+    members = [
+        member(n, f"http://{tap.endpoint}", f"http://localhost:{tap.port}") for n, tap in ((1, one), (2, two))
     ]
+    one.says("Status", told(1, members=members))
+    rows = await ask_members([one.endpoint, f"localhost:{one.port}"], LONG_S)
+    assert [(row.name, bool(row.error)) for row in rows] == [("n1", False), ("n2", True)]
+    assert rows[0].endpoint == one.endpoint
+
+
+async def test_a_member_that_cannot_be_asked_is_listed_too(server):
+    members = [member(1, f"http://{server.endpoint}"), member(2), member(3, "https://127.0.0.1:2379")]
+    server.says("Status", told(1, members=members))
     rows = await ask_members([server.endpoint], LONG_S)
     assert [(row.name, row.endpoint) for row in rows] == [("n1", server.endpoint), ("n2", ""), ("n3", "")]
     assert all("no client URL" in row.error for row in rows[1:])
@@ -97,7 +84,7 @@ CHANGES = {
 
 
 async def test_a_change_whose_answer_was_lost_is_found_done(server):
-    server.listed = [LEADER, NEW]
+    server.says("MemberList", pb.MemberListResponse(members=[LEADER, NEW]))
     server.says("MemberAdd", LOST, EXISTS)
     calls = Calls([server.endpoint])
     added = await add_member(calls, "http://127.0.0.3:1/", False, LONG_S)
@@ -109,7 +96,7 @@ async def test_a_change_whose_answer_was_lost_is_found_done(server):
 
 
 async def test_a_refusal_of_the_first_attempt_is_one(server):
-    server.listed = [LEADER]
+    server.says("MemberList", pb.MemberListResponse(members=[LEADER]))
     calls = Calls([server.endpoint])
     # The second time, somebody else has taken the address meanwhile.
     for answers in ([EXISTS], [LOST, EXISTS]):
@@ -124,7 +111,7 @@ async def test_a_refusal_of_the_first_attempt_is_one(server):
 
 
 async def test_members_are_found_by_name(server):
-    server.listed = [LEADER, NEW]
+    server.says("MemberList", pb.MemberListResponse(members=[LEADER, NEW]))
     calls = Calls([server.endpoint])
     assert await find_member(calls, "n1", LONG_S) == 1
     assert await find_member(calls, 77, LONG_S) == 77
@@ -154,7 +141,7 @@ async def test_the_leader_is_found_and_told_whom_to_hand_over_to(start_server, t
     servers[0].says("MoveLeader", maintenance_pb2.MoveLeaderResponse())
     done = await moved(servers, to)
     assert (done.before, done.after) == (1, target)
-    assert servers[0].asked[1:] == [maintenance_pb2.MoveLeaderRequest(targetID=target)]
+    assert servers[0].received[1:] == [maintenance_pb2.MoveLeaderRequest(targetID=target)]
 
 
 async def test_a_leader_that_has_changed_is_looked_for_again(start_server):
@@ -192,7 +179,7 @@ async def test_a_client_goes_by_the_addresses_of_who_is_there_then(server):
     two = pb.ClusterMember(
         ID=2, name="n2", peerURLs=["http://127.0.0.3:1"], clientURLs=["http://127.0.0.3:2"]
     )
-    server.listed = [LEADER, two]
+    server.says("MemberList", pb.MemberListResponse(members=[LEADER, two]))
     server.says("MemberAdd", pb.MemberAddResponse(member=NEW, members=[LEADER, NEW, two]))
     server.says("MemberRemove", pb.MemberRemoveResponse(members=[two]))
     server.says("MemberUpdate", pb.MemberUpdateResponse(members=[LEADER, two]))
@@ -211,7 +198,11 @@ async def test_a_client_goes_by_the_addresses_of_who_is_there_then(server):
     assert [each.id for each in await kv.member_promote(2)] == [1, 2]
     assert await kv.move_leader(2) == 2
     await kv.close()
-    assert [request for request in server.asked if type(request) is not admin_pb2.StatusRequest] == [
+    assert [
+        each
+        for each in server.received
+        if not isinstance(each, admin_pb2.StatusRequest | pb.MemberListRequest)
+    ] == [
         pb.MemberAddRequest(peerURLs=["http://127.0.0.3:1"]),
         pb.MemberRemoveRequest(ID=1),
         pb.MemberUpdateRequest(ID=2, peerURLs=["http://127.0.0.4:1"]),

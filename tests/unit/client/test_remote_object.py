@@ -17,7 +17,7 @@ def test_the_blocking_client_has_the_same_calls():
             shop.methods.add("bolt")
 
 
-async def test_a_subclass_of_the_client_sees_the_commands_of_objects(server):
+async def test_a_subclass_of_the_client_sees_the_commands_of_objects():
     sent = []
 
     class Recorder(AsyncClient):
@@ -25,7 +25,7 @@ async def test_a_subclass_of_the_client_sees_the_commands_of_objects(server):
             sent.append((command, timeout_s))
             return b"\0\x03"
 
-    async with Recorder(server.endpoint) as client:
+    async with Recorder("127.0.0.1:1") as client:
         assert await client.object(Inventory, timeout_s=30).add("bolt", 3) == 3
     assert sent == [(b"add\0\x92\xa4bolt\x03", 30)]
 

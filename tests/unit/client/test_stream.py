@@ -10,10 +10,13 @@ from paxos_rsm.client.endpoints import Endpoint
 from paxos_rsm.wire.codes import PEER_PORT, RpcError, StatusCode
 from paxos_rsm.wire.rpc_server import Server
 from paxos_rsm.wire.server_call import ServerCalls
-from tests.unit.client.calls import LONG_S
-from tests.unit.client.fake_server import FakeCluster
+from tests.stage import simulated, until
+from tests.unit.client.calls import LONG_S, Journal
+
+pytestmark = simulated
 
 
+@pytest.mark.parametrize("make_machine", [Journal])
 async def test_a_bug_is_logged_and_the_next_server_tried(start_server, connect, monkeypatch, caplog):
     one, two = await start_server(), await start_server()
     caller = connect(one, two)
@@ -32,12 +35,13 @@ async def test_a_bug_is_logged_and_the_next_server_tried(start_server, connect, 
     ]
 
 
+@pytest.mark.parametrize("make_machine", [Journal])
 async def test_a_second_reason_to_leave_a_server_is_none(start_server, connect):
     one, two = await start_server(), await start_server()
     caller = connect(one, two)
-    one.working.clear()
+    one.hold()
     call = caller.submit("a")
-    await one.until(lambda: one.streams == 1)
+    await until(lambda: one.streams == 1)
     caller.session._drop("it is of no use")
     caller.session._drop("a second reason")
     assert await call == b"1 raw:a"
@@ -66,21 +70,21 @@ async def test_other_servers_are_used_while_the_own_one_is_away(start_server):
             await client.put("k", "v")
 
 
-async def test_other_servers_may_belong_to_another_cluster_by_now(cluster, start_server):
-    home, foreign = await start_server(), await start_server(FakeCluster(8))
+async def test_other_servers_may_belong_to_another_cluster_by_now(cluster, start_server, start_cluster):
+    home, foreign = await start_server(), await start_server(await start_cluster())
     starting = [True]
     endpoint = Endpoint(
         home.endpoint,
         is_starting=lambda: bool(starting),
         others=lambda: [foreign.endpoint],
-        cluster_id=cluster.cluster_id,
+        cluster_id=cluster.config.cluster_id,
     )
     async with AsyncClient(endpoint, timeout_s=LONG_S) as client:
         call = asyncio.ensure_future(client.put("k", "v"))
-        await foreign.until(lambda: foreign.opens)
+        await until(lambda: foreign.opens)
         starting.clear()
         assert await call
-    assert not foreign.cluster.executed
+    assert not foreign.frames
 
 
 async def test_calls_fail_with_the_reason_why_a_server_cannot_start(server):

@@ -7,6 +7,9 @@ import pytest
 from paxos_rsm import DeadlineExceeded, InvalidArgument
 from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.client.watch import filters_of
+from tests.stage import simulated
+
+pytestmark = simulated
 
 
 async def test_from_the_past_with_what_was_before(kv):
@@ -62,8 +65,8 @@ async def test_progress_is_told_to_whoever_asks(kv, server):
         # After some time without a message, the client requests progress.
         event = await watch.next(timeout_s=20)
         assert (event.kind, event.revision) == ("progress", 2)
-    assert server.watch.creates[0].progress_notify
-    assert server.watch.creates[0].fragment, "large responses come in fragments"
+    assert server.creates[0].progress_notify
+    assert server.creates[0].fragment, "large responses come in fragments"
 
 
 async def test_within_a_namespace(kv):

@@ -7,10 +7,14 @@ import pytest
 import pytest_asyncio
 
 from paxos_rsm import AsyncClient, Compacted, InvalidArgument, ResourceExhausted, Unavailable
+from paxos_rsm._proto import watch_pb2
 from paxos_rsm.client import watch_stream
 from paxos_rsm.client.patience import Lookout, Patience
+from paxos_rsm.client.session import SessionStream
+from tests.stage import simulated, until
 from tests.unit.client.calls import LONG_S
-from tests.unit.client.fake_server import FakeCluster
+
+pytestmark = simulated
 
 QUICK = Patience(tick_s=0.02, probe_s=0.1, connect_s=2.0, silent_s=0.5, stuck_s=LONG_S)
 PATIENT = Patience(connect_s=LONG_S, silent_s=LONG_S, stuck_s=LONG_S, probe_s=LONG_S)
@@ -34,6 +38,14 @@ async def client_of(monkeypatch):
         await client.close()
 
 
+def cancel_all(cluster, reason):
+    """Cancels all watches, as a server does if the client is too slow."""
+    for call in cluster._etcd._watches.streams:
+        for watch in list(call._watches.values()):
+            watch.hub_watch.cancel()
+            call.watch_ended(watch, 0, watch.hub_watch.next_revision, reason)
+
+
 async def take(watch, count):
     taken = []
     async with asyncio.timeout(20):
@@ -49,13 +61,16 @@ async def test_many_watches_share_one_stream(server, client_of):
         await kv.put("bb", "2")
         assert await take(first, 1) == [("put", b"a", b"1", 2)]
         assert await take(second, 1) == [("put", b"bb", b"2", 3)]
-    assert server.watch.streams == 1
-    assert ("hasleader", "true") in server.watch.metadata
-    await server.watch.until(lambda: len(server.watch.cancels) == 2)
+    assert len(server.calls_of("Watch")) == 1
+    assert ("hasleader", "true") in server.calls_of("Watch")[0].invocation_metadata()
+    await until(lambda: len(server.cancels) == 2)
 
 
-async def test_a_watch_does_not_wait_in_a_cluster_that_was_founded_anew(cluster, start_server, client_of):
-    server, successor = await start_server(), await start_server(FakeCluster(cluster.cluster_id))
+async def test_a_watch_does_not_wait_in_a_cluster_that_was_founded_anew(
+    start_cluster, start_server, client_of, monkeypatch
+):
+    monkeypatch.setattr(SessionStream, "of_another_cluster", lambda *_: "")  # as if both had the same id
+    server, successor = await start_server(), await start_server(await start_cluster())
     await successor.stop()
     kv = client_of(server, successor)
     async with kv.watch("a") as watch, kv.watch("b", start_revision=100) as future:
@@ -76,7 +91,7 @@ async def test_the_stream_is_kept_for_the_next_watch_for_a_while(server, client_
     for _ in range(3):
         async with kv.watch("a"):
             pass
-    assert server.watch.streams == 1
+    assert len(server.calls_of("Watch")) == 1
     monkeypatch.setattr(watch_stream, "LINGER_S", 0.01)
     brief = client_of(server)
     async with brief.watch("a"):
@@ -85,7 +100,7 @@ async def test_the_stream_is_kept_for_the_next_watch_for_a_while(server, client_
     await asyncio.wait_for(runner, 20)
     async with brief.watch("a"):
         await kv.put("a", "1")
-    assert server.watch.streams == 3
+    assert len(server.calls_of("Watch")) == 3
 
 
 async def test_a_change_of_server_leaves_no_gap_and_repeats_nothing(start_server, client_of):
@@ -100,20 +115,20 @@ async def test_a_change_of_server_leaves_no_gap_and_repeats_nothing(start_server
             await writer.put(f"k{n}", "b")
         await writer.put("other", "x")
         assert await take(watch, 4) == [("put", b"k%d" % n, b"b", n + 1) for n in range(2, 6)]
-        assert two.watch.creates[0].start_revision == 3
+        assert two.creates[0].start_revision == 3
 
 
 async def test_a_silent_server_is_left(start_server, client_of):
     one, two = await start_server(), await start_server()
     kv = client_of(one, two, patience=QUICK)
     async with kv.watch("k") as watch:
-        one.watch.silent = True
-        await two.watch.until(lambda: bool(two.watch.creates))
-        assert one.watch.progress_requests >= 1
-        await kv.put("k", "v")
+        one.silent = True
+        await until(lambda: bool(two.creates))
+        assert one.progress_requests >= 1
+        await client_of(two).put("k", "v")
         assert await take(watch, 1) == [("put", b"k", b"v", 2)]
-        await two.watch.until(lambda: two.watch.progress_requests >= 5)
-    assert two.watch.streams == 1, "a server that answers is kept"
+        await until(lambda: two.progress_requests >= 5)
+    assert len(two.calls_of("Watch")) == 1, "a server that answers is kept"
 
 
 async def test_progress_moves_the_place_so_that_compaction_does_not_overtake_it(start_server, client_of):
@@ -122,25 +137,25 @@ async def test_progress_moves_the_place_so_that_compaction_does_not_overtake_it(
     async with kv.watch("quiet") as watch:
         for n in range(5):
             await kv.put("busy", str(n))
-        asked = one.watch.progress_requests
-        await one.watch.until(lambda: one.watch.progress_requests >= asked + 2)  # one of them was answered
+        asked = one.progress_requests
+        await until(lambda: one.progress_requests >= asked + 2)  # one of them was answered
         assert watch.resume_revision == 7
         await kv.compact(6)
-        one.watch.end_streams()
-        await two.watch.until(lambda: bool(two.watch.creates))
+        one.end_streams("Watch")
+        await until(lambda: bool(two.creates))
         await kv.put("quiet", "x")
         assert await take(watch, 1) == [("put", b"quiet", b"x", 7)]
 
 
 async def test_what_is_compacted_meanwhile_is_said(start_server, client_of):
     one, two = await start_server(), await start_server()
-    kv = client_of(one, two)
+    kv, writer = client_of(one, two), client_of(two)
     async with kv.watch("k") as watch:
-        one.watch.silent = True
+        one.silent = True
         for n in range(5):
-            await kv.put("k", str(n))
-        await kv.compact(5)
-        one.watch.end_streams()
+            await writer.put("k", str(n))
+        await writer.compact(5)
+        one.end_streams("Watch")
         with pytest.raises(Compacted, match="from revision 2 on") as caught:
             await take(watch, 1)
     assert caught.value.compact_revision == 5
@@ -148,25 +163,25 @@ async def test_what_is_compacted_meanwhile_is_said(start_server, client_of):
         assert await take(again, 1) == [("put", b"k", b"4", 6)]
 
 
-async def test_a_server_that_cancels_a_watch_is_asked_again_some_times(server, client_of):
+async def test_a_server_that_cancels_a_watch_is_asked_again_some_times(server, client_of, cluster):
     kv = client_of(server)
 
     def created(times):
-        return len(server.watch.creates) == times
+        return len(server.creates) == times
 
     async with kv.watch("k") as watch:
         await kv.put("k", "1")
-        server.watch.cancel_all("the client reads too slowly")
+        cancel_all(cluster, "the client reads too slowly")
         await kv.put("k", "2")
-        await server.watch.until(lambda: len(server.watch.creates) == 2)
+        await until(lambda: len(server.creates) == 2)
         await kv.put("k", "3")
         assert [event[2] for event in await take(watch, 3)] == [b"1", b"2", b"3"]
         for n in range(2, 8):
-            await server.watch.until(partial(created, n))
-            server.watch.cancel_all("for a reason")
+            await until(partial(created, n))
+            cancel_all(cluster, "for a reason")
         with pytest.raises(InvalidArgument, match="for a reason"):
             await take(watch, 1)
-    assert server.watch.streams == 1
+    assert len(server.calls_of("Watch")) == 1
 
 
 async def test_what_a_server_refuses_is_raised(server, client_of):
@@ -175,10 +190,11 @@ async def test_what_a_server_refuses_is_raised(server, client_of):
         "mvcc: watcher range is empty": InvalidArgument,
         "paxos_rsm: too many watches at this server": ResourceExhausted,
     }.items():
-        server.watch.refuse = reason
+        refusal = watch_pb2.WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason=reason)
+        server.reply = lambda _, refusal=refusal: refusal
         with pytest.raises(error, match=reason):
             await kv.watch("k").start()
-    server.watch.refuse = ""
+    server.reply = lambda _: None
     async with kv.watch("k"):
         pass
 
@@ -190,23 +206,23 @@ async def test_a_slow_consumer_pauses_its_own_watch_only(server, client_of):
         for n in range(100):
             await kv.put("k", str(n))
         assert [event[3] for event in await take(quick, 100)] == list(range(2, 102))
-        await server.watch.until(lambda: bool(server.watch.cancels))
+        await until(lambda: bool(server.cancels))
         assert len(slow._subscription._buffer) < 100
         assert [event[3] for event in await take(slow, 100)] == list(range(2, 102))
-    assert server.watch.streams == 1
+    assert len(server.calls_of("Watch")) == 1
 
 
-async def test_a_client_of_another_cluster_is_told(start_server, client_of):
-    foreign = await start_server(FakeCluster(cluster_id=8))
+async def test_a_client_of_another_cluster_is_told(start_server, client_of, cluster, start_cluster):
+    foreign = await start_server(await start_cluster())
     one = await start_server()
     kv = client_of(foreign, one)
-    assert kv._core.session.of_another_cluster(7) == ""
+    assert kv._core.session.of_another_cluster(cluster.config.cluster_id) == ""
     async with kv.watch("k") as watch:
         await client_of(one).put("k", "v")
         assert await take(watch, 1) == [("put", b"k", b"v", 2)]
     lost = client_of(foreign)
-    lost._core.session.of_another_cluster(7)
-    with pytest.raises(InvalidArgument, match="cluster 8"):
+    lost._core.session.of_another_cluster(cluster.config.cluster_id)
+    with pytest.raises(InvalidArgument, match="it is of cluster"):
         async with lost.watch("k"):
             pass
 
