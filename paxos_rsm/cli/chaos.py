@@ -2,7 +2,6 @@
 
 import contextlib
 import secrets
-from collections import Counter
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -20,11 +19,9 @@ from paxos_rsm.cli.output import fitting_table, print_json, print_table
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.testing.chaos import ChaosSettings, Plan, RunResult, draw_plan, missing_needs, run_chaos
 from paxos_rsm.testing.chaos import Progress as Step
-from paxos_rsm.testing.chaos.charts import nice_steps
-from paxos_rsm.testing.chaos.gaps import KindFigures, percentile
+from paxos_rsm.testing.chaos.gaps import percentile
 from paxos_rsm.testing.chaos.kinds import KINDS, NEEDS
 from paxos_rsm.testing.chaos.plan import SERVERS
-from paxos_rsm.testing.chaos.report import goal_text
 from paxos_rsm.testing.chaos.workload import Rates
 
 EPILOG = f"""\
@@ -45,8 +42,10 @@ STYLES = {"ok": "bold green", "violation": "bold red", "unknown": "bold yellow",
 MARKS = {"ok": "[green]✓[/]", "violation": "[red]✗[/]", "unknown": "[yellow]?[/]"}
 SEED_BITS = 31
 DISTRIBUTION_FROM = 10
-"""A fault that occurred at least this many times is reported with the whole distribution of its gaps."""
-DISTRIBUTION_BARS = 12
+"""A fault that occurred at least this many times is reported with more percentiles of its gaps."""
+REPORT = "report.txt"
+REPORT_WIDTH = 200
+"""Maximum characters in a line of the report."""
 MINUTES_MAX = 24 * 60
 TIMES_MAX = 10_000
 USUAL_RATE_S = 900.0
@@ -121,7 +120,7 @@ def chaos(
 
     Kills and stops local servers, cuts their links, fills their disks and makes syncs fail, while clients write and
     read through all of them. Then checks that the answers are linearizable, that no acknowledged write was lost, and
-    that none was executed twice. Measures how long writes were interrupted, and writes an HTML report.
+    that none was executed twice. Measures how long writes were interrupted, and writes the tables to report.txt.
     """
     if seed is None:
         seed = secrets.randbits(SEED_BITS)
@@ -147,6 +146,7 @@ def chaos(
         raise click.Abort from None
     except LocalClusterError as error:
         raise Failure(f"{error.headline}; the servers' logs are in {settings.out}") from error
+    _write_report(settings.out / REPORT, result)
     if as_json:
         print_json(result.to_json())
     else:
@@ -230,7 +230,11 @@ def _print_result(console: Console, result: RunResult) -> None:
         console.print(f"[dim]longest time without an acknowledged write, in ms{calm}[/]")
     for row in result.figures:
         if len(row.gaps_ms) >= DISTRIBUTION_FROM:
-            _print_distribution(console, row)
+            told = ", ".join(f"p{each} {percentile(row.gaps_ms, each):,.0f}" for each in (10, 50, 90, 99))
+            console.print(
+                f"[bold]{row.kind}[/], {len(row.gaps_ms)} times: shortest {row.gaps_ms[0]:,.0f}, {told}, "
+                f"longest {row.max_ms:,.0f} ms"
+            )
     for check in result.checks:
         console.print(f"{MARKS[check.outcome]} {escape(check.name)}: {escape(check.told)}")
         for detail in check.details:
@@ -246,31 +250,39 @@ def _print_result(console: Console, result: RunResult) -> None:
     if result.plan.not_reached:
         console.print(f"[dim]the run was too short for: {', '.join(result.plan.not_reached)}[/]")
     console.print(f"[{STYLES[result.word]}]{escape(result.headline())}[/]")
-    console.print(
-        f"{escape(result.directory)}/report.html    repeat: {escape(result.repeat)}", soft_wrap=True
-    )
-
-
-def _print_distribution(console: Console, row: KindFigures) -> None:
-    told = ", ".join(f"p{percent} {percentile(row.gaps_ms, percent):,.0f}" for percent in (10, 50, 90, 99))
-    console.print(
-        f"[bold]{row.kind}[/], {len(row.gaps_ms)} times: shortest {row.gaps_ms[0]:,.0f}, {told}, "
-        f"longest {row.max_ms:,.0f} ms"
-    )
-    edges = nice_steps(row.max_ms, DISTRIBUTION_BARS)
-    counts = Counter(min(int(gap_ms / edges[1]), len(edges) - 2) for gap_ms in row.gaps_ms)
-    for index in range(min(counts), max(counts) + 1):
-        bar = "█" * round(40 * counts[index] / max(counts.values()))
+    directory = escape(result.directory)
+    if result.word == "violation":
         console.print(
-            f"  {edges[index]:>6,.0f} to {edges[index + 1]:>6,.0f} ms {counts[index]:>4} [blue]{bar}[/]"
+            f"to draw it: paxos-rsm check history {directory}/history.jsonl --html run.html", soft_wrap=True
         )
+    console.print(f"{directory}/{REPORT}    repeat: {escape(result.repeat)}", soft_wrap=True)
+
+
+def _write_report(path: Path, result: RunResult) -> None:
+    """Writes a table of all faults, and then what the command prints, as plain text."""
+    columns = ("at, s", "for, s", "gap, ms", "leader changes", "fault", "details")
+    rows = [
+        (
+            f"{each.begin_ms / 1e3:.1f}",
+            f"{(each.end_ms - each.begin_ms) / 1e3:.1f}",
+            f"{each.gap_ms:,.0f}",
+            str(each.leader_changes),
+            each.kind + (" (combined)" if each.combined else ""),
+            Text(each.what),
+        )
+        for each in result.occurrences
+    ]
+    with path.open("w", encoding="utf-8") as file:
+        console = Console(file=file, width=REPORT_WIDTH, color_system=None, highlight=False)
+        console.print(fitting_table(console, columns, rows, columns[:4]))
+        _print_result(console, result)
 
 
 def _gaps(console: Console, result: RunResult) -> Table:
-    columns = ("fault", "times", "median", "p99", "longest", "goal", "")
+    columns = ("fault", "times", "median", "p99", "longest", "own stall", "goal", "")
     rows: list[tuple[str | Text, ...]] = []
     for row in result.figures:
         met = Text("missed", "red") if row.missed else Text("" if row.goal is None else "met", "green")
-        figures = (f"{value:,.0f}" for value in (row.median_ms, row.p99_ms, row.max_ms))
-        rows.append((row.kind, str(len(row.gaps_ms)), *figures, goal_text(row.goal), met))
-    return fitting_table(console, columns, rows, columns[1:5])
+        figures = (f"{value:,.0f}" for value in (row.median_ms, row.p99_ms, row.max_ms, row.stall_ms))
+        rows.append((row.kind, str(len(row.gaps_ms)), *figures, str(row.goal or "–"), met))
+    return fitting_table(console, columns, rows, columns[1:6], optional=("own stall",))

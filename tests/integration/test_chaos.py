@@ -2,7 +2,6 @@
 
 import json
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -81,9 +80,8 @@ def test_a_short_run_is_right_and_reported(tmp_path, tell):
     assert any(event["event"] == "leader" for event in events)
     assert json.loads((out / "result.json").read_text()) == told
     assert {f"n{number}.log" for number in (1, 2, 3)} <= {path.name for path in out.iterdir()}
-    page = (out / "report.html").read_text(encoding="utf-8")
-    assert "linearizable: " in page
-    assert not re.search(r"(src|href)=[\"']?http", page)
+    report = (out / "report.txt").read_text(encoding="utf-8")
+    assert "linearizable: " in report
     assert not left_behind(scratch)
 
 
@@ -127,9 +125,9 @@ def test_servers_that_answer_stale_reads_are_found_out(tmp_path):
     outcomes = {check["name"]: check["outcome"] for check in json.loads(done.stdout)["checks"]}
     assert outcomes["linearizable, key by key"] == "violation"
     assert outcomes["linearizable, revision by revision"] == "violation"
-    page = (out / "report.html").read_text(encoding="utf-8")
-    assert "VIOLATION: linearizable, key by key" in page
-    assert "data:image/svg+xml;base64," in page  # the history around the invalid read
+    report = (out / "report.txt").read_text(encoding="utf-8")
+    assert "VIOLATION: linearizable, key by key" in report
+    assert "to draw it: paxos-rsm check history " in report
 
 
 def test_ctrl_c_ends_everything_with_5(tmp_path):

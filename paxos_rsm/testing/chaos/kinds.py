@@ -23,12 +23,19 @@ class Goal:
     leader_changes_max: int | None = None
     """Maximum number of leader changes during the fault and in the five seconds after it."""
 
+    def __str__(self) -> str:
+        named = (("median", self.median_ms), ("p99", self.p99_ms), ("longest", self.max_ms))
+        told = [f"{name} {limit:,.0f} ms" for name, limit in named if limit is not None]
+        if self.leader_changes_max is not None:
+            told.append(f"at most {self.leader_changes_max} change of leader")
+        return ", ".join(told)
+
 
 @dataclass(frozen=True, slots=True)
 class Kind:
     name: str
     does: str
-    """Short description for the report."""
+    """Short description for the printed plan."""
     roles: tuple[str, ...] = ("random",)
     """Possible targets: ``leader``, ``follower``, ``random``, or ``all``."""
     duration_s: tuple[float, float] = (2.0, 5.0)

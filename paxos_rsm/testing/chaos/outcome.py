@@ -3,7 +3,7 @@
 If all checks pass, a run is still incomplete if this machine could not inject all planned faults.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
@@ -24,8 +24,6 @@ class Check:
     told: str
     """What was checked, or what is wrong."""
     details: tuple[str, ...] = ()
-    drawing: str = ""
-    """HTML that shows the violation, if any."""
 
 
 @dataclass(slots=True)
@@ -47,13 +45,10 @@ class RunResult:
     calm_gap_ms: float | None = None
     behind_s: float = 0.0
     leader_changes: int = 0
-    seconds: Sequence[tuple[int, int, float | None, float | None]] = ()
-    """For each second: writes, reads, median and 99th percentile of the latency in ms."""
     latencies: Mapping[str, Mapping[str, float | None]] = field(default_factory=dict)
     """For each operation: count, p50_ms, p90_ms, p99_ms, max_ms."""
     statuses: Mapping[str, int] = field(default_factory=dict)
     errors: Mapping[str, int] = field(default_factory=dict)
-    events: Sequence[Mapping[str, Any]] = ()
     directory: str = ""
 
     @property

@@ -14,9 +14,7 @@ from pathlib import Path
 from typing import IO, Any, Self
 
 from paxos_rsm.checker.history import Operation, operation_to_json
-from paxos_rsm.testing.chaos.gaps import percentile
 
-EVENTS_KEPT_MAX = 100_000
 READS = ("get", "range")
 """Operations that do not write."""
 
@@ -35,16 +33,11 @@ class Recorder:
         self._started = self._clock()
         self.acknowledged_ms = array("d")
         """Time of each acknowledged write, in order."""
-        self.seconds: list[tuple[int, int, float | None, float | None]] = []
-        """For each complete second: writes, reads, median and 99th percentile of the latency in ms."""
-        self._writes = self._reads = 0
-        self._durations_ms: list[float] = []
         self.latencies_ms: defaultdict[str, array[float]] = defaultdict(lambda: array("d"))
         """Latencies of successful operations, by operation."""
         self.statuses: Counter[str] = Counter()
         self.errors: Counter[str] = Counter()
         """Number of errors, by the name of the exception."""
-        self.events: list[dict[str, Any]] = []
 
     def now_ms(self) -> float:
         return round((self._clock() - self._started) * 1e3, 3)
@@ -57,24 +50,9 @@ class Recorder:
         self._history.write(json.dumps(operation_to_json(ended), separators=(",", ":")) + "\n")
         self.statuses[ended.status] += 1
         if ended.status == "ok":
-            self._count(ended.op, now, now - ended.call)
-
-    def _count(self, op: str, now_ms: float, duration_ms: float) -> None:
-        self._close_seconds(now_ms)
-        if op in READS:
-            self._reads += 1
-        else:
-            self.acknowledged_ms.append(now_ms)
-            self._writes += 1
-        self._durations_ms.append(duration_ms)
-        self.latencies_ms[op].append(duration_ms)
-
-    def _close_seconds(self, now_ms: float) -> None:
-        while now_ms >= (len(self.seconds) + 1) * 1e3:
-            found = sorted(self._durations_ms)
-            median_ms, p99_ms = (percentile(found, percent) if found else None for percent in (50, 99))
-            self.seconds.append((self._writes, self._reads, median_ms, p99_ms))
-            self._writes, self._reads, self._durations_ms = 0, 0, []
+            self.latencies_ms[ended.op].append(now - ended.call)
+            if ended.op not in READS:
+                self.acknowledged_ms.append(now)
 
     def event(self, event: str, *, at_ms: float | None = None, **details: Any) -> float:
         """Records an event, now or at ``at_ms``. Returns the time."""
@@ -82,16 +60,12 @@ class Recorder:
         entry = {"t": at, "event": event, **details}
         self._events.write(json.dumps(entry, separators=(",", ":")) + "\n")
         self._events.flush()
-        if len(self.events) < EVENTS_KEPT_MAX:
-            self.events.append(entry)
         return at
 
     def flush(self) -> None:
         self._history.flush()
 
     def close(self) -> None:
-        if not self._history.closed:
-            self._close_seconds(self.now_ms())
         self._history.close()
         self._events.close()
 

@@ -23,7 +23,6 @@ from paxos_rsm.testing.chaos.observer import Observer
 from paxos_rsm.testing.chaos.outcome import Check, RunResult
 from paxos_rsm.testing.chaos.plan import FIRST_AT_S, RECOVERY_S, Plan
 from paxos_rsm.testing.chaos.recorder import Recorder
-from paxos_rsm.testing.chaos.report import render
 from paxos_rsm.testing.chaos.verdict import Evidence, Final, judge, read_everything
 from paxos_rsm.testing.chaos.workload import Load, Rates
 
@@ -93,7 +92,7 @@ def new_cluster(settings: ChaosSettings, directory: Path) -> LocalCluster:
 
 
 def run_chaos(settings: ChaosSettings, tell: Callable[[Progress], None] = lambda _: None) -> RunResult:
-    """Runs the plan and checks the history. Writes report.html, result.json and the servers' logs beside the history.
+    """Runs the plan and checks the history. Writes result.json and the servers' logs beside the history.
 
     Raises LocalClusterError if the cluster does not start. Whatever happens, no server, proxy or mounted disk remains.
     """
@@ -119,7 +118,6 @@ def run_chaos(settings: ChaosSettings, tell: Callable[[Progress], None] = lambda
     tell(Progress("checking the history", 0, 0))
     result = run.result(judge(evidence, timeout_s=settings.check_timeout_s))
     result.directory = str(settings.out)
-    (settings.out / "report.html").write_text(render(result), encoding="utf-8")
     (settings.out / "result.json").write_text(json.dumps(result.to_json(), indent=1) + "\n", encoding="utf-8")
     return result
 
@@ -233,11 +231,9 @@ class _ChaosRun:
             calm_gap_ms=calm_gap_ms(recorder.acknowledged_ms, [(0, FIRST_AT_S * 500), *windows], over_ms),
             behind_s=nemesis.behind_s,
             leader_changes=len(observer.leader_changes),
-            seconds=[second for index, second in enumerate(recorder.seconds) if index * 1e3 < over_ms],
             latencies=latencies,
             statuses=dict(recorder.statuses),
             errors=dict(recorder.errors),
-            events=recorder.events,
         )
 
 

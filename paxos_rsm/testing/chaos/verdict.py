@@ -3,18 +3,15 @@
 The whole history must fit into memory, with about 1 kB for each operation.
 """
 
-import base64
 import re
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from html import escape
 from pathlib import Path
 from typing import Any
 
-from paxos_rsm.checker import Model, Operation, Result, Verdict, check, read_history
-from paxos_rsm.checker.history_plot import draw_svg
+from paxos_rsm.checker import Operation, Verdict, check, read_history
 from paxos_rsm.checker.models import CasRegister
 from paxos_rsm.checker.replayed_store import made_revision
 from paxos_rsm.checker.revisions import check_revisions
@@ -26,8 +23,6 @@ from paxos_rsm.testing.chaos.recorder import READS, Recorder
 PAGE_KEYS = 1_000
 READ_TIMEOUT_S = 60.0
 DETAILS_MAX = 12
-DRAWN_MAX = 24
-"""Maximum number of operations in a drawing."""
 EPOCH_OF = re.compile(r"(?:[kc]|probe/\w+/)(\d+)")
 """Matches keys that are checked one by one. Other keys are written once, or together (workload.py)."""
 ONCE = "once/"
@@ -210,7 +205,7 @@ def _key_by_key(history: Sequence[Operation], final: Final | None, timeout_s: fl
             own.extend(as_register(op) for op in last_reads({op.key for op in own}, final))
         result = check(own, CasRegister, timeout_s=max(1.0, deadline - time.monotonic()))
         if result.verdict is Verdict.VIOLATION:
-            return Check(name, "violation", result.reason, drawing=_drawing(own, result, CasRegister))
+            return Check(name, "violation", result.reason)
         if result.verdict is Verdict.UNKNOWN:
             undecided.append(f"epoch {number}: {result.reason}")
         operations += result.operations
@@ -236,9 +231,8 @@ def _revisions(history: Sequence[Operation], final: Final | None, timeout_s: flo
             f"replayed {counted['txn']:,} transactions, {counted['range']:,} ranges and all other operations"
         )
         return Check(name, "ok", told)
-    drawing = _drawing(history, result, None) if result.unplaced else ""
     outcome: Outcome = "violation" if result.verdict is Verdict.VIOLATION else "unknown"
-    return Check(name, outcome, result.reason, drawing=drawing)
+    return Check(name, outcome, result.reason)
 
 
 def as_register(op: Operation) -> Operation:
@@ -267,13 +261,6 @@ def last_reads(keys: set[str], final: Final) -> Iterator[Operation]:
     for key in sorted(keys):
         output = {"revision": final.revision, "kv": final.keys.get(key)}
         yield Operation("last", "get", key, None, output, final.call_ms, final.return_ms)
-
-
-def _drawing(history: Sequence[Operation], result: Result, model: type[Model] | None) -> str:
-    """Draws the relevant part of the history, as an image so that it has its own styles."""
-    svg = draw_svg(history, result, model=model, operations_max=DRAWN_MAX)
-    data = base64.b64encode(svg.encode()).decode("ascii")
-    return f'<img class="history" alt="{escape(result.reason, quote=True)}" src="data:image/svg+xml;base64,{data}">'
 
 
 def _some(lines: Sequence[str]) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """The command around a run: its settings, output and exit code."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,10 +11,11 @@ from paxos_rsm.cli.chaos import rates_of, repeat_command
 from paxos_rsm.cli.cluster import EndedBySignal
 from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.testing.chaos import Check, Progress, RunResult
-from paxos_rsm.testing.chaos.gaps import KindFigures
+from paxos_rsm.testing.chaos.gaps import KindFigures, figures
 from paxos_rsm.testing.chaos.kinds import KINDS
 from paxos_rsm.testing.chaos.workload import Rates
 from tests.unit.cli.helpers import check_refused, run
+from tests.unit.testing.chaos.samples import occurrences
 
 
 class Runs:
@@ -25,10 +27,12 @@ class Runs:
         self.error = None
         self.skipped = {}
         self.figures = []
+        self.occurrences = []
 
     def __call__(self, settings, tell):
         self.settings.append(settings)
         tell(Progress("breaking things", 1.0, 30.0, "leader-kill: killed n1", 10, "n1", 1))
+        settings.out.mkdir(exist_ok=True)
         if self.error is not None:
             raise self.error
         return RunResult(
@@ -40,6 +44,7 @@ class Runs:
             checks=self.checks,
             skipped=self.skipped,
             figures=self.figures,
+            occurrences=self.occurrences,
             missing=settings.missing,
             allow_missing=settings.allow_missing,
             statuses={"ok": 10},
@@ -48,7 +53,8 @@ class Runs:
 
 
 @pytest.fixture
-def runs(monkeypatch):
+def runs(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
     made = Runs()
     monkeypatch.setattr(module, "run_chaos", made)
     monkeypatch.setattr(module, "missing_needs", tuple)
@@ -59,7 +65,7 @@ def test_a_good_run(runs):
     result = run("chaos", "--seed", "7", "--minutes", "0.5", "--servers", "3")
     assert result.exit_code == 0, result.output
     assert "linearizable: 10 operations" in result.stdout
-    assert "chaos-7/report.html" in result.stdout
+    assert "chaos-7/report.txt" in result.stdout
     assert "paxos-rsm chaos --seed 7 --servers 3 --minutes 0.5" in result.stdout
     (settings,) = runs.settings
     assert (settings.plan.seed, settings.plan.servers, settings.plan.seconds) == (7, 3, 30)
@@ -109,8 +115,24 @@ def test_many_gaps_of_a_kind_are_told_as_a_distribution(runs):
     runs.figures = [KindFigures("leader-kill", gaps_ms, gaps_ms, 1, 0.0)]
     told = " ".join(run("chaos", "--seed", "7").stdout.split())
     assert "leader-kill, 11 times: shortest 100, p10 101, p50 105, p90 109, p99 390, longest 390 ms" in told
-    assert "100 to 150 ms 10 ████" in told
-    assert "350 to 400 ms 1 ████" in told
+
+
+def test_the_report_has_each_fault_and_all_that_is_printed_as_plain_text(runs, monkeypatch):
+    monkeypatch.setenv("FORCE_COLOR", "1")
+    runs.occurrences = [replace(each, what="killed [red]n2") for each in occurrences(2, "follower-kill")]
+    runs.figures = figures(runs.occurrences)
+    runs.checks.append(Check("the check", "violation", "a stale read"))
+    assert run("chaos", "--seed", "7", "--out", "night", "--json").exit_code == 1
+    report = " ".join(Path("night/report.txt").read_text(encoding="utf-8").replace("│", "").split())
+    assert "\x1b" not in report
+    for words in (
+        "20.0 2.0 310 1 follower-kill killed [red]n2",
+        "follower-kill 2 300 310 310 12 longest 200 ms missed",
+        "the check: a stale read",
+        "VIOLATION: the check",
+        "to draw it: paxos-rsm check history night/history.jsonl --html",
+    ):
+        assert words in report
 
 
 def test_runs_that_end_early(runs):

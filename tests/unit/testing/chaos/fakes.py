@@ -1,5 +1,6 @@
 """A cluster that only records what is done to it."""
 
+import json
 from types import SimpleNamespace
 
 from paxos_rsm.local.errors import LocalClusterError
@@ -91,3 +92,7 @@ class FakeCluster:
 
     def __len__(self):
         return len(self.servers)
+
+
+def events_of(recorder):
+    return [json.loads(line) for line in recorder.events_path.read_text().splitlines()]

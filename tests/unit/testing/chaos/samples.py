@@ -1,4 +1,4 @@
-"""An invented run, for tests of its report."""
+"""An invented run, for tests of its result."""
 
 from paxos_rsm.testing.chaos.gaps import Occurrence, figures
 from paxos_rsm.testing.chaos.outcome import Check, RunResult
@@ -39,16 +39,9 @@ def sample(**other):
         "figures": figures(found),
         "calm_gap_ms": 31.0,
         "leader_changes": 3,
-        "seconds": [(100 + second % 7, 40, 3.0, 9.5 if second % 5 else None) for second in range(60)],
         "latencies": {"put": {"count": 100, "p50_ms": 3.0, "p90_ms": 5.0, "p99_ms": 9.0, "max_ms": 300.0}},
         "statuses": {"ok": 8_400, "unknown": 12, "fail": 3},
         "errors": {"UnknownOutcome": 12, "Unavailable": 3},
-        "events": [
-            {"t": 0.0, "event": "role", "server": "n1", "role": "leader", "round": 1},
-            {"t": 0.0, "event": "role", "server": "n2", "role": "follower", "round": 1},
-            {"t": 10_000.0, "event": "role", "server": "n1", "role": "down", "round": 0},
-            {"t": 10_300.0, "event": "role", "server": "n2", "role": "leader", "round": 2},
-        ],
         "directory": "out",
     }
     return RunResult(**{**given, **other})

@@ -11,7 +11,7 @@ from paxos_rsm.testing.chaos.nemesis import Nemesis
 from paxos_rsm.testing.chaos.observer import DOWN
 from paxos_rsm.testing.chaos.plan import Plan, PlannedFault
 from paxos_rsm.testing.chaos.recorder import Recorder
-from tests.unit.testing.chaos.fakes import FakeCluster
+from tests.unit.testing.chaos.fakes import FakeCluster, events_of
 from tests.unit.testing.world.worlds import play
 
 
@@ -43,7 +43,7 @@ async def faults_strike_and_are_mended(scene):
     assert (first.kind, first.victims, first.what) == ("leader-kill", ("n2",), "killed n2 (the leader)")
     assert [first.begin_ms, first.end_ms, second.begin_ms] == pytest.approx([100, 300, 500], abs=1)
     assert nemesis.problems == []
-    told = [event["event"] for event in scene.recorder.events]
+    told = [event["event"] for event in events_of(scene.recorder)]
     assert told == ["fault-begin", "fault-end"] * 2
 
 

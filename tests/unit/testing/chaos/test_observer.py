@@ -5,6 +5,7 @@ import pytest
 from paxos_rsm._proto import admin_pb2, paxos_pb2
 from paxos_rsm.testing.chaos.observer import DOWN, Observer
 from paxos_rsm.testing.chaos.recorder import Recorder
+from tests.unit.testing.chaos.fakes import events_of
 
 
 def said(role, ballot):
@@ -37,7 +38,7 @@ def test_only_changes_are_written_down(observer):
     for _ in range(5):
         observer._take("n1", said("follower", 3))
     observer._take("n1", said("candidate", 4))
-    told = [(event["server"], event["role"], event["round"]) for event in observer._recorder.events]
+    told = [(event["server"], event["role"], event["round"]) for event in events_of(observer._recorder)]
     assert told == [("n1", "follower", 3), ("n1", "candidate", 4)]
 
 

@@ -53,18 +53,6 @@ def test_operations_are_lines_that_the_checker_reads(tmp_path, clock):
     assert recorder.latencies_ms == {"put": array("d", [5.0]), "get": array("d", [5.0])}
 
 
-def test_seconds_are_closed_as_they_pass(tmp_path, clock):
-    with Recorder(tmp_path) as recorder:
-        recorder.operation(Operation(1, "put", "a", "v", None, 0.0))
-        clock.now += 0.5
-        recorder.operation(Operation(1, "get", "a", None, None, 490.0))
-        clock.now += 2.0  # a whole second without an operation
-        recorder.operation(Operation(1, "put", "a", "v", None, 2_400.0))
-    assert [second[:2] for second in recorder.seconds] == [(1, 1), (0, 0)]
-    assert recorder.seconds[1][2:] == (None, None)
-    assert recorder.seconds[0][2:] == (0.0, 10.0)
-
-
 def test_events_are_on_disk_at_once(tmp_path, clock):
     recorder = Recorder(tmp_path)
     clock.now += 1
@@ -75,15 +63,5 @@ def test_events_are_on_disk_at_once(tmp_path, clock):
         {"t": 1_000.0, "event": "leader", "server": "n1"},
         {"t": 900.0, "event": "fault-begin", "number": 0},
     ]
-    assert recorder.events == lines
     recorder.close()
     recorder.close()
-
-
-def test_events_in_memory_are_bounded(tmp_path, monkeypatch):
-    monkeypatch.setattr(module, "EVENTS_KEPT_MAX", 2)
-    with Recorder(tmp_path) as recorder:
-        for number in range(5):
-            recorder.event("role", number=number)
-    assert len(recorder.events) == 2
-    assert len(recorder.events_path.read_text().splitlines()) == 5

@@ -155,7 +155,6 @@ def test_each_error_is_found_and_described(tmp_path):
         check = history.judged(tmp_path)[name]
         assert check.outcome == "violation", what
         assert words in " ".join((check.told, *check.details)), what
-        assert ("data:image/svg+xml;base64," in check.drawing) is (name == PER_KEY), what
 
 
 def test_a_write_of_unknown_outcome_explains_one_revision_and_not_two(tmp_path):
