@@ -17,7 +17,7 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import FiniteRange, UserPath, WholeRange, option, subcommand
 from paxos_rsm.cli.output import fitting_table, print_json, print_table
 from paxos_rsm.local.errors import LocalClusterError
-from paxos_rsm.testing.chaos import ChaosSettings, Plan, RunResult, draw_plan, missing_needs, run_chaos
+from paxos_rsm.testing.chaos import ChaosPlan, ChaosSettings, RunResult, draw_plan, missing_needs, run_chaos
 from paxos_rsm.testing.chaos import Progress as Step
 from paxos_rsm.testing.chaos.gaps import percentile
 from paxos_rsm.testing.chaos.kinds import KINDS, NEEDS
@@ -154,7 +154,7 @@ def chaos(
     ctx.exit(result.exit_status)
 
 
-def _print_plan(plan: Plan, as_json: bool) -> None:
+def _print_plan(plan: ChaosPlan, as_json: bool) -> None:
     rows = [
         {
             "number": fault.number,

@@ -184,7 +184,7 @@ class DiskModel:
         )
 
 
-class _Change(NamedTuple):
+class _ChosenChange(NamedTuple):
     """A configuration that was chosen in ``slot``, with the voters and the phase-2 quorum from the next slot on."""
 
     slot: Slot
@@ -203,7 +203,7 @@ class Oracle:
 
     def __init__(self) -> None:
         self.flaws = Flaws()
-        self.changes: list[_Change] = []
+        self.changes: list[_ChosenChange] = []
         """The chosen configurations, starting with the genesis entry's."""
         self._requests: set[int] = set()
         self.chosen: dict[Slot, Entry] = {}
@@ -349,7 +349,7 @@ class Oracle:
             if change.slot < slot
         )
 
-    def governing(self, slot: Slot) -> _Change | None:
+    def governing(self, slot: Slot) -> _ChosenChange | None:
         """Returns the configuration that governs a slot. All slots below must be chosen."""
         return next((change for change in reversed(self.changes) if change.slot < slot), None)
 
@@ -390,7 +390,7 @@ class Oracle:
             if after.changes[-1] in self._requests:
                 raise Broken("11", f"slot {slot} executes the request {after.changes[-1]:x} again")
             self._requests.add(after.changes[-1])
-        self.changes.append(_Change(slot, after, voters, sizes.phase2))
+        self.changes.append(_ChosenChange(slot, after, voters, sizes.phase2))
 
     def _expect_chosen(self, host: NodeId, slot: Slot, entry: Entry) -> None:
         chosen = self.chosen.get(slot)

@@ -29,14 +29,14 @@ SHOWN_MAX = 120
 T = TypeVar("T")
 
 
-class Command(NamedTuple):
+class LoggedCommand(NamedTuple):
     at: Position
     data: bytes
 
 
 @dataclass(frozen=True)
 class Case:
-    commands: Sequence[Command]
+    commands: Sequence[LoggedCommand]
     queries: Sequence[bytes] = ()
 
 
@@ -93,7 +93,7 @@ def short(data: object) -> str:
     return text if len(text) <= SHOWN_MAX else f"{text[: SHOWN_MAX - 1]}…"
 
 
-def bad_input(rnd: Random, commands: Sequence[Command]) -> list[bytes]:
+def bad_input(rnd: Random, commands: Sequence[LoggedCommand]) -> list[bytes]:
     found = [b"", b"\0", b"\xff\xfe\xfd", b" ", b"-1", b"9" * 5_000]
     found += [rnd.randbytes(rnd.randint(1, 40)) for _ in range(4)]
     for _ in range(6 if commands else 0):
@@ -118,7 +118,7 @@ class Guarded:
     def __init__(self, machine: StateMachine) -> None:
         self.machine = machine
 
-    def apply(self, command: Command, what: str = "command") -> bytes:
+    def apply(self, command: LoggedCommand, what: str = "command") -> bytes:
         try:
             result = self.machine.apply(command.data, command.at)
         except Exception as error:
@@ -127,7 +127,7 @@ class Guarded:
         expect_bytes("apply", result, command.at, command.data)
         return result
 
-    def apply_frame(self, commands: Sequence[Command]) -> list[bytes]:
+    def apply_frame(self, commands: Sequence[LoggedCommand]) -> list[bytes]:
         machine = self.machine
         if not isinstance(machine, BatchStateMachine):
             return [self.apply(each) for each in commands]
@@ -258,7 +258,7 @@ class Contract:
     def fewest(self, case: Case, seed: int, broken: Breach) -> tuple[Case, Breach]:
         found = broken
 
-        def breaks(commands: Sequence[Command]) -> bool:
+        def breaks(commands: Sequence[LoggedCommand]) -> bool:
             nonlocal found
             try:
                 self.check(Case(commands, case.queries), seed)
@@ -417,7 +417,7 @@ class _Trial:
             told = "commands for one machine changed another one"
             raise self._sharing(told, self._commands[-1].at, "machines share state")
 
-    def _frames(self) -> Iterator[tuple[int, list[Command]]]:
+    def _frames(self) -> Iterator[tuple[int, list[LoggedCommand]]]:
         """Yields groups of commands that could have been in one frame, with the number of the first."""
         start = 0
         for end in range(1, len(self._commands) + 1):
@@ -484,7 +484,7 @@ class _Trial:
         for data in bad_input(self._random, self._commands):
             slot += 1
             at = Position(slot, 0)
-            bad = Command(at, data)
+            bad = LoggedCommand(at, data)
             before = one.digest()
             one.query(data, at, may_raise=True)
             self._unmoved(one, f"the query {short(data)}", at, before)

@@ -26,7 +26,7 @@ from paxos_rsm.ground.interpreter import python
 from paxos_rsm.machines.base import Position
 from paxos_rsm.server.machine_loading import as_machine
 from paxos_rsm.testing.another_day import OFFSET_S, another_day
-from paxos_rsm.testing.contract import Command, short
+from paxos_rsm.testing.contract import LoggedCommand, short
 
 ERROR_LINES = 12
 HASH_SEEDS = 2**32
@@ -96,7 +96,7 @@ class Played:
     """The commands of a seed in the order of the log, with the answers in this process."""
 
     seed: int
-    commands: Sequence[Command]
+    commands: Sequence[LoggedCommand]
     answers: Sequence[Answer]
     trace_hash: str = ""
     """Hash of everything that happened in the simulation. Empty if the commands were not simulated."""
@@ -108,13 +108,13 @@ class Played:
 
 
 @dataclass(frozen=True)
-class Process:
+class OtherProcess:
     hash_seed: int
     clock_offset_s: int = 0
 
 
 @dataclass
-class Job:
+class Replay:
     """Work for every process: execute the commands of ``played``, and simulate the seeds in ``whole`` again."""
 
     machine: Reference
@@ -143,18 +143,18 @@ class Job:
             ) from None
 
 
-def command_to_json(command: Command) -> list[Any]:
+def command_to_json(command: LoggedCommand) -> list[Any]:
     return [command.at.slot, command.at.index, base64.b64encode(command.data).decode("ascii")]
 
 
-def command_from_json(row: list[Any]) -> Command:
-    return Command(Position(row[0], row[1]), base64.b64decode(row[2]))
+def command_from_json(row: list[Any]) -> LoggedCommand:
+    return LoggedCommand(Position(row[0], row[1]), base64.b64decode(row[2]))
 
 
 # ---- the parent process ------------------------------------------------------------------------------------
 
 
-def run_processes(job: Job, processes: Sequence[Process]) -> list[dict[str, Any]]:
+def run_processes(job: Replay, processes: Sequence[OtherProcess]) -> list[dict[str, Any]]:
     """Runs a job in new processes, one at a time for each processor. Raises ConfigError like :func:`workers`."""
     found: list[dict[str, Any]] = []
     at_once = max(1, len(os.sched_getaffinity(0)))
@@ -165,7 +165,7 @@ def run_processes(job: Job, processes: Sequence[Process]) -> list[dict[str, Any]
 
 
 @contextlib.contextmanager
-def workers(processes: Sequence[Process]) -> Iterator[Callable[[Job], list[dict[str, Any]]]]:
+def workers(processes: Sequence[OtherProcess]) -> Iterator[Callable[[Replay], list[dict[str, Any]]]]:
     """Starts processes, and yields a function that runs a job in each of them and returns the results of :func:`_work`.
 
     It can be called repeatedly, and raises ConfigError if a process fails.
@@ -173,7 +173,7 @@ def workers(processes: Sequence[Process]) -> Iterator[Callable[[Job], list[dict[
     with contextlib.ExitStack() as stack:
         started = [stack.enter_context(_started(each)) for each in processes]
 
-        def run(job: Job) -> list[dict[str, Any]]:
+        def run(job: Replay) -> list[dict[str, Any]]:
             text = job.text()
             for process, _ in started:
                 if process.stdin is not None:
@@ -186,7 +186,7 @@ def workers(processes: Sequence[Process]) -> Iterator[Callable[[Job], list[dict[
 
 
 @contextlib.contextmanager
-def _started(process: Process) -> Iterator[tuple[subprocess.Popen[str], IO[str]]]:
+def _started(process: OtherProcess) -> Iterator[tuple[subprocess.Popen[str], IO[str]]]:
     """Yields a new process and the file with its error messages."""
     with tempfile.TemporaryFile("w+", encoding="utf-8", errors="replace") as errors:
         started = subprocess.Popen(
@@ -212,7 +212,7 @@ def _started(process: Process) -> Iterator[tuple[subprocess.Popen[str], IO[str]]
                         pipe.close()
 
 
-def _result(job: Job, process: subprocess.Popen[str], errors: IO[str]) -> dict[str, Any]:
+def _result(job: Replay, process: subprocess.Popen[str], errors: IO[str]) -> dict[str, Any]:
     told = process.stdout.readline() if process.stdout is not None else ""
     if not told:
         code = process.wait()
@@ -228,14 +228,14 @@ def _result(job: Job, process: subprocess.Popen[str], errors: IO[str]) -> dict[s
 
 
 def find_cause(
-    run: Callable[[Sequence[Process]], Sequence[Any]], hash_seed: int
-) -> tuple[Process, Process] | None:
+    run: Callable[[Sequence[OtherProcess]], Sequence[Any]], hash_seed: int
+) -> tuple[OtherProcess, OtherProcess] | None:
     """Looks for two processes with different outcomes and only one different setting, which is the cause.
 
     ``run`` returns the outcome of each given process.
     """
-    base, moved = Process(hash_seed), Process(hash_seed, OFFSET_S)
-    others = [Process((hash_seed + n) % HASH_SEEDS) for n in range(1, 1 + HASH_SEEDS_TRIED)]
+    base, moved = OtherProcess(hash_seed), OtherProcess(hash_seed, OFFSET_S)
+    others = [OtherProcess((hash_seed + n) % HASH_SEEDS) for n in range(1, 1 + HASH_SEEDS_TRIED)]
     first, again, on_another_day, *hashed = run([base, base, moved, *others])
     if first == again:
         for other, outcome in zip(others, hashed, strict=True):
@@ -286,7 +286,7 @@ def _work(job: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _answers(make: Callable[[], Any], commands: Sequence[Command]) -> list[Answer]:
+def _answers(make: Callable[[], Any], commands: Sequence[LoggedCommand]) -> list[Answer]:
     machine = make()
     found: list[Answer] = []
     for command in commands:

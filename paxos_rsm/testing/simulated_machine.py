@@ -20,7 +20,7 @@ from paxos_rsm.server.machine_loading import is_replicated
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.faults import chance
 from paxos_rsm.sim.simulation import Simulation
-from paxos_rsm.testing.contract import Breach, Command, Guarded, raised, short
+from paxos_rsm.testing.contract import Breach, Guarded, LoggedCommand, raised, short
 
 QUERIES_KEPT = 32
 DRAWN = 200
@@ -51,7 +51,7 @@ def maker_of(workload: Any) -> Callable[[], Any]:
                 f"{workload.__qualname__} is no workload: it has no command(rnd, client, number)"
             )
         return workload
-    return partial(_copied, workload) if has_command else partial(_Function, workload)
+    return partial(_copied, workload) if has_command else partial(_FunctionWorkload, workload)
 
 
 def _copied(workload: Any) -> Any:
@@ -64,7 +64,7 @@ def _copied(workload: Any) -> Any:
         ) from error
 
 
-class _Function:
+class _FunctionWorkload:
     def __init__(self, function: Callable[[Random], bytes]) -> None:
         self._function = function
 
@@ -80,7 +80,7 @@ class Subject:
         self.workload = workload
         self.wrong: Breach | None = None
         """The first error of a machine or of the workload."""
-        self.commands: list[Command] = []
+        self.commands: list[LoggedCommand] = []
         """The commands that the log has executed, in order."""
         self.queries: dict[bytes, None] = {}
         self.simulation: Simulation | None = None
@@ -111,7 +111,7 @@ class Subject:
 
     def machine(self) -> StateMachine:
         name = self._booting()
-        return _Watched(self, name, self._make())
+        return _ReportingMachine(self, name, self._make())
 
     def command(self, rnd: Random, client: int, number: int) -> bytes:
         command = self._drawn("command", rnd, client, number)
@@ -155,7 +155,7 @@ class Subject:
         """Whether the workload draws queries. Otherwise clients ask b"", which the machine may refuse."""
         return getattr(self.workload, "query", None) is not None
 
-    def executes(self, command: Command) -> bool:
+    def executes(self, command: LoggedCommand) -> bool:
         """Records a command. Returns whether this machine is the first to execute it."""
         if self.commands and command.at <= self.commands[-1].at:
             return False
@@ -202,7 +202,7 @@ class Subject:
         return name
 
 
-class _Watched:
+class _ReportingMachine:
     """Reports what a machine does, and its breaches of the contract."""
 
     def __init__(self, subject: Subject, name: str, machine: StateMachine) -> None:
@@ -228,14 +228,14 @@ class _Watched:
             raise self._subject.complain(wrong) from wrong.__cause__
 
     def apply(self, command: bytes, at: Position) -> bytes:
-        given = Command(at, command)
+        given = LoggedCommand(at, command)
         first = self._subject.executes(given)
         result = self._ask(self._guarded.apply, given)
         self._done(given, result, first)
         return result
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[bytes]:
-        given = [Command(Position(at.slot, at.index + nth), data) for nth, data in enumerate(commands)]
+        given = [LoggedCommand(Position(at.slot, at.index + nth), data) for nth, data in enumerate(commands)]
         if not isinstance(self._machine, BatchStateMachine):
             return [self.apply(each.data, each.at) for each in given]
         first = [self._subject.executes(each) for each in given]
@@ -247,7 +247,7 @@ class _Watched:
     def encode_result(self, result: bytes) -> bytes:
         return result
 
-    def _done(self, command: Command, result: bytes, first: bool) -> None:
+    def _done(self, command: LoggedCommand, result: bytes, first: bool) -> None:
         self._at = command.at
         subject = self._subject
         if subject.traced:

@@ -36,14 +36,14 @@ from paxos_rsm.sim.faults import MEMBER_FAULTS
 from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.testing.another_day import OFFSET_S
-from paxos_rsm.testing.contract import Breach, Case, Command, Contract, fewest, short
+from paxos_rsm.testing.contract import Breach, Case, Contract, LoggedCommand, fewest, short
 from paxos_rsm.testing.hash_seeds import (
     HASH_SEEDS,
     Answer,
-    Job,
+    OtherProcess,
     Played,
-    Process,
     Reference,
+    Replay,
     answer,
     command_from_json,
     find_cause,
@@ -285,7 +285,7 @@ class _Examination:
 
     def _with_precise_cause(
         self, seed: int, fewer: Case, case: Case, broken: Breach, trace: list[str]
-    ) -> tuple[Breach, list[Command], list[str]]:
+    ) -> tuple[Breach, list[LoggedCommand], list[str]]:
         """Looks for a more precise cause in other processes. Returns the error, its commands and any trace of them."""
         # With a few commands, all hash seeds that are tried may give the same answers. With hundreds, they seldom do.
         more = Subject(self.make, self.new_workload())
@@ -344,13 +344,13 @@ class _Examination:
 
     # ---- other processes -------------------------------------------------------------------------------------
 
-    def _job(self, played: Sequence[Played], whole: Sequence[int]) -> Job:
+    def _job(self, played: Sequence[Played], whole: Sequence[int]) -> Replay:
         machine, workload = self.references
-        return Job(machine, workload, self.events, self.changes, played, whole)
+        return Replay(machine, workload, self.events, self.changes, played, whole)
 
     def _compare_with_other_processes(self, played: Sequence[Played]) -> None:
         """Raises SimulationFailed if the machine or the workload depends on the hash seed or on the clock."""
-        processes = [Process(each, OFFSET_S * nth) for nth, each in enumerate(self.hash_seeds)]
+        processes = [OtherProcess(each, OFFSET_S * nth) for nth, each in enumerate(self.hash_seeds)]
         simulated = [each for each in played if each.is_simulated][:WHOLE_SEEDS]
         drawn = [each for each in played if not each.is_simulated][:WHOLE_SEEDS]
         job = self._job(played, [each.seed for each in simulated])
@@ -367,7 +367,7 @@ class _Examination:
                     self._compare_commands(in_cluster, process, repeated["commands"], differs=True)
 
     def _other_process(
-        self, played: Played, process: Process, where: int, rows: Sequence[Answer]
+        self, played: Played, process: OtherProcess, where: int, rows: Sequence[Answer]
     ) -> SimulationFailed:
         commands = list(played.commands[: where + 1])
         told = f"{_difference(commands, played.answers, rows, where)} in another process"
@@ -376,10 +376,12 @@ class _Examination:
         trace = self._trace(played.seed) if played.is_simulated else self._alone(Case(commands))
         return self._failed(played.seed, broken, commands, trace)
 
-    def _explained(self, commands: Sequence[Command], hash_seed: int) -> tuple[Breach, list[Command]] | None:
+    def _explained(
+        self, commands: Sequence[LoggedCommand], hash_seed: int
+    ) -> tuple[Breach, list[LoggedCommand]] | None:
         """Finds out whether the hash seed or the clock changes the answers, and the fewest commands that show it."""
 
-        def job(case: Sequence[Command]) -> Job:
+        def job(case: Sequence[LoggedCommand]) -> Replay:
             return self._job([Played(0, case, ())], ())
 
         differing = find_cause(lambda processes: run_processes(job(commands), processes), hash_seed)
@@ -387,7 +389,7 @@ class _Examination:
             return None
         with workers(differing) as run:
 
-            def answers(case: Sequence[Command]) -> list[list[Answer]]:
+            def answers(case: Sequence[LoggedCommand]) -> list[list[Answer]]:
                 return [found["answers"][0] for found in run(job(case))]
 
             few = fewest(commands, lambda case: first_difference(*answers(case)) is not None)
@@ -404,7 +406,7 @@ class _Examination:
         return Breach(clause, told, few[where].at), few
 
     def _compare_commands(
-        self, played: Played, process: Process, rows: Sequence[list[Any]], *, differs: bool = False
+        self, played: Played, process: OtherProcess, rows: Sequence[list[Any]], *, differs: bool = False
     ) -> None:
         """Raises SimulationFailed if a workload drew other commands in another process, or if ``differs`` is set."""
         told = "the same seed did not have the same course" if differs else ""
@@ -425,7 +427,7 @@ class _Examination:
         self,
         seed: int | None,
         broken: Breach,
-        commands: Sequence[Command] = (),
+        commands: Sequence[LoggedCommand] = (),
         trace: Sequence[str] = (),
     ) -> SimulationFailed:
         not_kept = ""
@@ -563,7 +565,7 @@ def _name(found: Any) -> str:
 
 
 def _difference(
-    commands: Sequence[Command], one: Sequence[Answer], other: Sequence[Answer], where: int
+    commands: Sequence[LoggedCommand], one: Sequence[Answer], other: Sequence[Answer], where: int
 ) -> str:
     here, there = one[where], other[where]
     told = f"{short(commands[where].data)} was answered {here[0]}"

@@ -12,9 +12,9 @@ from paxos_rsm.config import Tuning
 from paxos_rsm.errors import InvalidArgument, RefusedByCluster, Unavailable
 from paxos_rsm.testing.chaos.attribution import attribute
 from paxos_rsm.testing.chaos.observer import Observer
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 from paxos_rsm.testing.chaos.verdict import Evidence, judge, read_everything
-from paxos_rsm.testing.chaos.workload import Load, Rates
+from paxos_rsm.testing.chaos.workload import ChaosLoad, Rates
 from tests.integration.waiting import until_voter
 
 PROCESSES = 2
@@ -54,10 +54,10 @@ async def judged_load(world, cluster, client_type=AsyncClient):
 
     with (
         tempfile.TemporaryDirectory() as directory,
-        Recorder(Path(directory), lambda: world.now) as recorder,
+        RunRecorder(Path(directory), lambda: world.now) as recorder,
     ):
         seed = world.random.getrandbits(32)
-        load = Load(endpoints(), recorder, seed=seed, rates=RATES, client_type=client_type)
+        load = ChaosLoad(endpoints(), recorder, seed=seed, rates=RATES, client_type=client_type)
         clients = [world.process(load.run, f"clients-{number}") for number in range(PROCESSES)]
         yield
         await world.heal()

@@ -5,13 +5,13 @@ Chaos runs test what it replaces: real processes, sockets, disks, clocks, gRPC, 
 """
 
 from paxos_rsm.testing.chaos.outcome import Check, RunResult
-from paxos_rsm.testing.chaos.plan import Plan, draw_plan
+from paxos_rsm.testing.chaos.plan import ChaosPlan, draw_plan
 from paxos_rsm.testing.chaos.run import ChaosSettings, Progress, missing_needs, run_chaos
 
 __all__ = [
+    "ChaosPlan",
     "ChaosSettings",
     "Check",
-    "Plan",
     "Progress",
     "RunResult",
     "draw_plan",

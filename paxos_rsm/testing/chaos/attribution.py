@@ -14,7 +14,7 @@ from typing import Any
 from paxos_rsm.checker.history import Operation
 from paxos_rsm.client import AsyncClient
 from paxos_rsm.client.types import GetResult, KeyValue
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 
 AT_ONCE = 1_000
 READ_TIMEOUT_S = 60.0
@@ -46,7 +46,7 @@ class Revisions:
         return [revision for revision in range(2, last + 1) if revision not in self.acknowledged]
 
 
-async def attribute(endpoints: Sequence[str], revisions: Revisions, last: int, recorder: Recorder) -> None:
+async def attribute(endpoints: Sequence[str], revisions: Revisions, last: int, recorder: RunRecorder) -> None:
     """Reads the candidate keys of every gap, and adds the reads that explain a gap to the history.
 
     No client may write meanwhile. Raises ClientError.
@@ -62,7 +62,7 @@ def _keys_of(open_writes: Iterable[OpenWrite], gap: int) -> list[str]:
     return list(dict.fromkeys(key for write in open_writes if write.after < gap for key in write.keys))
 
 
-async def _look(client: AsyncClient, key: str, gap: int, recorder: Recorder) -> None:
+async def _look(client: AsyncClient, key: str, gap: int, recorder: RunRecorder) -> None:
     """Records the reads which prove that the key was written or deleted at that revision, if it was."""
     call_ms = recorder.now_ms()
     now = await client.get(key, revision=gap)
@@ -76,7 +76,7 @@ async def _look(client: AsyncClient, key: str, gap: int, recorder: Recorder) -> 
         _note(recorder, key, gap, now, call_ms)
 
 
-def _note(recorder: Recorder, key: str, revision: int, found: GetResult, call_ms: float) -> None:
+def _note(recorder: RunRecorder, key: str, revision: int, found: GetResult, call_ms: float) -> None:
     output = {"revision": found.revision, "kv": kv_members(found)}
     recorder.operation(Operation(0, "get", key, {"revision": revision}, output, call_ms))
 

@@ -145,7 +145,7 @@ def _start_again(cluster: LocalCluster, names: Iterable[str]) -> None:
 # ---- links -----------------------------------------------------------------------------------------------
 
 
-class Links(Fault):
+class LinkFault(Fault):
     """A fault of links. Data that was held is delivered or lost at the end, chosen at random for each fault."""
 
     def __init__(self, cluster: LocalCluster, leader: str | None, role: str, rng: random.Random) -> None:
@@ -166,21 +166,21 @@ class Links(Fault):
         return list(itertools.permutations(self.cluster.names, 2))
 
 
-class Deaf(Links):
+class Deaf(LinkFault):
     def begin(self) -> str:
         self.touched = [(other, self.victims[0]) for other in self.others]
         self.cluster.links.deafen(self.victims[0])
         return f"{self.named()} receives nothing"
 
 
-class Mute(Links):
+class Mute(LinkFault):
     def begin(self) -> str:
         self.touched = [(self.victims[0], other) for other in self.others]
         self.cluster.links.mute(self.victims[0])
         return f"no server receives anything from {self.named()}"
 
 
-class OneWayCuts(Links):
+class OneWayCuts(LinkFault):
     def choose(self, role: str) -> Sequence[str]:
         return ()
 
@@ -192,7 +192,7 @@ class OneWayCuts(Links):
         return f"cut {', '.join(f'{source}→{target}' for source, target in self.touched)}"
 
 
-class Partition(Links):
+class MinorityCutOff(LinkFault):
     """Cuts off a minority. Its links are silent, like unplugged cables, or closed, as if the servers were down."""
 
     def choose(self, role: str) -> Sequence[str]:
@@ -207,7 +207,7 @@ class Partition(Links):
         return f"cut off {self.named()}" + (", connections closed" if mode == "reset" else "")
 
 
-class SlowLinks(Links):
+class SlowLinks(LinkFault):
     delays: Mapping[tuple[str, str], int] = {}
 
     def choose(self, role: str) -> Sequence[str]:
@@ -226,7 +226,7 @@ class SlowLinks(Links):
             self.cluster.links.delay(source, target, 0)
 
 
-class FlappingLink(Links):
+class FlappingLink(LinkFault):
     def begin(self) -> str:
         self.touched = self.around()
         up_ms, down_ms = self.rng.choice(FLAPS_MS)
@@ -234,13 +234,13 @@ class FlappingLink(Links):
         return f"the links of {self.named()} flap: up {up_ms} ms, down {down_ms} ms"
 
 
-class QuorumLoss(Links):
+class QuorumLoss(LinkFault):
     def begin(self) -> str:
         self.cluster.links.quorum_loss(self.victims[0])
         return f"all servers reach only {self.named()}; the leader was {self.leader}"
 
 
-class ConstrainedElection(Links):
+class ConstrainedElection(LinkFault):
     """Like quorum loss, but the victim has missed the last writes and the leader is completely isolated."""
 
     behind = True
@@ -260,7 +260,7 @@ class ConstrainedElection(Links):
             self.cluster.links.constrained(self.victims[0], self.leader)
 
 
-class Chained(Links):
+class Chained(LinkFault):
     def begin(self) -> str:
         chain = [*self.victims, *self.rng.sample(self.others, len(self.others))]
         self.cluster.links.chained(*chain)
@@ -336,7 +336,7 @@ class ClockJump(Fault):
         self.victim.faults.clock_offset_s(0)
 
 
-FAULTS: dict[str, type[Fault]] = {
+INJECTORS: dict[str, type[Fault]] = {
     "leader-kill": Kill,
     "follower-kill": Kill,
     "minority-kill": MinorityKill,
@@ -346,8 +346,8 @@ FAULTS: dict[str, type[Fault]] = {
     "leader-deaf": Deaf,
     "leader-mute": Mute,
     "one-way-cuts": OneWayCuts,
-    "partition": Partition,
-    "leader-cut-off": Partition,
+    "partition": MinorityCutOff,
+    "leader-cut-off": MinorityCutOff,
     "slow-links": SlowLinks,
     "flapping-link": FlappingLink,
     "quorum-loss": QuorumLoss,
@@ -363,4 +363,4 @@ FAULTS: dict[str, type[Fault]] = {
 
 def make_fault(planned: PlannedFault, cluster: LocalCluster, leader: str | None) -> Fault:
     """Returns the planned fault with its victims chosen. Raises FaultImpossible."""
-    return FAULTS[planned.kind.name](cluster, leader, planned.role, random.Random(planned.pick))
+    return INJECTORS[planned.kind.name](cluster, leader, planned.role, random.Random(planned.pick))

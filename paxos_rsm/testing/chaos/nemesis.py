@@ -19,8 +19,8 @@ from paxos_rsm.testing.chaos.faults import Fault, FaultImpossible, make_fault
 from paxos_rsm.testing.chaos.gaps import Occurrence
 from paxos_rsm.testing.chaos.kinds import NEEDS
 from paxos_rsm.testing.chaos.observer import DOWN, Observer
-from paxos_rsm.testing.chaos.plan import RECOVERY_S, Plan, PlannedFault
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.plan import RECOVERY_S, ChaosPlan, PlannedFault
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 
 RECOVERED_S = 60.0
 """A cluster that takes longer to recover from a fault has failed."""
@@ -37,10 +37,10 @@ class Nemesis:
 
     def __init__(
         self,
-        plan: Plan,
+        plan: ChaosPlan,
         cluster: LocalCluster,
         observer: Observer,
-        recorder: Recorder,
+        recorder: RunRecorder,
         hands: ThreadPoolExecutor,
         missing: Sequence[str] = (),
     ) -> None:

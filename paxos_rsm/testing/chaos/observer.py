@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Mapping
 
 from paxos_rsm._proto import admin_pb2
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 
@@ -28,7 +28,7 @@ STATUS = "/paxos_rsm.v1.Admin/Status"
 class Observer:
     """Polls the servers between ``start`` and ``close``. Belongs to one event loop."""
 
-    def __init__(self, endpoints: Mapping[str, str], recorder: Recorder) -> None:
+    def __init__(self, endpoints: Mapping[str, str], recorder: RunRecorder) -> None:
         self._recorder = recorder
         self._tasks: list[asyncio.Task[None]] = []
         self._channels = {name: Channel(endpoint) for name, endpoint in endpoints.items()}

@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from paxos_rsm.testing.chaos.gaps import KindFigures, Occurrence
 from paxos_rsm.testing.chaos.kinds import NEEDS
-from paxos_rsm.testing.chaos.plan import Plan
+from paxos_rsm.testing.chaos.plan import ChaosPlan
 
 Outcome = Literal["ok", "violation", "unknown"]
 Word = Literal["ok", "violation", "unknown", "incomplete"]
@@ -28,7 +28,7 @@ class Check:
 
 @dataclass(slots=True)
 class RunResult:
-    plan: Plan
+    plan: ChaosPlan
     version: str
     repeat: str
     """The command that draws the same plan."""

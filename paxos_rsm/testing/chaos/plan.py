@@ -42,7 +42,7 @@ class PlannedFault:
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class ChaosPlan:
     """All faults of a run, in the order of their start."""
 
     seed: int
@@ -73,7 +73,7 @@ def draw_plan(
     minutes: float = 5.0,
     only: Sequence[str] = (),
     times: int | None = None,
-) -> Plan:
+) -> ChaosPlan:
     """Returns the plan of ``seed``.
 
     ``only`` restricts the plan to some kinds, without companions. With ``times``, the plan has each kind that many
@@ -99,12 +99,12 @@ def draw_plan(
             if times is None and fault.end_s + RECOVERY_S > seconds:
                 if not faults:
                     raise ConfigError(f"{seconds:g} s are too short for a single fault: increase --minutes")
-                return Plan(seed, servers, seconds, tuple(faults), wanted)
+                return ChaosPlan(seed, servers, seconds, tuple(faults), wanted)
             faults.append(fault)
             if index and not only and rng.random() < COMPANION_SHARE:
                 faults.append(_companion(rng, len(faults), fault, kinds))
             at_s = round(max(each.end_s for each in faults[-2:]) + RECOVERY_S + rng.uniform(*PAUSE_S), 1)
-    return Plan(seed, servers, at_s, tuple(faults), wanted)
+    return ChaosPlan(seed, servers, at_s, tuple(faults), wanted)
 
 
 def _wanted(only: Sequence[str], servers: int) -> list[Kind]:

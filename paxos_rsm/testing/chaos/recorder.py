@@ -19,7 +19,7 @@ READS = ("get", "range")
 """Operations that do not write."""
 
 
-class Recorder:
+class RunRecorder:
     """Must only be used in the thread of the clients' event loop."""
 
     def __init__(self, directory: Path, clock: Callable[[], float] | None = None) -> None:

@@ -21,10 +21,10 @@ from paxos_rsm.testing.chaos.gaps import Occurrence, calm_gap_ms, figures, longe
 from paxos_rsm.testing.chaos.nemesis import Nemesis
 from paxos_rsm.testing.chaos.observer import Observer
 from paxos_rsm.testing.chaos.outcome import Check, RunResult
-from paxos_rsm.testing.chaos.plan import FIRST_AT_S, RECOVERY_S, Plan
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.plan import FIRST_AT_S, RECOVERY_S, ChaosPlan
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 from paxos_rsm.testing.chaos.verdict import Evidence, Final, judge, read_everything
-from paxos_rsm.testing.chaos.workload import Load, Rates
+from paxos_rsm.testing.chaos.workload import ChaosLoad, Rates
 
 START_S = 60.0
 DISK_BYTES = 256 << 20
@@ -48,7 +48,7 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class ChaosSettings:
-    plan: Plan
+    plan: ChaosPlan
     out: Path
     repeat: str
     """The command that draws the same plan."""
@@ -104,7 +104,7 @@ def run_chaos(settings: ChaosSettings, tell: Callable[[Progress], None] = lambda
         tell(Progress("starting the servers", 0, 0))
         cluster = new_cluster(settings, scratch)
         cluster.start(timeout_s=START_S)
-        with Recorder(settings.out) as recorder:
+        with RunRecorder(settings.out) as recorder:
             run = _ChaosRun(settings, cluster, recorder, hands, tell)
             evidence = asyncio.run(run.run())
     finally:
@@ -129,7 +129,7 @@ class _ChaosRun:
         self,
         settings: ChaosSettings,
         cluster: LocalCluster,
-        recorder: Recorder,
+        recorder: RunRecorder,
         hands: ThreadPoolExecutor,
         tell: Callable[[Progress], None],
     ) -> None:
@@ -143,7 +143,7 @@ class _ChaosRun:
         endpoints = {server.name: server.endpoint for server in cluster}
         self._endpoints = endpoints
         self._observer = Observer({server.name: server.direct_endpoint for server in cluster}, recorder)
-        self._load = Load(endpoints, recorder, seed=settings.plan.seed, rates=settings.rates)
+        self._load = ChaosLoad(endpoints, recorder, seed=settings.plan.seed, rates=settings.rates)
         self._nemesis = Nemesis(
             settings.plan, cluster, self._observer, recorder, hands, missing=settings.missing
         )
@@ -238,7 +238,7 @@ class _ChaosRun:
 
 
 def measured(
-    occurrences: Sequence[Occurrence], recorder: Recorder, observer: Observer, over_ms: float
+    occurrences: Sequence[Occurrence], recorder: RunRecorder, observer: Observer, over_ms: float
 ) -> list[Occurrence]:
     """Returns the faults in order, with their windows and costs."""
     ordered = sorted(occurrences, key=lambda each: each.begin_ms)

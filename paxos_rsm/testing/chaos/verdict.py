@@ -18,7 +18,7 @@ from paxos_rsm.checker.revisions import check_revisions
 from paxos_rsm.client import AsyncClient
 from paxos_rsm.testing.chaos.attribution import kv_members
 from paxos_rsm.testing.chaos.outcome import Check, Outcome
-from paxos_rsm.testing.chaos.recorder import READS, Recorder
+from paxos_rsm.testing.chaos.recorder import READS, RunRecorder
 
 PAGE_KEYS = 1_000
 READ_TIMEOUT_S = 60.0
@@ -52,7 +52,7 @@ class Evidence:
     client_failure: BaseException | None = None
 
 
-async def read_everything(endpoints: Mapping[str, str], recorder: Recorder) -> Final:
+async def read_everything(endpoints: Mapping[str, str], recorder: RunRecorder) -> Final:
     """Reads all keys page by page and records the reads. No client may write meanwhile. Raises ClientError."""
     found = Final(call_ms=recorder.now_ms())
     start: bytes = b"\0"

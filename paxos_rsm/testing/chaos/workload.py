@@ -23,7 +23,7 @@ from paxos_rsm.client import AsyncClient, Compare, Op
 from paxos_rsm.client.types import GetResult
 from paxos_rsm.errors import ClientError, DeadlineExceeded, InvalidArgument, ResourceExhausted, Unavailable
 from paxos_rsm.testing.chaos.attribution import OpenWrite, Revisions, kv_members
-from paxos_rsm.testing.chaos.recorder import READS, Recorder
+from paxos_rsm.testing.chaos.recorder import READS, RunRecorder
 
 EPOCH_S = 15.0
 KEYS = 30
@@ -60,13 +60,13 @@ def status_of_failure(error: BaseException) -> Status:
     return "fail" if isinstance(error, NOT_EXECUTED) else "unknown"
 
 
-class Load:
+class ChaosLoad:
     """All clients, between ``start`` and ``finish``. Belongs to one event loop."""
 
     def __init__(
         self,
         endpoints: Mapping[str, str],
-        recorder: Recorder,
+        recorder: RunRecorder,
         *,
         seed: int = 0,
         rates: Rates | None = None,
@@ -222,7 +222,9 @@ class Load:
 
 
 class _Caller:
-    def __init__(self, name: str, client: AsyncClient, load: Load, rng: random.Random, number: int) -> None:
+    def __init__(
+        self, name: str, client: AsyncClient, load: ChaosLoad, rng: random.Random, number: int
+    ) -> None:
         self.name = name
         self.under_way: set[asyncio.Task[None]] = set()
         self.calls: dict[int, tuple[Operation, int]] = {}

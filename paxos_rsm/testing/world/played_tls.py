@@ -57,8 +57,8 @@ class Certificates:
 
     def play(self) -> None:
         """Makes ``Tls`` use these certificates for the rest of this operating-system process."""
-        Tls.for_client = lambda tls: _Context(ssl.PROTOCOL_TLS_CLIENT, tls, self)  # type: ignore[method-assign, assignment]
-        Tls.for_server = lambda tls: _Context(ssl.PROTOCOL_TLS_SERVER, tls, self)  # type: ignore[method-assign, assignment]
+        Tls.for_client = lambda tls: _PlayedContext(ssl.PROTOCOL_TLS_CLIENT, tls, self)  # type: ignore[method-assign, assignment]
+        Tls.for_server = lambda tls: _PlayedContext(ssl.PROTOCOL_TLS_SERVER, tls, self)  # type: ignore[method-assign, assignment]
 
     def of(self, tls: Tls) -> _Certificate | None:
         """Returns the certificate that an end shows, if it has one."""
@@ -73,14 +73,14 @@ class Certificates:
         return {} if found is None else found.shown
 
 
-class _Context(ssl.SSLContext):
+class _PlayedContext(ssl.SSLContext):
     """Is passed to the event loop, as a real context is."""
 
     tls: Tls
     certificates: Certificates
     protocols: list[str]
 
-    def __new__(cls, protocol: int, tls: Tls, certificates: Certificates) -> "_Context":
+    def __new__(cls, protocol: int, tls: Tls, certificates: Certificates) -> "_PlayedContext":
         self = super().__new__(cls, protocol)
         self.tls, self.certificates, self.protocols = tls, certificates, []
         certificates.of(tls)
@@ -96,7 +96,7 @@ class _Context(ssl.SSLContext):
 class _TlsEnd:
     """One end of a connection. Has those methods of ``SSLObject`` that the product uses."""
 
-    def __init__(self, context: _Context, is_server: bool, host: str | None) -> None:
+    def __init__(self, context: _PlayedContext, is_server: bool, host: str | None) -> None:
         self.is_server = is_server
         self._context = context
         self._host = host

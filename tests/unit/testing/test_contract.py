@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from paxos_rsm.machines.base import Position
-from paxos_rsm.testing.contract import ADVICE, Breach, Case, Command, Contract, bad_input, fewest, short
+from paxos_rsm.testing.contract import ADVICE, Breach, Case, Contract, LoggedCommand, bad_input, fewest, short
 from tests.unit.testing import broken_machines as broken
 
 DRAWN = 120
@@ -15,7 +15,7 @@ def drawn(seed=0):
     """Returns a case with random commands, two for each slot."""
     rnd, names = Random(seed), broken.Names()
     commands = [
-        Command(Position(1 + number // 2, number % 2), names.command(rnd, 1, number))
+        LoggedCommand(Position(1 + number // 2, number % 2), names.command(rnd, 1, number))
         for number in range(DRAWN)
     ]
     return Case(commands, [b"x", b"y", b"unknown"])
@@ -112,7 +112,7 @@ def test_the_commands_become_few():
 
 
 def test_fewest_leaves_only_what_is_needed():
-    commands = [Command(Position(n, 0), b"%d" % n) for n in range(100)]
+    commands = [LoggedCommand(Position(n, 0), b"%d" % n) for n in range(100)]
     kept = fewest(commands, lambda left: {commands[17], commands[61]} <= set(left))
     assert kept == [commands[17], commands[61]]
     assert fewest(commands, lambda left: True) == []
@@ -120,7 +120,7 @@ def test_fewest_leaves_only_what_is_needed():
 
 
 def test_bad_input_is_made_of_good():
-    commands = [Command(Position(1, 0), b"add x anna")]
+    commands = [LoggedCommand(Position(1, 0), b"add x anna")]
     found = bad_input(Random(1), commands)
     assert b"" in found
     assert b"add x annaadd x anna" in found

@@ -9,12 +9,12 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import Position
 from paxos_rsm.testing.another_day import OFFSET_S
-from paxos_rsm.testing.contract import Command
+from paxos_rsm.testing.contract import LoggedCommand
 from paxos_rsm.testing.hash_seeds import (
-    Job,
+    OtherProcess,
     Played,
-    Process,
     Reference,
+    Replay,
     command_from_json,
     find_cause,
     first_difference,
@@ -25,8 +25,10 @@ from tests.unit.testing import broken_machines as broken
 
 
 def job(machine, commands, workload=broken.Names, whole=()):
-    played = Played(0, [Command(Position(2, n), data) for n, data in enumerate(commands)], ())
-    return Job(Reference.of(machine, "machine"), Reference.of(workload, "workload"), 200, {}, [played], whole)
+    played = Played(0, [LoggedCommand(Position(2, n), data) for n, data in enumerate(commands)], ())
+    return Replay(
+        Reference.of(machine, "machine"), Reference.of(workload, "workload"), 200, {}, [played], whole
+    )
 
 
 def test_what_another_process_can_import_is_found_again():
@@ -69,7 +71,7 @@ def test_what_it_cannot_import_is_refused_in_words():
 
 def test_processes_answer_and_play():
     commands = [b"add x anna", b"take x", b"take x"]
-    with workers([Process(1), Process(2, OFFSET_S)]) as run:
+    with workers([OtherProcess(1), OtherProcess(2, OFFSET_S)]) as run:
         first, second = run(job(broken.Right, commands, whole=[1]))
         raised, _ = run(job(broken.RaisesAtOnce, commands))
         today, another_day = run(job(broken.AsksTheDateByDatetime, commands))
@@ -77,7 +79,7 @@ def test_processes_answer_and_play():
     assert [row[0] for row in first["answers"][0]] == ["b'ok'", "b'anna'", "b'error: unknown command'"]
     (whole,) = first["whole"]
     assert len(whole["trace_hash"]) == 32
-    assert all(isinstance(command_from_json(row), Command) for row in whole["commands"])
+    assert all(isinstance(command_from_json(row), LoggedCommand) for row in whole["commands"])
     assert len(whole["drawn"]) == 200
     assert raised["answers"][0][1:] == [["KeyError: 'nobody'", "raised", ""]], "the last answer"
     assert today["answers"] != another_day["answers"], "it has imported the date by name"
@@ -87,7 +89,7 @@ def test_a_process_that_cannot_begin_is_told_with_its_words():
     asked = job(broken.Right, [])
     asked.machine = Reference("nowhere_at_all", "", "Machine")
     with pytest.raises(ConfigError, match="No module named 'nowhere_at_all'"):
-        run_processes(asked, [Process(1)])
+        run_processes(asked, [OtherProcess(1)])
 
 
 def test_changes_that_cannot_travel_are_refused():
@@ -101,13 +103,13 @@ def test_the_cause_is_found_by_changing_one_thing_at_a_time():
     def cause(outcome):
         return find_cause(lambda processes: [outcome(each) for each in processes], 2**32 - 1)
 
-    base = Process(2**32 - 1)
-    assert cause(lambda process: process.hash_seed % 2) == (base, Process(0))
-    assert cause(lambda process: process.clock_offset_s) == (base, Process(2**32 - 1, OFFSET_S))
+    base = OtherProcess(2**32 - 1)
+    assert cause(lambda process: process.hash_seed % 2) == (base, OtherProcess(0))
+    assert cause(lambda process: process.clock_offset_s) == (base, OtherProcess(2**32 - 1, OFFSET_S))
     assert cause(lambda process: 1) is None
     chance = iter(range(100))
     assert cause(lambda process: next(chance)) is None
-    assert cause(lambda process: (process.hash_seed % 2, process.clock_offset_s)) == (base, Process(0))
+    assert cause(lambda process: (process.hash_seed % 2, process.clock_offset_s)) == (base, OtherProcess(0))
 
 
 def test_the_first_difference_is_that_of_answers_or_digests():

@@ -9,7 +9,7 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.machines.base import BatchStateMachine, Position
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.testing.contract import Breach, Command
+from paxos_rsm.testing.contract import Breach, LoggedCommand
 from paxos_rsm.testing.simulated_machine import Subject, maker_of
 from tests.unit.testing import broken_machines as broken
 
@@ -86,7 +86,7 @@ def test_the_log_is_known_from_whoever_comes_first():
     other.apply(b"add x anna", AT)
     other.apply(b"take x", Position(2, 1))
     one.apply(b"take x", Position(2, 1))
-    assert subjected.commands == [Command(AT, b"add x anna"), Command(Position(2, 1), b"take x")]
+    assert subjected.commands == [LoggedCommand(AT, b"add x anna"), LoggedCommand(Position(2, 1), b"take x")]
 
 
 def test_answers_are_judged_once_each_in_the_order_of_the_log():

@@ -7,7 +7,7 @@ from paxos_rsm.checker.revisions import check_revisions
 from paxos_rsm.client.types import GetResult
 from paxos_rsm.testing.chaos import attribution
 from paxos_rsm.testing.chaos.attribution import OpenWrite, Revisions, attribute
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 
 MISSING = GetResult(b"", None, 0, 0, 0, 5)
 
@@ -60,7 +60,7 @@ async def test_writes_and_deletes_are_found_at_their_gap(tmp_path, store):
     revisions = Revisions()
     revisions.told(2, made=True)
     revisions.open_writes += [OpenWrite(("a",), 2), OpenWrite(("b",), 2), OpenWrite(("b",), 2)]
-    with Recorder(tmp_path) as recorder:
+    with RunRecorder(tmp_path) as recorder:
         await attribute(["x"], revisions, 5, recorder)
     told = [(op.key, op.input["revision"], op.output["kv"]) for op in read_history(recorder.history_path)]
     assert ("a", 3, {"value": "v2", "create_revision": 2, "mod_revision": 3, "version": 2}) in told
@@ -72,7 +72,7 @@ async def test_a_gap_that_no_open_write_can_have_made_stays_one(tmp_path, store)
     store.versions = {"a": {2: held("v1", 2)}}  # revision 2 was known before the open write began
     revisions = Revisions()
     revisions.open_writes.append(OpenWrite(("a",), 2))
-    with Recorder(tmp_path) as recorder:
+    with RunRecorder(tmp_path) as recorder:
         await attribute(["x"], revisions, 3, recorder)
     assert recorder.history_path.read_text() == ""
 
@@ -80,7 +80,7 @@ async def test_a_gap_that_no_open_write_can_have_made_stays_one(tmp_path, store)
 async def test_the_checker_decides_with_it_and_finds_a_double_execution(tmp_path, store):
     """The reads show which of many open writes created which revision. One write with two revisions is a violation."""
     keys = [f"k{number}" for number in range(40)]
-    with Recorder(tmp_path) as recorder:
+    with RunRecorder(tmp_path) as recorder:
         for number, key in enumerate(keys):
             recorder.operation(Operation(number + 1, "put", key, f"v{number}", None, 0.0, status="unknown"))
         revisions = Revisions(open_writes=[OpenWrite((key,), 1) for key in keys])
@@ -95,7 +95,7 @@ async def test_the_checker_decides_with_it_and_finds_a_double_execution(tmp_path
     assert check_revisions(history, timeout_s=20).verdict is Verdict.LINEARIZABLE
 
     store.versions["k3"][42] = held("v3", 42, 2)
-    with Recorder(tmp_path / "again") as recorder:
+    with RunRecorder(tmp_path / "again") as recorder:
         await attribute(["x"], revisions, 42, recorder)
     twice = read_history(recorder.history_path)
     for op in twice:

@@ -9,8 +9,8 @@ from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.testing.chaos.kinds import KINDS, NEEDS
 from paxos_rsm.testing.chaos.nemesis import Nemesis
 from paxos_rsm.testing.chaos.observer import DOWN
-from paxos_rsm.testing.chaos.plan import Plan, PlannedFault
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.plan import ChaosPlan, PlannedFault
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 from tests.unit.testing.chaos.fakes import FakeCluster, events_of
 from tests.unit.testing.world.worlds import play
 
@@ -23,7 +23,7 @@ class Scene:
         self.watched = SimpleNamespace(
             leader="n2", roles={"n1": "follower", "n2": "leader", "n3": "follower"}
         )
-        self.recorder = Recorder(directory, lambda: world.now)
+        self.recorder = RunRecorder(directory, lambda: world.now)
 
     def nemesis(self, *faults, missing=()):
         """Each of ``faults`` has a kind, role, start, duration, and the number of the fault that it accompanies."""
@@ -31,7 +31,7 @@ class Scene:
             PlannedFault(number, KINDS[kind], role, start_s, duration_s, 7, companion)
             for number, (kind, role, start_s, duration_s, companion) in enumerate(faults)
         )
-        plan = Plan(1, 3, max(each.end_s for each in planned) + 0.1, planned)
+        plan = ChaosPlan(1, 3, max(each.end_s for each in planned) + 0.1, planned)
         return Nemesis(plan, self.cluster, self.watched, self.recorder, None, missing=missing)
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm._proto import admin_pb2, paxos_pb2
 from paxos_rsm.testing.chaos.observer import DOWN, Observer
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 from tests.unit.testing.chaos.fakes import events_of
 
 
@@ -14,7 +14,7 @@ def said(role, ballot):
 
 @pytest.fixture
 def observer(tmp_path):
-    return Observer({"n1": "127.0.0.1:1", "n2": "127.0.0.1:2"}, Recorder(tmp_path))
+    return Observer({"n1": "127.0.0.1:1", "n2": "127.0.0.1:2"}, RunRecorder(tmp_path))
 
 
 def test_the_highest_ballot_leads(observer):

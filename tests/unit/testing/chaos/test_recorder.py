@@ -7,7 +7,7 @@ import pytest
 
 from paxos_rsm.checker import Operation, read_history
 from paxos_rsm.testing.chaos import recorder as module
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 
 
 class Clock:
@@ -27,7 +27,7 @@ def clock(monkeypatch):
 
 
 def test_operations_are_lines_that_the_checker_reads(tmp_path, clock):
-    with Recorder(tmp_path) as recorder:
+    with RunRecorder(tmp_path) as recorder:
         clock.now += 0.020
         call_ms = recorder.now_ms()
         clock.now += 0.005
@@ -54,7 +54,7 @@ def test_operations_are_lines_that_the_checker_reads(tmp_path, clock):
 
 
 def test_events_are_on_disk_at_once(tmp_path, clock):
-    recorder = Recorder(tmp_path)
+    recorder = RunRecorder(tmp_path)
     clock.now += 1
     assert recorder.event("leader", server="n1") == 1_000.0
     assert recorder.event("fault-begin", at_ms=900.0, number=0) == 900.0

@@ -10,7 +10,7 @@ from paxos_rsm.local.errors import FaultUnavailable, LocalClusterError
 from paxos_rsm.testing.chaos import run as module
 from paxos_rsm.testing.chaos.observer import Observer
 from paxos_rsm.testing.chaos.plan import draw_plan
-from paxos_rsm.testing.chaos.recorder import Recorder
+from paxos_rsm.testing.chaos.recorder import RunRecorder
 from paxos_rsm.testing.chaos.run import ChaosSettings, measured, missing_needs, new_cluster, run_chaos
 from tests.unit.testing.chaos.samples import occurrences
 
@@ -84,7 +84,7 @@ def test_whatever_happens_nothing_is_left_behind_but_the_logs(tmp_path, monkeypa
 
 def test_what_each_fault_cost(tmp_path):
     found = occurrences(2)  # at 10 to 12 s and at 20 to 22 s
-    with Recorder(tmp_path) as recorder:
+    with RunRecorder(tmp_path) as recorder:
         recorder.acknowledged_ms.extend(range(0, 10_000, 10))
         recorder.acknowledged_ms.extend(range(10_400, 14_000, 10))
         recorder.acknowledged_ms.extend(range(14_900, 30_000, 10))
@@ -103,6 +103,6 @@ def test_what_each_fault_cost(tmp_path):
 def test_a_window_ends_where_the_next_fault_begins(tmp_path):
     first, second = occurrences(2)
     second.begin_ms, second.end_ms = 14_000.0, 15_000.0
-    with Recorder(tmp_path) as recorder:
+    with RunRecorder(tmp_path) as recorder:
         (early, _) = measured([first, second], recorder, Observer({}, recorder), 60_000.0)
     assert early.window_end_ms == 14_000.0

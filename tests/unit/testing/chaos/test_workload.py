@@ -15,8 +15,8 @@ from paxos_rsm.errors import (
     Unavailable,
     UnknownOutcome,
 )
-from paxos_rsm.testing.chaos.recorder import Recorder
-from paxos_rsm.testing.chaos.workload import Load, Rates, status_of_failure
+from paxos_rsm.testing.chaos.recorder import RunRecorder
+from paxos_rsm.testing.chaos.workload import ChaosLoad, Rates, status_of_failure
 from tests.unit.testing.world.worlds import play
 
 RATES = Rates(keys=900, transactions=300, counter=100, once=100, probes=300)
@@ -25,8 +25,8 @@ RATES = Rates(keys=900, transactions=300, counter=100, once=100, probes=300)
 def test_everything_is_done_and_the_history_is_right(tmp_path):
     async def program(world):
         cluster = await world.cluster(1)
-        with Recorder(tmp_path, lambda: world.now) as recorder:
-            load = Load({"n1": cluster.endpoints[0]}, recorder, seed=1, rates=RATES)
+        with RunRecorder(tmp_path, lambda: world.now) as recorder:
+            load = ChaosLoad({"n1": cluster.endpoints[0]}, recorder, seed=1, rates=RATES)
             load.start()
             await world.sleep(0.4)
             await load.finish()
@@ -59,8 +59,8 @@ async def test_a_client_for_each_server_two_for_all_and_a_prober_each(tmp_path):
             super().__init__(endpoints, timeout_s=timeout_s)
 
     endpoints = {"n1": "n1.example:1", "n2": "n2.example:1", "n3": "n3.example:1"}
-    with Recorder(tmp_path) as recorder:
-        load = Load(endpoints, recorder, rates=Rates(0, 0, 0, 0, 0), client_type=Client)
+    with RunRecorder(tmp_path) as recorder:
+        load = ChaosLoad(endpoints, recorder, rates=Rates(0, 0, 0, 0, 0), client_type=Client)
         load.start()
         await load.finish()
     alone, everyone = [(endpoint,) for endpoint in endpoints.values()], tuple(endpoints.values())
@@ -94,8 +94,8 @@ def test_calls_that_fail_and_clients_that_are_killed(tmp_path):
 
     async def program(world):
         cluster = await world.cluster(1)
-        with Recorder(tmp_path, lambda: world.now) as recorder:
-            load = Load({"n1": cluster.endpoints[0]}, recorder, client_type=Client)
+        with RunRecorder(tmp_path, lambda: world.now) as recorder:
+            load = ChaosLoad({"n1": cluster.endpoints[0]}, recorder, client_type=Client)
             clients = world.process(load.run, "clients")
             await world.sleep(0.2)
             errors.extend([UnknownOutcome("lost"), Unavailable("nobody")])
