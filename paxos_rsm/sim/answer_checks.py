@@ -29,14 +29,14 @@ from paxos_rsm.machines.kv.types import (
 )
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.kv_reference import Ended
+from paxos_rsm.sim.kv_reference import EndedLease
 from paxos_rsm.sim.workload import Asked
 
 STEPS_MAX = 200_000
 
 
 def judge(
-    history: Iterable[Asked], executions: Executions, now: int, ended: Iterable[tuple[Ended, int]] = ()
+    history: Iterable[Asked], executions: Executions, now: int, ended: Iterable[tuple[EndedLease, int]] = ()
 ) -> Verdict:
     """Replays a history by its revisions. Raises Broken if that is impossible. UNKNOWN is not a pass.
 
@@ -58,7 +58,7 @@ def _told(asked: Asked, executions: Executions, now: int) -> Asked | None:
     return None if outcome is None else asked._replace(result=outcome[1], returned_at=now)
 
 
-def _ends(ended: Iterable[tuple[Ended, int]]) -> Iterator[Operation]:
+def _ends(ended: Iterable[tuple[EndedLease, int]]) -> Iterator[Operation]:
     """Yields the ends of leases as transactions that deleted their keys at some time before the end was known."""
     for number, (each, at) in enumerate(ended, 1):
         if each.keys:

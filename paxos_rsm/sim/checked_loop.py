@@ -160,7 +160,7 @@ class CheckedLoop(ReplicaLoop):
         if self.snapshots.installing:
             raise Broken("7", f"n{self._host.number} applies slots while its state is being replaced")
         self._has_acted = True
-        digest_slots = self._host.world.digest_slots
+        digest_slots = self._host.scenario.digest_slots
         for slot, entry in effects.decided:
             self._host.effect()
             self._oracle.applies(self._node, replica.machine.applied_slot, slot, entry)

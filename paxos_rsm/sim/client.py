@@ -70,7 +70,7 @@ class SimClient:
     ) -> None:
         self.number = number
         self._stage = stage = network.stage
-        self._world = world = network.world
+        self._scenario = scenario = network.scenario
         self._servers = network.peers
         self._oracle = oracle
         self._executions = executions
@@ -79,7 +79,9 @@ class SimClient:
         self._random = stage.chance(f"client {number}")
         self._access = workload.access if isinstance(workload, KvWorkload) and workload.has_users else None
         self._access_random = stage.chance(f"users of client {number}")
-        self.window = Window(in_flight_max=world.in_flight_max, frame_commands_max=world.frame_commands_max)
+        self.window = Window(
+            in_flight_max=scenario.in_flight_max, frame_commands_max=scenario.frame_commands_max
+        )
         self.reading = 0
         self.home: int | None = None
         """The only server that the client uses. None: any server."""
@@ -104,7 +106,7 @@ class SimClient:
         self._act_later()
 
     def _act_later(self) -> None:
-        units = self._world.client_units
+        units = self._scenario.client_units
         self._stage.schedule(1 + int(self._random.random() * 2 * units), self.act)
 
     def act(self) -> None:
@@ -126,7 +128,7 @@ class SimClient:
         if server.is_paused and rnd.random() < 0.9:
             return
         waits = self.window.has_commands or not self._is_open
-        if waits and stage.now - self._heard_at > self._world.patience_ticks * TICK_UNITS:
+        if waits and stage.now - self._heard_at > self._scenario.patience_ticks * TICK_UNITS:
             stage.fire("impatience")
             self._move()
             return
@@ -134,20 +136,22 @@ class SimClient:
             return
         if self._is_open:
             self._submit(server)
-        if self.reads_left != 0 and self.reading < 2 and rnd.random() < self._world.reads:
+        if self.reads_left != 0 and self.reading < 2 and rnd.random() < self._scenario.reads:
             self._read()
 
     def _wanders(self) -> bool:
         """May move to another server, pause, or start a new session, at random. Returns whether it did."""
-        world, rnd = self._world, self._random
-        if rnd.random() < world.moves:
+        scenario, rnd = self._scenario, self._random
+        if rnd.random() < scenario.moves:
             self._stage.fire("move")
             self._move()
-        elif world.sleeps and rnd.random() < world.sleeps:
+        elif scenario.sleeps and rnd.random() < scenario.sleeps:
             self._stage.fire("sleep")
             self._leave()
             self._wakes_at = self._stage.now + rnd.randint(1, SLEEP_TICKS_MAX) * TICK_UNITS
-        elif world.ends and not self.window.has_commands and self._is_open and rnd.random() < world.ends:
+        elif (
+            scenario.ends and not self.window.has_commands and self._is_open and rnd.random() < scenario.ends
+        ):
             self._stage.fire("session ended")
             self._leave(ended=True)
             self.window.session_lost(UnknownOutcome)
@@ -186,13 +190,13 @@ class SimClient:
         # Otherwise the client disappears, and the server keeps an attachment that nothing listens to.
 
     def _submit(self, server: SimServer) -> None:
-        world, rnd, window = self._world, self._random, self.window
-        room = world.in_flight_max - len(window.in_flight) - len(window.pending)
-        for _ in range(rnd.randint(0, int(min(room, self.commands_left, world.frame_commands_max)))):
+        scenario, rnd, window = self._scenario, self._random, self.window
+        room = scenario.in_flight_max - len(window.in_flight) - len(window.pending)
+        for _ in range(rnd.randint(0, int(min(room, self.commands_left, scenario.frame_commands_max)))):
             self._made += 1
             self.commands_left -= 1
             command = self._workload.command(rnd, self.number, self._made)
-            if self._access is not None and self._access_random.random() < world.users:
+            if self._access is not None and self._access_random.random() < scenario.users:
                 command = encode_command(self._access.draw(self._access_random))
             awaited: Any = _Awaited(self, command, self._stage.now)
             window.add(Command(command, math.inf, awaited))
@@ -246,7 +250,7 @@ class SimClient:
     def opened(self, session: int, next_seq: int) -> None:
         """The session is attached. Commands below ``next_seq`` have been executed."""
         room = CALLER_BYTES if self._access is not None else 0
-        self.window.opened(session, next_seq, self._world.replica.frame_bytes_max - room)
+        self.window.opened(session, next_seq, self._scenario.replica.frame_bytes_max - room)
         self._is_open = True
         self._heard_at = self._stage.now
 

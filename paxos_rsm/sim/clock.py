@@ -19,14 +19,14 @@ SPELL_TICKS = (ELECTION_TICKS // 2, 2 * ELECTION_TICKS, 10 * ELECTION_TICKS)
 
 
 class SimClock(Clock):
-    def __init__(self, stage: Stage, number: int, world: Scenario) -> None:
+    def __init__(self, stage: Stage, number: int, scenario: Scenario) -> None:
         self.tick = TICK_US / 1e6
         self.now = stage.loop.time
         self._stage = stage
         self._day_random = stage.chance(f"time of day {number}")
         self._ahead_ms = 0
         self._random = stage.chance(f"clock {number}")
-        self._drift_percent = world.drift_percent
+        self._drift_percent = scenario.drift_percent
         self._begins_at = 0
         self._hundredths = 0
         """Time since the clock was made, in hundredths of a unit."""

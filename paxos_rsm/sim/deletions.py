@@ -58,7 +58,7 @@ class Deletions(Losses):
 
     def _at_one(self, server: SimServer, harm: str) -> bool:
         # Alone and with an empty directory, a server would found another cluster.
-        if server.spoilt or server.rotten or self._world.servers == 1 or not self._may_lose(server):
+        if server.spoilt or server.rotten or self._scenario.servers == 1 or not self._may_lose(server):
             return False
         # A start without this file alone may find compacted slots again, which the oracle has forgotten.
         self._harm(server, harm, spared=f"{LOG}/start")

@@ -204,7 +204,7 @@ class Watched:
         self._executions = executions
         self._batch = machine if isinstance(machine, BatchStateMachine) else None
         self.marks = marks
-        """None if this world needs no marks."""
+        """None if this scenario needs no marks."""
         if isinstance(machine, CheckedStateMachine):
             self._digest_of_machine = machine.running_digest
             self.running_digest = machine.running_digest if marks is None else self._marked_digest

@@ -21,11 +21,11 @@ STALL_SHARE = 0.1
 class Geography:
     """The distance of each pair of servers, by their numbers."""
 
-    def __init__(self, stage: Stage, world: Scenario) -> None:
+    def __init__(self, stage: Stage, scenario: Scenario) -> None:
         self._stage = stage
         self._random = stage.chance("geography")
-        self._units_max = world.distance_units
-        self._numbers = range(1, world.servers + SPARES * world.changes + 1)
+        self._units_max = scenario.distance_units
+        self._numbers = range(1, scenario.servers + SPARES * scenario.changes + 1)
         self._units: dict[frozenset[int], int] = {}
         for pair in combinations(self._numbers, 2):
             self._units[frozenset(pair)] = self._draw()

@@ -19,15 +19,15 @@ SNAPSHOTS = f"{DATA_DIRECTORY}/snapshots"
 class Host:
     """The part of a server that outlives its processes."""
 
-    def __init__(self, number: int, stage: Stage, world: Scenario) -> None:
+    def __init__(self, number: int, stage: Stage, scenario: Scenario) -> None:
         self.number = number
         self.stage = stage
-        self.world = world
+        self.scenario = scenario
         self.machine = Machine(f"n{number}", "", stage.chance(f"disk {number}"))
-        tick_units = world.tick_units[(number - 1) % len(world.tick_units)]
+        tick_units = scenario.tick_units[(number - 1) % len(scenario.tick_units)]
         stage.loop.set_clock_rate(self.machine, TICK_UNITS / tick_units)
         self.disk = self.machine.disk
-        self.disk.sync_s = world.sync_units * UNIT_S
+        self.disk.sync_s = scenario.sync_units * UNIT_S
         self.snapshot_random = stage.chance(f"snapshots {number}")
         self.spoilt = False
         """Whether its files were damaged or deleted. It may refuse to start, or be refused."""

@@ -19,14 +19,14 @@ Plan = tuple[bool, list[Any]]
 """Whether the conditions of a transaction hold, and the operations of its branch. Nested transactions are plans too."""
 
 
-class Lease(NamedTuple):
+class ArmedLease(NamedTuple):
     """An existing lease: its time, and the number of its last arming."""
 
     ttl_s: int
     armed: int
 
 
-class Ended(NamedTuple):
+class EndedLease(NamedTuple):
     """A lease that has ended, and the keys that were deleted with it."""
 
     lease: int
@@ -52,8 +52,8 @@ class KvReference:
         self.events: list[t.KeyValue] = []
         """All changes, in order. Version 0 is a deletion."""
         self._versions: dict[bytes, list[t.KeyValue]] = {}
-        self.leases: dict[int, Lease] = {}
-        self.ended: list[Ended] = []
+        self.leases: dict[int, ArmedLease] = {}
+        self.ended: list[EndedLease] = []
         """All ended leases, in order."""
         self._armings = 0
 
@@ -217,14 +217,14 @@ class KvReference:
 
     def _arm(self, lease: int, ttl_s: int) -> None:
         self._armings += 1
-        self.leases[lease] = Lease(ttl_s, self._armings)
+        self.leases[lease] = ArmedLease(ttl_s, self._armings)
 
     def _end(self, lease: int) -> None:
         keys, revision = self.keys_of(lease), self.revision + 1
         for key in keys:
             self._delete(key, revision)
         del self.leases[lease]
-        self.ended.append(Ended(lease, self.revision, keys))
+        self.ended.append(EndedLease(lease, self.revision, keys))
 
     def _expect_lease(self, lease: int) -> None:
         if lease and lease not in self.leases:

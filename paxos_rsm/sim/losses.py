@@ -25,7 +25,7 @@ class Trouble:
 
     def __init__(self, network: MessageNetwork, oracle: Oracle, purpose: str) -> None:
         self._stage = network.stage
-        self._world = network.world
+        self._scenario = network.scenario
         self._network = network
         self._servers = network.peers
         self._oracle = oracle
@@ -68,14 +68,14 @@ class Losses(Trouble):
         if any(other.suspect for other in self._servers.values()):
             return False  # finding the right state takes a majority without losses
         sound = [other for other in self._servers.values() if other is not server and not other.spoilt]
-        if self._world.changes:
+        if self._scenario.changes:
             enough = all(
                 # A learner may become a voter before its loss is noticed.
                 _has_quorum(each.nodes | ({server.node} & each.everybody), each, sound)
                 for each in self._counting(sound)
             )
         else:
-            enough = len(self._servers) - len(sound) <= self._world.losable
+            enough = len(self._servers) - len(sound) <= self._scenario.losable
         return enough and any(other.knows_genesis for other in sound) and self._state_lives_without(server)
 
     def _counting(self, sound: list[SimServer]) -> list[Configuration]:
@@ -89,7 +89,7 @@ class Losses(Trouble):
     def _state_lives_without(self, server: SimServer) -> bool:
         """Whether the compacted slots are still available without the snapshots of this server."""
         servers = list(self._servers.values())
-        if self._world.changes:
+        if self._scenario.changes:
             named = self._oracle.configuration
             servers = [each for each in servers if named is not None and each.node in named.everybody]
         unsure = [each for each in servers if each is server or each.rotten or each.suspect]
@@ -121,7 +121,7 @@ class Losses(Trouble):
     def stranded(self) -> bool:
         """Whether the cluster cannot recover, because too few servers without losses remain."""
         named = self._oracle.configuration
-        if not self._world.changes or named is None:
+        if not self._scenario.changes or named is None:
             return False
         sound = self._sound()
         if not all(_has_quorum(each.nodes, each, sound) for each in self._counting(sound)):
@@ -146,7 +146,7 @@ class Losses(Trouble):
     def _wipe(self, server: SimServer) -> bool:
         if not self._may_lose(server):
             return False
-        if self._world.servers == 1 and not server.joins:
+        if self._scenario.servers == 1 and not server.joins:
             # With an empty directory, it would found another cluster, so operators must not start it.
             return False
         server.spoilt = True

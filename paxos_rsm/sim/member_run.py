@@ -56,7 +56,7 @@ class MemberRun:
         found = {}
         if result.failure is not None and result.failure.event + HEALING_EVENTS < self.events:
             found["end at the failure"] = replace(self, events=result.failure.event + HEALING_EVENTS)
-        scenario = Simulation(self.seed, changes=self.changes).world
+        scenario = Simulation(self.seed, changes=self.changes).scenario
         off: dict[str, Any] = {name: 0.0 for name in MEMBER_FAULTS if scenario.rates.get(name)}
         off |= {name: value for name, value in QUIET.items() if getattr(scenario, name) != value}
         found |= {name: replace(self, changes={**self.changes, name: value}) for name, value in off.items()}

@@ -1,7 +1,8 @@
 """The links between simulated servers: streams, which start with a Hello, and messages with delays.
 
 The servers check the Hellos by their own rules (``transport/handshake.py``), and may notice late, or never, that a
-stream has broken. Messages may be lost, duplicated, delayed, reordered or repeated much later, depending on the world.
+stream has broken. Messages may be lost, duplicated, delayed, reordered or repeated much later, depending on the
+scenario.
 """
 
 from collections.abc import Iterable, Mapping
@@ -32,11 +33,11 @@ record, and the message."""
 
 
 class MessageNetwork:
-    def __init__(self, stage: Stage, world: Scenario) -> None:
+    def __init__(self, stage: Stage, scenario: Scenario) -> None:
         self.stage = stage
-        self.world = world
+        self.scenario = scenario
         self._random = stage.chance("network")
-        self.geography = Geography(stage, world)
+        self.geography = Geography(stage, scenario)
         self.peers: dict[int, SimServer] = {}
         self._by_node: dict[NodeId, SimServer] = {}
         self.cut: set[tuple[int, int]] = set()
@@ -60,7 +61,7 @@ class MessageNetwork:
         self._by_node[peer.node] = peer
         for other in self.peers.values():
             if other is not peer:
-                self._connect_later(peer, other, self._random.randint(1, 2 * self.world.delay_units))
+                self._connect_later(peer, other, self._random.randint(1, 2 * self.scenario.delay_units))
 
     def went_down(self, peer: SimServer) -> None:
         """Breaks the streams of a server that has died. The others notice soon, late, or not at all."""
@@ -71,7 +72,7 @@ class MessageNetwork:
                 self._streams.pop(_pair(peer.number, number), None) is not None
                 and self._random.random() < 0.7
             ):
-                delay = self._random.randint(1, 4 * self.world.delay_units)
+                delay = self._random.randint(1, 4 * self.scenario.delay_units)
                 self.stage.schedule(delay, self._lose, other, other.life, peer.number, peer.node)
 
     def all_know(self, number: int, message: type) -> bool:
@@ -205,7 +206,7 @@ class MessageNetwork:
     # ---- messages --------------------------------------------------------------------------------------------
 
     def send(self, sender: SimServer, envelopes: Iterable[Envelope]) -> None:
-        world, stage, rnd = self.world, self.stage, self._random
+        scenario, stage, rnd = self.scenario, self.stage, self._random
         for envelope in envelopes:
             to = self._by_node.get(envelope.to)
             if to is None:
@@ -219,16 +220,16 @@ class MessageNetwork:
                 stage.fired["kept from an older version"] += 1
                 continue
             size = _bytes_of(message)
-            if size > world.message_bytes_max:
+            if size > scenario.message_bytes_max:
                 raise Broken(
                     "wire",
                     f"n{number} sends a {type(message).__name__} of about {size} bytes; a peer accepts at most "
-                    f"{world.message_bytes_max}",
+                    f"{scenario.message_bytes_max}",
                 )
-            if world.encoded:
+            if scenario.encoded:
                 message = self._through_the_wire(message)
             letter = sender.node, to.node, number, other, stream, sender.durable_record, message
-            if world.late and rnd.random() < world.late:
+            if scenario.late and rnd.random() < scenario.late:
                 # A late copy arrives even if the message itself is lost below.
                 stage.fired["late"] += 1
                 delay = rnd.randint(1, rnd.choice(LATE_TICKS)) * TICK_UNITS
@@ -236,13 +237,13 @@ class MessageNetwork:
             if (number, other) in self.cut:
                 stage.fired["cut"] += 1
                 continue
-            if world.loss and rnd.random() < world.loss:
+            if scenario.loss and rnd.random() < scenario.loss:
                 stage.fired["loss"] += 1
                 continue
-            self._post(letter, int(rnd.random() * 2 * world.delay_units))
-            if world.duplicate and rnd.random() < world.duplicate:
+            self._post(letter, int(rnd.random() * 2 * scenario.delay_units))
+            if scenario.duplicate and rnd.random() < scenario.duplicate:
                 stage.fired["duplicate"] += 1
-                self._post(letter, int(rnd.random() * 6 * world.delay_units))
+                self._post(letter, int(rnd.random() * 6 * scenario.delay_units))
 
     def _post(self, letter: Letter, delay: int) -> None:
         stage = self.stage
@@ -250,7 +251,7 @@ class MessageNetwork:
         arrival = stage.now + delay + self.geography.one_way_units(*link)
         last = self._last_arrival.get(link, 0)
         if arrival <= last:
-            if self.world.fifo:
+            if self.scenario.fifo:
                 arrival = last
             else:
                 stage.fired["reorder"] += 1
@@ -268,7 +269,7 @@ class MessageNetwork:
             stage.schedule(peer.paused_until - stage.now, self._arrive, letter)
             return
         if self._streams.get(_pair(sender_number, number)) != stream:
-            if not (self.world.streams_carry and peer.book.allows(sender)):
+            if not (self.scenario.streams_carry and peer.book.allows(sender)):
                 return
             stage.fired["stale"] += 1
         if not peer.understands(message):
@@ -353,7 +354,7 @@ def _bytes_of(message: Message) -> int:
 
 
 def _entry_bytes(entry: Entry) -> int:
-    # Some worlds have chunks too small for a configuration. Real servers have chunks of 1 MiB, so that is no error.
+    # Some scenarios have chunks too small for a configuration. That is no error: real chunks have 1 MiB.
     return len(entry.data) + 32 if type(entry) is Batch else 32
 
 

@@ -23,9 +23,9 @@ ROUNDED_US = 2 * UNIT_US
 class ReadLeaseChecks:
     """Knows from the messages which members hold for which leaders."""
 
-    def __init__(self, stage: Stage, world: Scenario) -> None:
+    def __init__(self, stage: Stage, scenario: Scenario) -> None:
         self._stage = stage
-        self._fastest_percent = 100 + world.drift_percent
+        self._fastest_percent = 100 + scenario.drift_percent
         self._asked_us: dict[Ballot, int] = {}
         """By ballot of a leader: the time for which it asks members to hold."""
         self._holds: defaultdict[NodeId, dict[NodeId, tuple[Ballot, int]]] = defaultdict(dict)

@@ -135,7 +135,7 @@ class Scenario:
         servers = rnd.choice((1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7))
         harsh = rnd.choice((0.0, 0.3, 0.6, 1.0))
         fair = harsh == 0.0 and rnd.random() < 0.5
-        # A run has few ticks. In some worlds faults must be frequent, or they would never coincide.
+        # A run has few ticks. In some scenarios faults must be frequent, or they would never coincide.
         storm = rnd.choice((1, 1, 4, 12)) * (not fair)
 
         def draw_rates(names: Iterable[str]) -> dict[str, float]:

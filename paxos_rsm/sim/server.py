@@ -96,13 +96,13 @@ class SimServer(Host):
         self,
         number: int,
         stage: Stage,
-        world: Scenario,
+        scenario: Scenario,
         network: Connections,
         judges: Judges,
         *,
         joins: bool = False,
     ) -> None:
-        super().__init__(number, stage, world)
+        super().__init__(number, stage, scenario)
         self.joins = joins
         """Whether it is not one of the first members, but is added later, perhaps repeatedly."""
         self.wanted = not joins
@@ -113,24 +113,24 @@ class SimServer(Host):
         self._options_random = stage.chance(f"options {number}")
         self._upgrades_random = stage.chance(f"upgrades {number}")
         self._renewals_random = stage.chance(f"renewals {number}")
-        self.clock = SimClock(stage, number, world)
+        self.clock = SimClock(stage, number, scenario)
         self.up = False
         self.life = 0
         self.lost = ""
         self.paused_until = 0
-        self.lazy = world.lazy
+        self.lazy = scenario.lazy
         self.book = PeerBook(set())
         self.seen: defaultdict[NodeId, Seen] = defaultdict(Seen)
         self.node: NodeId = 0
         self.boot_count = 0
         self._models = {0: DiskModel(0)}
         """The content of its disk by incarnation."""
-        self.is_old = number == world.old_server
+        self.is_old = number == scenario.old_server
         """Whether its version does not know changes of the members."""
         self._told_ids: set[int] = set()
         self.member_id = 100 + number
         """Changes each time that the server is added again. See :func:`number_of`."""
-        if world.restored and not joins:
+        if scenario.restored and not joins:
             self._found()
 
     # ---- life ------------------------------------------------------------------------------------------------
@@ -139,9 +139,9 @@ class SimServer(Host):
         """Starts the server with the data on its disk, if possible. Otherwise see ``lost``."""
         if self.up or self.lost or not self._knows_the_members():
             return
-        world = self.world
+        scenario = self.scenario
         self.life += 1
-        settings = world.settings_at_start(self._options_random)
+        settings = scenario.settings_at_start(self._options_random)
         try:
             directory = self.open_directory(self.files, settings.read_hold_us)
             self.node, self.boot_count = directory.identity.incarnation, directory.identity.boot_count
@@ -164,8 +164,8 @@ class SimServer(Host):
             directory,
             node,
             watched,
-            InitialCluster(CLUSTER_ID, founders, me, world.phase2),
-            replace(world.replica, digest_slots=world.compared_slots),
+            InitialCluster(CLUSTER_ID, founders, me, scenario.phase2),
+            replace(scenario.replica, digest_slots=scenario.compared_slots),
             confirm_delay=self._random.randint(1, TICK_UNITS // 8) * UNIT_S,
         )
         self.up = True
@@ -184,7 +184,7 @@ class SimServer(Host):
             self.fire("new code of the state machine")
             self.replica.compact_all()
         await self.loop.start()
-        if self.world.unary_clients:
+        if self.scenario.unary_clients:
             self.own_sessions = OwnSessions(self.loop, TUNING, session_count=OWN_SESSIONS)
 
     def open_directory(self, files: MemoryFiles, hold_us: int = 0) -> DataDirectory:
@@ -195,7 +195,7 @@ class SimServer(Host):
             member_id=self.member_id,
             name=f"n{self.number}",
             draw_bits=self._random.getrandbits,
-            segment_bytes=self.world.segment_bytes,
+            segment_bytes=self.scenario.segment_bytes,
             joined=self.joins,
             repair=True,
             hold_us=hold_us,
@@ -217,12 +217,12 @@ class SimServer(Host):
         )
 
     def _machine(self, node: NodeId, beginning: int = 0) -> Watched:
-        marks = Marks(beginning) if self.world.is_marked else None
+        marks = Marks(beginning) if self.scenario.is_marked else None
         return Watched(node, self._workload.machine(), self._judges.executions, marks)
 
     def _knows_the_members(self) -> bool:
         if not self.joins:
-            self._told_ids = {100 + number for number in range(1, self.world.servers + 1)}
+            self._told_ids = {100 + number for number in range(1, self.scenario.servers + 1)}
         elif not self._told_ids:
             configuration = self._network.describe(self.number)
             if configuration is None or configuration.by_member_id(self.member_id) is None:

@@ -28,15 +28,15 @@ class Siege(Trouble):
     def __init__(self, network: MessageNetwork, oracle: Oracle, weather: Weather) -> None:
         super().__init__(network, oracle, "siege")
         self._weather = weather
-        self._ticks = self._world.hold_ticks or ELECTION_TICKS // 2
+        self._ticks = self._scenario.hold_ticks or ELECTION_TICKS // 2
         """Ticks for which acceptors hold for a leader, or some other time if there are no leases."""
         self._free_at = 0
         self._haste = 0.0
         """Probability that a candidate starts a new election at each opportunity."""
 
     def begin(self) -> None:
-        """Starts the sieges, if this world has any."""
-        if self._world.siege:
+        """Starts the sieges, if this scenario has any."""
+        if self._scenario.siege:
             self._stage.schedule(TICK_UNITS, self._tick)
 
     def _tick(self) -> None:
@@ -45,7 +45,7 @@ class Siege(Trouble):
         self._stage.schedule(TICK_UNITS, self._tick)
         if self._weather.held_back or self._stage.now < self._free_at:
             return
-        if self._random.random() < self._world.siege and self._lay():
+        if self._random.random() < self._scenario.siege and self._lay():
             self._stage.fire("siege")
 
     def _lay(self) -> bool:
@@ -57,7 +57,7 @@ class Siege(Trouble):
         leader = self._random.choice(leaders)
         others = [server for server in able if server is not leader]
         self._random.shuffle(others)
-        needed = self._world.quorum.phase2 - 1
+        needed = self._scenario.quorum.phase2 - 1
         self._network.cut = set()
         for server in others[needed:] if self._random.random() < 0.8 else ():
             self._cut(leader, server)
@@ -77,7 +77,7 @@ class Siege(Trouble):
         successor = rnd.choice(free if free and rnd.random() < 0.6 else others)
         if rnd.random() < 0.25 and successor.up:
             leader.feed(leader.replica.node.hand_over, successor.node)
-            self._stage.schedule(rnd.randint(1, 2 * self._world.delay_units), self._isolate, leader)
+            self._stage.schedule(rnd.randint(1, 2 * self._scenario.delay_units), self._isolate, leader)
         else:
             self._isolate(leader)
             if rnd.random() < 0.3 and leader.up:

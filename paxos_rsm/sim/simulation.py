@@ -19,7 +19,7 @@ from paxos_rsm.sim.checked_loop import Judges
 from paxos_rsm.sim.client import SimClient
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken, SimFailure, SimResult
-from paxos_rsm.sim.kv_reference import Ended
+from paxos_rsm.sim.kv_reference import EndedLease
 from paxos_rsm.sim.network import MessageNetwork
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.read_lease_checks import ReadLeaseChecks
@@ -45,7 +45,7 @@ LOOK_UNITS = 370
 class Simulation:
     """Simulates one seed, once.
 
-    ``changes`` replace values that the seed draws: fields of the world, or rates by the name of a fault. ``history``
+    ``changes`` replace values that the seed draws: fields of the scenario, or rates by the name of a fault. ``history``
     requests a record of all answers to clients.
     """
 
@@ -60,47 +60,47 @@ class Simulation:
         history: bool = False,
     ) -> None:
         self.stage = stage = Stage(seed, traced)
-        world = Scenario.draw(stage.chance("world")).with_reads(stage.chance("reads"))
-        world = world.with_users(stage.chance("users"))
+        scenario = Scenario.draw(stage.chance("world")).with_reads(stage.chance("reads"))
+        scenario = scenario.with_users(stage.chance("users"))
         if workload is None:
-            world = world.with_unary_clients(stage.chance("unary clients"))
+            scenario = scenario.with_unary_clients(stage.chance("unary clients"))
             # Not for the machine of a user, which would get fewer commands in the same number of events.
-            world = world.with_distances(stage.chance("distances"))
+            scenario = scenario.with_distances(stage.chance("distances"))
         else:
-            world = replace(world, users=0.0)
-            # A user's commands may have any size, but only our own fit into the small entries of some worlds.
-            world = replace(world, settings=replace(world.settings, entry_bytes_max=ENTRY_BYTES))
-        self.world = world.but(changes or {})
+            scenario = replace(scenario, users=0.0)
+            # A user's commands may have any size, but only our own fit into the small entries of some scenarios.
+            scenario = replace(scenario, settings=replace(scenario.settings, entry_bytes_max=ENTRY_BYTES))
+        self.scenario = scenario.but(changes or {})
         self.events_wanted = events
         self.oracle = Oracle()
-        read_leases = ReadLeaseChecks(stage, self.world) if self.world.hold_ticks else None
+        read_leases = ReadLeaseChecks(stage, self.scenario) if self.scenario.hold_ticks else None
         self.workload = workload or KvWorkload()
         self.executions = Executions(self.workload)
         if isinstance(self.workload, KvWorkload):
-            self.workload.has_users = self.world.users > 0
-            self.workload.has_rules = self.world.rules > 0
+            self.workload.has_users = self.scenario.users > 0
+            self.workload.has_rules = self.scenario.rules > 0
             self.workload.clock = lambda: stage.now
-            self.workload.units_per_s = 1000 / self.world.replica.tick_ms * min(self.world.tick_units)
+            self.workload.units_per_s = 1000 / self.scenario.replica.tick_ms * min(self.scenario.tick_units)
         self._healed_in_ticks = 0
         self._due = 0
         self._is_judged = workload is None
         self.history: list[Asked] | None = [] if history or self._is_judged else None
-        self.network = MessageNetwork(stage, self.world)
-        first, spares = self.world.servers, SPARES if self.world.changes else 0
+        self.network = MessageNetwork(stage, self.scenario)
+        first, spares = self.scenario.servers, SPARES if self.scenario.changes else 0
         self.servers = self.network.peers
         judges = Judges(self.oracle, self.executions, read_leases)
         for number in range(1, first + spares + 1):
             self.servers[number] = SimServer(
                 number,
                 stage,
-                self.world,
+                self.scenario,
                 self.network,
                 judges,
                 joins=number > first,
             )
-        self.clients = [self._client(number) for number in range(1, self.world.clients + 1)]
+        self.clients = [self._client(number) for number in range(1, self.scenario.clients + 1)]
         # They need commands that write unique values.
-        unary_clients = self.world.unary_clients if isinstance(self.workload, KvWorkload) else 0
+        unary_clients = self.scenario.unary_clients if isinstance(self.workload, KvWorkload) else 0
         self.unary_clients = [
             UnaryClient(200 + number, self.network, self.executions, self.history)
             for number in range(unary_clients)
@@ -112,7 +112,7 @@ class Simulation:
         return SimClient(number, self.network, self.oracle, self.executions, self.history)
 
     @property
-    def ended(self) -> list[tuple[Ended, int]]:
+    def ended(self) -> list[tuple[EndedLease, int]]:
         """All ended leases, with the times."""
         return self.workload.ended if isinstance(self.workload, KvWorkload) else []
 
@@ -179,8 +179,8 @@ class Simulation:
     def _heal(self) -> None:
         stage = self.stage
         stage.tell("all faults end")
-        self.network.world = replace(
-            self.world,
+        self.network.scenario = replace(
+            self.scenario,
             delay_units=20,
             fifo=True,  # as in real streams; a part of a snapshot that comes too early is requested again much later
             loss=0.0,
@@ -217,7 +217,7 @@ class Simulation:
 
     def _wait_until_whole(self, probes: list[SimClient]) -> None:
         stage = self.stage
-        round_trip_units = 2 * self.world.distance_units
+        round_trip_units = 2 * self.scenario.distance_units
         deadline = stage.now + HEAL_ELECTIONS * (ELECTION_TICKS * TICK_UNITS + round_trip_units)
         next_look = stage.now
         while not self._is_whole(probes):

@@ -80,18 +80,18 @@ class UnaryClient:
         self._act_later()
 
     def _act_later(self) -> None:
-        units = self._network.world.client_units
+        units = self._network.scenario.client_units
         self._stage.schedule(1 + int(self._random.random() * 2 * units), self._act)
 
     def _act(self) -> None:
         if self._is_over:
             return
         self._act_later()
-        world = self._network.world
-        since = self._stage.now - world.patience_ticks * TICK_UNITS
+        scenario = self._network.scenario
+        since = self._stage.now - scenario.patience_ticks * TICK_UNITS
         self._awaited = [each for each in self._awaited if not each.is_answered and each.called_at > since]
         able = [s for s in self._network.peers.values() if s.up and not s.is_paused]
-        if able and len(self._awaited) < world.in_flight_max:
+        if able and len(self._awaited) < scenario.in_flight_max:
             self._call(self._random.choice(able))
 
     def end(self) -> None:
@@ -108,7 +108,7 @@ class UnaryClient:
         server.call(self._send, server, calls)
 
     def _draw(self, server: SimServer) -> _Call:
-        workload, share = self._executions.workload, self._network.world.rules
+        workload, share = self._executions.workload, self._network.scenario.rules
         if share and isinstance(workload, KvWorkload) and self._random.random() < share:
             self._made += 1
             call = _Call(self, server, workload.rules(self._random, self.number, self._made), self._stage.now)

@@ -43,7 +43,7 @@ class Weather(Copies):
         self._coming: set[int] = set()
         """Servers that are down and scheduled to start."""
         self._added = 0
-        self.held_back = self._world.forms_first
+        self.held_back = self._scenario.forms_first
         """Whether faults have not started yet."""
         makers: dict[str, Callable[[], bool]] = {
             "blackout": self._blackout,
@@ -81,7 +81,7 @@ class Weather(Copies):
             "expire": self._expire,
         }
         makers |= {name: partial(self._strike, fault) for name, fault in at_a_server.items()}
-        self._faults = [(name, rate, makers[name]) for name, rate in self._world.rates.items() if rate]
+        self._faults = [(name, rate, makers[name]) for name, rate in self._scenario.rates.items() if rate]
 
     def _strike(self, fault: Callable[[SimServer], bool | None]) -> bool:
         server = self._someone()
@@ -97,10 +97,10 @@ class Weather(Copies):
         for server in self._servers.values():
             if not server.up and server.wanted and not server.lost and server.number not in self._coming:
                 self._coming.add(server.number)
-                at_once, later = TICK_UNITS // 10, self._ticks(2 * self._world.restart_ticks)
+                at_once, later = TICK_UNITS // 10, self._ticks(2 * self._scenario.restart_ticks)
                 self._stage.schedule(at_once if rnd.random() < 0.3 else later, self._restart, server)
         if rnd.random() < SPELL:
-            self._is_calm = rnd.random() < self._world.calm
+            self._is_calm = rnd.random() < self._scenario.calm
         if not self._is_calm and not self.held_back:
             for name, rate, make in self._faults:
                 if rnd.random() < rate and make():
@@ -150,7 +150,7 @@ class Weather(Copies):
         if not (self.over or server.up or server.lost):
             server.boot()
             self._readers_at(server)
-            if self._world.rates.get("kill") and self._random.random() < 0.3:
+            if self._scenario.rates.get("kill") and self._random.random() < 0.3:
                 self._kill_soon(server)  # repeated crashes are likely
 
     def _readers_at(self, server: SimServer) -> None:

@@ -25,7 +25,7 @@ from paxos_rsm.machines.kv.types import (
 )
 from paxos_rsm.sim.access_reference import AccessReference
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.kv_reference import Ended, KvReference
+from paxos_rsm.sim.kv_reference import EndedLease, KvReference
 
 KEYS = 8
 LEASES = 4
@@ -85,7 +85,7 @@ class KvWorkload:
         """Returns the time in units of the simulation."""
         self.units_per_s = 0.0
         """Units per second of the fastest clock of all servers."""
-        self.ended: list[tuple[Ended, int]] = []
+        self.ended: list[tuple[EndedLease, int]] = []
         """All ended leases, with the times at which the first server knew."""
         self._over: dict[tuple[int, int], tuple[int, int]] = {}
         """By lease and arming: the last time at which a renewal may have been sent, and when the lease ended."""

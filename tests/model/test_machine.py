@@ -24,7 +24,7 @@ from paxos_rsm.machines.kv.types import (
     SetRules,
 )
 from paxos_rsm.machines.kv.validation import is_read_only
-from paxos_rsm.sim.kv_reference import KvReference, Lease
+from paxos_rsm.sim.kv_reference import ArmedLease, KvReference
 from paxos_rsm.testing.contract import fewest
 from tests.forms import of_form
 from tests.model import commands
@@ -107,7 +107,7 @@ class MachineBesideModel:
     def time_out(self, leases, stale):
         """Lets leases expire. Only a time-out of the present timer counts, and only once."""
         known = self.model.leases
-        timeouts = [Timeout(lease, known.get(lease, Lease(0, 1)).armed - stale) for lease in leases]
+        timeouts = [Timeout(lease, known.get(lease, ArmedLease(0, 1)).armed - stale) for lease in leases]
         self.model.time_out(timeouts)
         self.slot += 1
         self.machine.time_out(timeouts, Position(self.slot, 0))

@@ -26,7 +26,7 @@ def broken(rule, says):
 
 
 def quiet(servers=3, **changes):
-    """Returns parameters of a world without chance and faults, with these changes."""
+    """Returns parameters of a scenario without chance and faults, with these changes."""
     calm = {
         **QUIET,
         "servers": servers,
@@ -123,8 +123,8 @@ def is_whole(simulation):
     )
 
 
-def world(servers=3, **changes):
-    """Returns a world without chance and faults, with these changes."""
+def scenario(servers=3, **changes):
+    """Returns a scenario without chance and faults, with these changes."""
     return Scenario.draw(Random(1)).but(quiet(servers, **changes))
 
 

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.sim.clock import SimClock
 from paxos_rsm.sim.scenario import TICK_UNITS, TICK_US
 from paxos_rsm.sim.stage import Stage
-from tests.unit.sim.helpers import pass_units, world
+from tests.unit.sim.helpers import pass_units, scenario
 
 TICKS = 300
 
@@ -15,7 +15,7 @@ TICKS = 300
 def read(drift_percent, step_units, seed=1, number=1):
     """Returns the time of a clock after each step."""
     stage = Stage(seed, False)
-    clock = SimClock(stage, number, world(drift_percent=drift_percent))
+    clock = SimClock(stage, number, scenario(drift_percent=drift_percent))
     told = []
     for _ in range(TICKS * TICK_UNITS // step_units):
         pass_units(stage, step_units)
@@ -46,7 +46,7 @@ def test_who_reads_it_and_how_often_changes_nothing():
 
 def test_another_process_finds_it_anywhere_and_as_fast_as_it_was():
     stage = Stage(1, False)
-    clock, other = SimClock(stage, 1, world()), SimClock(stage, 1, world())
+    clock, other = SimClock(stage, 1, scenario()), SimClock(stage, 1, scenario())
     other.restart()
     before = other.read_us()
     assert before > 0

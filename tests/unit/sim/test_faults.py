@@ -13,7 +13,7 @@ def test_each_name_stands_for_one_fault_that_some_run_plays():
 
 def test_both_names_of_a_fault_work_in_both_kinds_of_runs():
     assert program_faults(["crash", "freeze", "cut"]) == ("power", "freeze", "cut")
-    rates = Simulation(1, changes={"power": 0.25, "pause": 0.5}).world.rates
+    rates = Simulation(1, changes={"power": 0.25, "pause": 0.5}).scenario.rates
     assert (rates["crash"], rates["pause"]) == (0.25, 0.5)
 
 

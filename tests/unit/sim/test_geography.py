@@ -3,13 +3,13 @@
 from paxos_rsm.sim.geography import CHANGE_UNITS_MAX, Geography
 from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.stage import Stage
-from tests.unit.sim.helpers import pass_units, world
+from tests.unit.sim.helpers import pass_units, scenario
 
 
 def history(distance_units):
     """Returns the distance between two servers at each tick, and what one of them has measured."""
     stage = Stage(1, False)
-    geography = Geography(stage, world(distance_units=distance_units))
+    geography = Geography(stage, scenario(distance_units=distance_units))
     geography.connect([(1, 2)])
     seen = []
     while stage.now < 10 * CHANGE_UNITS_MAX:

@@ -89,7 +89,7 @@ class TestWrongStates:
         assert not diverge(simulation)
         assert not any(simulation.weather._may_lose(server) for server in simulation.servers.values())
         assert not diverge(formed(2, diverge=0.001))
-        assert not diverge(formed(3)), "the states of this world have no marks"
+        assert not diverge(formed(3)), "the states of this scenario have no marks"
 
     def test_old_snapshots_of_one_that_was_rebuilt_are_seen(self):
         _, server = busy_follower(diverge=0.001)

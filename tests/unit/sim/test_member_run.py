@@ -32,6 +32,6 @@ def test_a_run_that_is_kept_is_played_as_it_was():
 
 
 def test_everything_that_is_taken_away_is_there():
-    fields = Simulation(1).world.__dataclass_fields__
+    fields = Simulation(1).scenario.__dataclass_fields__
     assert set(QUIET) <= set(fields)
-    assert Simulation(1, changes=QUIET).world.clients == 1
+    assert Simulation(1, changes=QUIET).scenario.clients == 1

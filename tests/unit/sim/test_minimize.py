@@ -33,7 +33,7 @@ def test_a_planted_bug_fails_by_the_same_rule_in_a_smaller_run(monkeypatch):
     assert small.seed == 9
     assert small.events < 1500
     assert small.changes["servers"] == 1
-    before, after = (Simulation(9, changes=run.changes).world.rates for run in (whole, small))
+    before, after = (Simulation(9, changes=run.changes).scenario.rates for run in (whole, small))
     assert sum(map(bool, after.values())) < sum(map(bool, before.values()))
 
 

@@ -18,7 +18,7 @@ from paxos_rsm.sim.server import Seen
 from paxos_rsm.sim.stage import Stage
 from paxos_rsm.transport.handshake import Hello, PeerBook, Reason
 from tests.unit.paxos.harness import members
-from tests.unit.sim.helpers import broken, pass_units, world
+from tests.unit.sim.helpers import broken, pass_units, scenario
 
 SOON = 10 * TICK_UNITS
 
@@ -102,7 +102,7 @@ class Net:
 
     def __init__(self, *, seed=1, connected=True, count=2, **changes):
         self.stage = Stage(seed, True)
-        self.network = MessageNetwork(self.stage, world(**changes))
+        self.network = MessageNetwork(self.stage, scenario(**changes))
         self.all = [Listener(number, self.network) for number in range(1, count + 1)]
         self.network.peers = {each.number: each for each in self.all}
         self.a, self.b = self.all[:2]

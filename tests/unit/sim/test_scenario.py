@@ -20,49 +20,56 @@ def drawn(seed):
 
 
 @pytest.fixture(scope="module")
-def worlds():
+def scenarios():
     return [drawn(seed) for seed in SEEDS]
 
 
-def test_a_world_is_a_function_of_its_seed(worlds):
+def test_a_world_is_a_function_of_its_seed(scenarios):
     random.seed(1)
     again = [drawn(seed) for seed in SEEDS]
-    assert again == worlds
-    assert len({repr(world) for world in worlds}) > 0.9 * len(worlds)
+    assert again == scenarios
+    assert len({repr(scenario) for scenario in scenarios}) > 0.9 * len(scenarios)
 
 
-def test_whatever_is_drawn_is_sound(worlds):
-    for world in worlds:
-        world.settings.validate()
-        world.quorum.validate()
-        assert len(world.tick_units) == world.servers
-        assert min(world.tick_units) > TICK_UNITS // 2
-        assert world.rates.keys() == MEMBER_FAULTS.keys()
-        chances = [world.loss, world.duplicate, world.late, world.lazy, world.reads, world.moves]
-        assert all(0 <= chance < 1 for chance in [*chances, world.calm, *world.rates.values()])
+def test_whatever_is_drawn_is_sound(scenarios):
+    for scenario in scenarios:
+        scenario.settings.validate()
+        scenario.quorum.validate()
+        assert len(scenario.tick_units) == scenario.servers
+        assert min(scenario.tick_units) > TICK_UNITS // 2
+        assert scenario.rates.keys() == MEMBER_FAULTS.keys()
+        chances = [
+            scenario.loss,
+            scenario.duplicate,
+            scenario.late,
+            scenario.lazy,
+            scenario.reads,
+            scenario.moves,
+        ]
+        assert all(0 <= chance < 1 for chance in [*chances, scenario.calm, *scenario.rates.values()])
 
 
-def test_each_size_each_fault_and_no_fault_at_all_are_drawn(worlds):
-    assert {world.servers for world in worlds} == set(range(1, 8))
-    assert any(world.phase2 for world in worlds)
+def test_each_size_each_fault_and_no_fault_at_all_are_drawn(scenarios):
+    assert {scenario.servers for scenario in scenarios} == set(range(1, 8))
+    assert any(scenario.phase2 for scenario in scenarios)
     for fault in MEMBER_FAULTS:
-        assert {bool(world.rates[fault]) for world in worlds} == {True, False}, fault
-    fair = [world for world in worlds if not any(world.rates.values())]
+        assert {bool(scenario.rates[fault]) for scenario in scenarios} == {True, False}, fault
+    fair = [scenario for scenario in scenarios if not any(scenario.rates.values())]
     assert any(not (w.loss or w.duplicate or w.late) and set(w.tick_units) == {TICK_UNITS} for w in fair)
 
 
-def test_each_way_of_reading_is_drawn_alone_with_the_others_and_not_at_all(worlds):
-    ways = {(bool(world.hold_ticks), world.quorum_reads, world.reads_vary) for world in worlds}
+def test_each_way_of_reading_is_drawn_alone_with_the_others_and_not_at_all(scenarios):
+    ways = {(bool(scenario.hold_ticks), scenario.quorum_reads, scenario.reads_vary) for scenario in scenarios}
     assert len(ways) == 8
-    assert {bool(world.siege) for world in worlds if world.hold_ticks} == {True, False}
+    assert {bool(scenario.siege) for scenario in scenarios if scenario.hold_ticks} == {True, False}
     assert not any(
-        w.siege for w in worlds if not (w.hold_ticks or w.quorum_reads) or not any(w.rates.values())
+        w.siege for w in scenarios if not (w.hold_ticks or w.quorum_reads) or not any(w.rates.values())
     )
 
 
-def test_ways_of_reading_leave_the_rest_of_a_world_as_it_was(worlds):
+def test_ways_of_reading_leave_the_rest_of_a_world_as_it_was(scenarios):
     for seed in range(40):
-        world, before = worlds[seed], Scenario.draw(Stage(seed, False).chance("world"))
+        scenario, before = scenarios[seed], Scenario.draw(Stage(seed, False).chance("world"))
         quiet = {
             "hold_ticks": 0,
             "drift_percent": 0,
@@ -70,19 +77,19 @@ def test_ways_of_reading_leave_the_rest_of_a_world_as_it_was(worlds):
             "reads_vary": False,
             "siege": 0.0,
         }
-        assert world.but(quiet) == before
+        assert scenario.but(quiet) == before
         assert before.settings_at_start(random.Random(1)) == before.settings
 
 
 def test_a_server_is_started_with_what_its_world_says_or_where_that_varies_with_some_of_it():
-    world = drawn(1).but(
+    scenario = drawn(1).but(
         {"hold_ticks": 8, "drift_percent": 100, "quorum_reads": True, "reads_vary": False, "siege": 0.0}
     )
-    settings = world.settings_at_start(random.Random(1))
+    settings = scenario.settings_at_start(random.Random(1))
     assert (settings.read_lease_us, settings.read_hold_us) == (4 * TICK_US, 8 * TICK_US)
     assert settings.quorum_reads
     rnd = random.Random(1)
-    varied = [world.but({"reads_vary": True}).settings_at_start(rnd) for _ in range(50)]
+    varied = [scenario.but({"reads_vary": True}).settings_at_start(rnd) for _ in range(50)]
     assert {(s.read_hold_us // TICK_US, s.quorum_reads) for s in varied} == {
         (hold, by_quorum) for hold in (0, 4, 8) for by_quorum in (0, 1)
     }
@@ -110,25 +117,28 @@ def test_who_may_be_lost_leaves_quorums_of_both_phases(servers, phase2, losable)
 
 
 def test_but_changes_what_it_names():
-    world = drawn(7)
-    other = world.but({"loss": 0.25, "crash": 0.125, "late": 0, "fifo": not world.fifo})
-    assert (other.loss, other.late, other.fifo) == (0.25, 0, not world.fifo)
-    assert other.rates == {**world.rates, "crash": 0.125}
-    assert other.but({"loss": world.loss, "late": world.late, "fifo": world.fifo, **world.rates}) == world
-    assert world.but({}) == world == drawn(7)
-    assert world.but({"rates": {"kill": 0.5}, "crash": 0.25}).rates == {
-        **world.rates,
+    scenario = drawn(7)
+    other = scenario.but({"loss": 0.25, "crash": 0.125, "late": 0, "fifo": not scenario.fifo})
+    assert (other.loss, other.late, other.fifo) == (0.25, 0, not scenario.fifo)
+    assert other.rates == {**scenario.rates, "crash": 0.125}
+    assert (
+        other.but({"loss": scenario.loss, "late": scenario.late, "fifo": scenario.fifo, **scenario.rates})
+        == scenario
+    )
+    assert scenario.but({}) == scenario == drawn(7)
+    assert scenario.but({"rates": {"kill": 0.5}, "crash": 0.25}).rates == {
+        **scenario.rates,
         "kill": 0.5,
         "crash": 0.25,
     }
 
 
 @pytest.mark.parametrize("servers", [1, 2, 3, 5, 7, 9])
-def test_what_goes_with_the_number_of_servers_follows_it(servers, worlds):
-    for world in worlds[:60]:
-        other = world.but({"servers": servers})
+def test_what_goes_with_the_number_of_servers_follows_it(servers, scenarios):
+    for scenario in scenarios[:60]:
+        other = scenario.but({"servers": servers})
         assert len(other.tick_units) == servers
-        assert set(other.tick_units) <= set(world.tick_units)
+        assert set(other.tick_units) <= set(scenario.tick_units)
         assert 0 <= other.phase2 <= servers
         assert other.losable >= 0
     given = drawn(1).but({"servers": 2, "tick_units": (900, 1100), "phase2": 2})
@@ -160,7 +170,7 @@ def test_what_cannot_be_changed_is_refused(changes, says):
         drawn(1).but(changes)
 
 
-def test_whatever_is_drawn_is_within_what_may_be_given(worlds):
-    for world in worlds:
-        given = {name: getattr(world, name) for name in world.__dataclass_fields__}
-        assert world.but(given) == world
+def test_whatever_is_drawn_is_within_what_may_be_given(scenarios):
+    for scenario in scenarios:
+        given = {name: getattr(scenario, name) for name in scenario.__dataclass_fields__}
+        assert scenario.but(given) == scenario

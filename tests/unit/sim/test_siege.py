@@ -9,10 +9,10 @@ from tests.unit.sim.helpers import busy, formed, play, the_leader, wait_for_whol
 def besieged(**changes):
     """Returns a cluster with a leader that was besieged once."""
     simulation = busy(client_units=TICK_UNITS, **changes)
-    simulation.world = simulation.siege._world = simulation.world.but({"siege": 1.0})
+    simulation.scenario = simulation.siege._scenario = simulation.scenario.but({"siege": 1.0})
     simulation.siege.begin()
     play(simulation, 2)
-    simulation.siege._world = simulation.world.but({"siege": 0.0})
+    simulation.siege._scenario = simulation.scenario.but({"siege": 0.0})
     assert simulation.stage.fired["siege"] == 1
     return simulation
 

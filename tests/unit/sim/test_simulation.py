@@ -47,12 +47,12 @@ class TestTheSameEveryTime:
         )
         here = [run_seed(s, events=300, changes=c).trace_hash for s, c in RUNS]
         assert told.stdout.split() == here
-        assert len(set(here)) == len(here)  # all seeds and worlds differ
+        assert len(set(here)) == len(here)  # all seeds and scenarios differ
 
     def test_whether_it_is_told_or_not_and_however_long_it_goes_on(self):
-        world = quiet(3, crash=0.02, loss=0.1, fifo=False)
-        silent = run_seed(3, events=600, changes=world)
-        short, long = (run_seed(3, events=n, changes=world, traced=True) for n in (600, 1200))
+        scenario = quiet(3, crash=0.02, loss=0.1, fifo=False)
+        silent = run_seed(3, events=600, changes=scenario)
+        short, long = (run_seed(3, events=n, changes=scenario, traced=True) for n in (600, 1200))
         assert (short.trace_hash, short.fired, silent.trace) == (silent.trace_hash, silent.fired, [])
         clears = next(at for at, line in enumerate(short.trace) if "all faults end" in line)
         assert clears > 50
@@ -192,5 +192,5 @@ class TestHealing:
         simulation = formed()
         simulation._heal()
         assert simulation._healed_in_ticks < HEAL_ELECTIONS * ELECTION_TICKS
-        assert simulation.network.world.loss == 0.0
+        assert simulation.network.scenario.loss == 0.0
         assert all(client.commands_left == 0 for client in simulation.clients)

@@ -120,7 +120,7 @@ class TestWhatNoProtocolSurvives:
     def test_no_more_disks_are_spoilt_than_can_be_lost(self, servers, phase2, losable):
         rates = {"wipe": 0.2, "flip": 0.2, "kill": 0.2, "phase2": phase2}
         simulation = Simulation(1, events=of_form(250, 400) * servers, changes=quiet(servers) | rates)
-        assert simulation.world.losable == losable
+        assert simulation.scenario.losable == losable
         result = simulation.run()
         assert result.failure is None
         assert len([s for s in simulation.servers.values() if s.spoilt]) == losable

@@ -22,7 +22,7 @@ from paxos_rsm.machines.kv.types import (
     RangeResult,
     Txn,
 )
-from paxos_rsm.sim.kv_reference import Ended
+from paxos_rsm.sim.kv_reference import EndedLease
 from paxos_rsm.sim.workload import KvWorkload
 from tests.unit.sim.helpers import broken
 
@@ -96,7 +96,7 @@ def test_a_lease_that_ends_in_time_takes_its_keys_with_it():
     set_clock(1300)
     workload.timed_out([Timeout(1, 1)])
     assert workload.leases == 0
-    assert workload.ended == [(Ended(1, 3, [b"k"]), 1300)]
+    assert workload.ended == [(EndedLease(1, 3, [b"k"]), 1300)]
     workload.executed(encode_command(Range(b"k")), RangeResult(3, (), False, 0))
 
 
