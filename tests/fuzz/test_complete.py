@@ -37,6 +37,8 @@ OPENS_BYTES = {
     "unpack_from",
 }
 NAMED_SO = re.compile(r"_*(decode|parse|restore)(_\w+)?|\w+_from_(pb|bytes|kind|view)|segment_sequence")
+MAY_DECODE = re.compile(rf"def (?:{NAMED_SO.pattern})\b|\.(?:{'|'.join(OPENS_BYTES)})\b")
+"""Finds the modules that are worth parsing."""
 
 LEFT_OUT = {
     "_proto": "generated",
@@ -58,6 +60,7 @@ NOT_FROM_OUTSIDE = {
     "objects.encodings:Encoding.decode": "abstract",
     "objects.packing:Packing.pack": "unpacks what it has just packed",
     "replica.founding:restore_initial": "passes on the result of read_slices",
+    "replica.loop:ReplicaLoop._restore": "calls SnapshotKeeper.restore",
     "server.etcd.gateway_lines:JsonLines.parts": "reads the responses of the same server",
     "server.etcd.gateway_lines:_value_of": "reads the same responses",
     "server.machine_code:MachineCode.check": "reads its own file, which has a checksum",
@@ -95,9 +98,10 @@ def decoders():
     found = set()
     for path in sorted(PACKAGE.rglob("*.py")):
         parts = path.relative_to(PACKAGE).with_suffix("").parts
-        if parts[0] in LEFT_OUT:
+        source = path.read_text(encoding="utf-8")
+        if parts[0] in LEFT_OUT or not MAY_DECODE.search(source):
             continue
-        for name, function in functions(ast.parse(path.read_text(encoding="utf-8"))):
+        for name, function in functions(ast.parse(source)):
             if is_decoder(function):
                 found.add(f"{'.'.join(parts)}:{name}")
     return frozenset(found)
