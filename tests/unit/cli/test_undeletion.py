@@ -8,7 +8,7 @@ from paxos_rsm.cli.undeletion import Outcome, Undeletion
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.testing import InProcessCluster
-from tests.unit.server.fakes import until
+from tests.stage import until
 
 
 @pytest.fixture

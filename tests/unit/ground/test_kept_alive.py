@@ -8,7 +8,7 @@ from paxos_rsm.errors import LeaseLost, Unavailable
 from paxos_rsm.ground import kept_alive
 from paxos_rsm.ground.kept_alive import KeptAlive
 from paxos_rsm.ground.steady_clock import steady_s
-from tests.unit.server.fakes import until
+from tests.stage import until
 
 
 class Played(KeptAlive):

@@ -14,7 +14,7 @@ from paxos_rsm.objects import Leased, Replicated, Seconds, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import END, RENEW
 from paxos_rsm.testing import InProcessCluster, simulate
-from tests.unit.server.fakes import until
+from tests.stage import until
 
 AT = Position(1, 0)
 

@@ -3,7 +3,7 @@
 import asyncio
 
 from paxos_rsm.server.deadlines import TICKS, Deadlines
-from tests.unit.server.fakes import until
+from tests.stage import until
 
 LIMIT_S = 0.08
 

@@ -18,7 +18,7 @@ from paxos_rsm.server.machine_loading import as_machine
 from paxos_rsm.storage.memory import MemoryFiles
 from paxos_rsm.storage.small_files import payload_of, replace_file
 from paxos_rsm.testing import InProcessCluster
-from tests.unit.server.fakes import until
+from tests.stage import until
 
 TOTAL = '''
 from paxos_rsm.machines.base import SimpleMachine

@@ -14,7 +14,7 @@ from paxos_rsm.ground.tls import Revoked, common_name
 from paxos_rsm.server import tls_setup
 from paxos_rsm.server.tls_setup import client_tls, log_security, peer_tls, watch_certificates
 from tests.certificates import EXPIRED_DAYS, Authority
-from tests.unit.server.fakes import until
+from tests.stage import until
 
 DAY_S = 86_400
 
