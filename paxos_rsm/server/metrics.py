@@ -72,7 +72,10 @@ class Metrics(Collector):
     def collect(self) -> Iterator[Metric]:
         """Yields the metrics. Called by the registry, in a thread."""
         yield from self._on_loop
-        disk = shutil.disk_usage(self._directory)
+        try:
+            disk = shutil.disk_usage(self._directory)
+        except OSError:
+            return  # another program has deleted the directory; the operator needs the other metrics now
         yield GaugeMetricFamily("paxos_rsm_disk_bytes", "Size of the disk of the data directory.", disk.total)
         yield GaugeMetricFamily(
             "paxos_rsm_disk_free_bytes", "Free bytes on the disk of the data directory.", disk.free

@@ -2,7 +2,6 @@
 
 import asyncio
 
-import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from paxos_rsm.ground.addresses import host_and_port
@@ -12,12 +11,6 @@ from tests.unit.server.http_stage import LAST
 pytestmark = simulated
 
 
-@pytest.fixture
-def settings(tmp_path):
-    """Metrics ask the real file system for its free space, so the directory must exist there, too."""
-    return {"data_dir": str(tmp_path)}
-
-
 async def scrape(stage):
     reader, writer = await asyncio.open_connection(*host_and_port(stage.endpoint))
     writer.write(LAST % b"/metrics")
@@ -25,8 +18,8 @@ async def scrape(stage):
     return [sample for family in families for sample in family.samples]
 
 
-async def test_each_server_counts_its_own_calls_and_does_not_measure_the_wait_for_a_lock(settings):
-    async with staged_cluster(2, settings=settings) as stages:
+async def test_each_server_counts_its_own_calls_and_does_not_measure_the_wait_for_a_lock():
+    async with staged_cluster(2) as stages:
         for line in ("Lock/Lock name: 'door'", "Lock/Unlock key: 'door'"):
             await stages[0].call(line)
         asked, other = [await scrape(stage) for stage in stages]
@@ -41,8 +34,8 @@ async def test_each_server_counts_its_own_calls_and_does_not_measure_the_wait_fo
     assert labels(asked, "grpc_server_handling_seconds_count") & {"Lock", "Unlock"} == {"Unlock"}
 
 
-async def test_operations_are_counted_under_the_names_of_etcd(settings):
-    async with staged(settings=settings) as stage:
+async def test_operations_are_counted_under_the_names_of_etcd():
+    async with staged() as stage:
         for line in (
             *["KV/Put key: 'a'"] * 3,
             "KV/Range key: 'a'",
@@ -53,3 +46,13 @@ async def test_operations_are_counted_under_the_names_of_etcd(settings):
             await stage.call(line)
         values = {sample.name: sample.value for sample in await scrape(stage)}
     assert [values[f"etcd_mvcc_{name}_total"] for name in ("put", "range", "txn", "delete")] == [4, 3, 2, 1]
+
+
+async def test_a_missing_data_directory_costs_only_the_metrics_of_its_disk(tmp_path):
+    directory = tmp_path / "data"
+    directory.mkdir()
+    async with staged(settings={"data_dir": str(directory)}) as stage:
+        before = {sample.name for sample in await scrape(stage)}
+        directory.rmdir()
+        after = {sample.name for sample in await scrape(stage)}
+    assert before - after == {"paxos_rsm_disk_bytes", "paxos_rsm_disk_free_bytes"}
