@@ -72,6 +72,7 @@ class RemoteKv:
         return [_message(each) async for each in scan if is_place(name, each.key, each.lease)], scan.revision
 
     async def until_deleted(self, key: bytes, after: int, own_key: bytes) -> None:
+        # No watch of ``own_key``: the keep-alive tells a contender when its lease ends.
         with suppress(Compacted):
             async with self._client.watch(
                 key, start_revision=after + 1, leave_out="put", timeout_s=self._timeout_s

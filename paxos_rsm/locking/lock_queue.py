@@ -35,6 +35,8 @@ class QueueStore(Protocol):
 
 
 class LockQueue:
+    """The queue of one name. It keeps no state, so any number of them may read the same queue."""
+
     def __init__(self, store: QueueStore, name: bytes) -> None:
         self._store = store
         self._name = name

@@ -49,6 +49,7 @@ def oldest_below(name: bytes, *, keys_only: bool = False) -> pb.RequestOp:
 
 
 def query(key: bytes, end: bytes = b"", **options: Any) -> pb.RequestOp:
+    """Returns the query for a key or a range. ``options`` are fields of RangeRequest."""
     return pb.RequestOp(request_range=pb.RangeRequest(key=key, range_end=end, **options))
 
 
