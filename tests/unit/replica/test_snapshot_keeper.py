@@ -14,7 +14,6 @@ from paxos_rsm.replica import snapshot_thread
 from paxos_rsm.replica.snapshot_keeper import sound_snapshot
 from paxos_rsm.replica.transfer import DropSnapshots, FinishFetch, ReadPart
 from paxos_rsm.replica.turns import Turns
-from paxos_rsm.sim.engine.loop import EXECUTOR_S
 from paxos_rsm.storage.memory import MemoryFiles
 from paxos_rsm.storage.snapshot_files import SnapshotStore
 from paxos_rsm.storage.snapshot_format import SnapshotMeta
@@ -187,7 +186,7 @@ async def test_wrong_snapshots_are_put_aside_and_not_what_is_fetched_meanwhile(p
     taking = asyncio.create_task(late.take_snapshot())
     await asyncio.sleep(0)
     keeper.perform([DropSnapshots()])
-    await asyncio.sleep(2 * EXECUTOR_S)
+    await until(lambda: len(keeper._until_taken) == 2)  # the drop waits for the snapshot, too
     assert keeper._fetch is None
     keeper.perform([copied(leader, late, slot, size)])
     assert keeper.taking
