@@ -49,7 +49,7 @@ async def test_a_server_alone_forms_answers_and_reads(loop):
     await until(lambda: sink.answers == {1: b"1"})
     applied = await loop.read()
     assert applied == loop.replica.machine.applied_slot
-    assert loop.query(b"") == b"a"
+    assert loop.replica.machine.query(b"") == b"a"
     status = loop.status()
     assert (status.role, status.leader) == ("leader", loop.replica.node.me)
     assert status.leader_age_ms < 1000
@@ -97,7 +97,7 @@ async def test_three_form_and_go_on_when_the_leader_is_gone(loops):
     submit(1, b"a")
     await until(lambda: sink.answers == {1: b"1"})
     await others[1].read()
-    assert others[1].query(b"") == b"a"
+    assert others[1].replica.machine.query(b"") == b"a"
 
 
 async def test_any_server_ends_the_sessions_of_a_user(loops):
@@ -187,7 +187,7 @@ async def test_a_leader_whose_disk_is_full_leads_no_more_and_reads_what_the_othe
         assert full.status().disk_full
         await write(others[0], 1)
         await full.read()
-        assert full.query(b"") == b"1 1"
+        assert full.replica.machine.query(b"") == b"1 1"
         stages[0].host.disk.free_space()
         await until(lambda: not full.status().disk_full)
         follower, leader = sorted(others, key=lambda loop: loop.status().role == "leader")

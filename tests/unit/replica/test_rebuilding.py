@@ -129,7 +129,7 @@ async def test_a_server_that_starts_without_its_state_is_asked_by_nobody_before_
     said = []
     loop.watch_install(said.append)
     with pytest.raises(Unavailable, match="retry, or use another server"):
-        loop.query(b"")
+        loop.require_state()
     assert said == [True]
 
 

@@ -106,7 +106,7 @@ async def test_a_server_that_was_away_for_long_gets_a_snapshot_and_then_the_log(
     assert not late.snapshots.installing
     await write(leader, 3)
     await caught_up(late, leader)
-    assert late.query(b"") == leader.query(b"")
+    assert late.replica.machine.query(b"") == leader.replica.machine.query(b"")
     assert late.status().compacted_slot >= compacted
 
 
@@ -252,7 +252,7 @@ async def test_a_start_goes_on_from_the_snapshot():
         await write(stage.replica, 3)
     slot, again = stage.replica.status().snapshot_slot, Stage(stage.host, stage.config, Journal())
     await again._start()
-    assert again.replica.query(b"") == b"1 2 3"
+    assert again.replica.replica.machine.query(b"") == b"1 2 3"
     assert again.replica.status().snapshot_slot == slot == stage.replica.applied_slot
     await again._stop()
 
