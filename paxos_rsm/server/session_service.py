@@ -129,6 +129,7 @@ class SessionService:
         self.local = replica.replica.local
         self.line: dict[SessionCall, int] = {}
         """Streams whose next frame has no room, in the order of their turns, and the sizes of these frames."""
+        self._admission_is_due = False
         replica.watch_applied(self._admit_soon)
         self.identities.watch(self._rights_changed)
 
@@ -185,12 +186,13 @@ class SessionService:
         return not waiting_bytes or waiting_bytes + size_bytes <= bytes_max
 
     def _admit_soon(self) -> None:
-        if self.line:
+        if self.line and not self._admission_is_due:
+            self._admission_is_due = True
             asyncio.get_running_loop().call_soon(self._admit)  # a turn may be in progress
 
     def _admit(self) -> None:
         """Lets the streams in the line read on while there is room. A server that stops refuses their frames."""
-        has_admitted = True
+        self._admission_is_due, has_admitted = False, True
         while has_admitted:
             has_admitted = False
             for stream, size_bytes in list(self.line.items()):

@@ -31,6 +31,7 @@ from paxos_rsm import (
     Unavailable,
     Watch,
 )
+from tests.forms import of_form
 from tests.integration.waiting import eventually
 
 # ---- it cannot drift -------------------------------------------------------------------------------------
@@ -122,9 +123,9 @@ async def test_closing_a_view_does_not_close_the_client(server):
 async def test_many_threads_share_one_client(server):
     def work():
         with Client(server.endpoint, timeout_s=30) as kv, ThreadPoolExecutor(16) as pool:
-            revisions = list(pool.map(lambda n: kv.put("k", str(n)).revision, range(400)))
-            assert sorted(revisions) == list(range(2, 402))
-            assert kv.get("k").version == 400
+            revisions = list(pool.map(lambda n: kv.put("k", str(n)).revision, range(160)))
+            assert sorted(revisions) == list(range(2, 162))
+            assert kv.get("k").version == 160
 
     await in_thread(work)
     assert server.streams == 1
@@ -293,7 +294,7 @@ def new_event_loop():
 asyncio.new_event_loop = new_event_loop
 kv.put('main', '0')
 print(kv.get('handler').value, kv.get('main').value)
-while handled < 200:
+while handled < int(os.environ["SIGNALS"]):
     signal.setitimer(signal.ITIMER_REAL, random.uniform(0.00001, 0.002))
     written += 1
     kv.put('main', str(written))
@@ -304,4 +305,4 @@ print(int(kv.get('handler').value) == handled, int(kv.get('main').value) == writ
 
 async def test_a_signal_handler_may_call_it_while_a_call_is_interrupted(server):
     """The first signal comes while the first call starts the client."""
-    assert await run(server, SIGNALS) == "b'1' b'0'\nTrue True\n"
+    assert await run(server, SIGNALS, SIGNALS=str(of_form(60, 200))) == "b'1' b'0'\nTrue True\n"

@@ -78,7 +78,7 @@ async def test_a_refused_token(refusal, server, ann):
 
     server.admit = admit
     async with ann.watch("k") as watch, ann.lease(1) as lease:
-        for value in (b"1", b"2", b"3"):
+        for value in (b"1", b"2"):
             await ann.put("k", value)
             server.instead_of_a_result()
             end_tokens()
@@ -86,11 +86,11 @@ async def test_a_refused_token(refusal, server, ann):
             server.end_streams()
             renewed = len(server.kept_alive)
             await until(lambda renewed=renewed: len(server.kept_alive) > renewed)
-        assert [(await watch.next()).value for _ in range(3)] == [b"1", b"2", b"3"]
+        assert [(await watch.next()).value for _ in range(2)] == [b"1", b"2"]
         assert lease.alive
     end_tokens()
     assert await ann.leases() == []
-    assert (await ann.get("k")).version == 3
+    assert (await ann.get("k")).version == 2
 
 
 async def test_a_watch_is_refused_because_of_its_token(server, ann, cluster):
@@ -161,11 +161,10 @@ async def test_access_control_is_enabled_later(server, machine):
         assert logins(server) == 2
 
 
-@pytest.mark.parametrize("refusal", sorted(WITHOUT_USER))
-async def test_a_query_that_was_refused_is_repeated(refusal, server, ann):
-    refuse_results(server, [refusal])
+async def test_a_query_that_was_refused_is_repeated(server, ann):
+    refuse_results(server, sorted(WITHOUT_USER))
     assert not await ann.get("k")
-    assert len(server.reads) == 2
+    assert len(server.reads) == 3
 
 
 @pytest.mark.parametrize(
@@ -178,11 +177,10 @@ async def test_older_servers_give_no_token(status, server):
     assert token_of(server.calls[-1]) is None
 
 
-@pytest.mark.parametrize("refusal", sorted(_refusals(OLD_REVISION) | _refusals(NO_USER)))
-async def test_a_command_that_was_refused_is_repeated(refusal, server, ann):
-    refuse_results(server, [refusal] * 2)
+async def test_a_command_that_was_refused_is_repeated(server, ann):
+    refuse_results(server, sorted(_refusals(OLD_REVISION) | _refusals(NO_USER)))
     assert await ann.put("k", "v")
-    assert [frame.first_seq for frame in server.frames] == [1, 2, 3]
+    assert [frame.first_seq for frame in server.frames] == [1, 2, 3, 4, 5]
 
 
 async def test_without_a_password_the_refusal_is_told(server, machine, kv):

@@ -3,13 +3,17 @@
 import asyncio
 import sys
 from asyncio.subprocess import PIPE
+from functools import partial
+from itertools import product
 
 import pytest
 import pytest_asyncio
 
 from paxos_rsm.client import core
+from paxos_rsm.local.in_process import maker
 from paxos_rsm.testing import InProcessCluster
 from tests.forms import of_form
+from tests.stage import simulated, staged
 from tests.unit.client.interrupted import (
     PROGRAMS,
     TTL_S,
@@ -27,23 +31,20 @@ async def cluster(monkeypatch):
         yield cluster
 
 
+@simulated
 @pytest.mark.parametrize("program", PROGRAMS)
-@pytest.mark.parametrize("interrupted", [by_asyncio, by_anyio])
-async def test_a_program_that_is_cancelled_at_each_of_its_steps(cluster, program, interrupted):
+async def test_a_program_that_is_cancelled_at_each_of_its_steps(program):
     async def with_its_own_client():
-        async with cluster.client(timeout_s=30) as kv:
+        async with stage.client(timeout_s=30) as kv:
             await program(kv)
 
-    async with cluster.client(timeout_s=30) as kv:
+    async with staged(maker(None, {"desks": Desks})()) as stage, stage.client(timeout_s=30) as kv:
         await kv.put("work", "begun")  # from now on, commands are sent before their callers are interrupted
-        at = 0
-        while await interrupted(program(kv), at):
-            await until_nothing_is_left(kv)
-            at += 1
-        at = 0
-        while await interrupted(with_its_own_client(), at):
-            await until_nothing_is_left(kv)
-            at += 1
+        for interrupted, work in product((by_asyncio, by_anyio), (partial(program, kv), with_its_own_client)):
+            at = 0
+            while await interrupted(work(), at):
+                await until_nothing_is_left(kv)
+                at += 1
 
 
 def started(*program):

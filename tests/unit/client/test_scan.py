@@ -1,5 +1,7 @@
 """Ranges of any size, page by page, at one revision."""
 
+import asyncio
+
 import pytest
 
 from paxos_rsm import Compacted, InvalidArgument
@@ -16,8 +18,7 @@ def limits(server):
 
 
 async def test_every_key_once_at_one_revision(kv, server):
-    for n in range(300):
-        await kv.put(f"k{n:03}", str(n))
+    await asyncio.gather(*(kv.put(f"k{n:03}", str(n)) for n in range(300)))
     seen = []
     scan = kv.scan(prefix="k")
     assert scan.revision == 0
@@ -32,8 +33,7 @@ async def test_every_key_once_at_one_revision(kv, server):
 
 
 async def test_backwards_and_keys_only_and_small_pages(kv, server):
-    for n in range(30):
-        await kv.put(f"k{n:02}", "value")
+    await asyncio.gather(*(kv.put(f"k{n:02}", "value") for n in range(30)))
     found = [each async for each in kv.scan("k05", "k25", descending=True, keys_only=True, page=7)]
     assert [each.key for each in found] == [b"k%02d" % n for n in reversed(range(5, 25))]
     assert {each.value for each in found} == {b""}
@@ -44,22 +44,19 @@ async def test_backwards_and_keys_only_and_small_pages(kv, server):
 
 
 async def test_large_values_make_small_pages(kv, server):
-    for n in range(40):
-        await kv.put(f"k{n:02}", b"x" * 60_000)
+    await asyncio.gather(*(kv.put(f"k{n:02}", b"x" * 60_000) for n in range(40)))
     assert len([each async for each in kv.scan(prefix="k")]) == 40
     assert [limit for limit, _ in limits(server)] == [16, 8, 8, 8]
 
 
 async def test_a_stale_beginning_goes_on_at_its_revision(kv, server):
-    for n in range(20):
-        await kv.put(f"k{n:02}", "x")
+    await asyncio.gather(*(kv.put(f"k{n:02}", "x") for n in range(20)))
     assert len([each async for each in kv.scan(serializable=True)]) == 20
     assert [read.serializable for read in server.reads] == [True, False]
 
 
 async def test_a_revision_that_is_compacted_meanwhile(kv):
-    for n in range(40):
-        await kv.put(f"k{n:02}", "x")
+    await asyncio.gather(*(kv.put(f"k{n:02}", "x") for n in range(40)))
     pages = kv.scan(prefix="k")
     assert len(await pages.next_page()) == FIRST_LIMIT
     await kv.put("k", "y")
@@ -70,8 +67,7 @@ async def test_a_revision_that_is_compacted_meanwhile(kv):
 
 async def test_within_a_namespace(kv):
     view = kv.namespace("app/")
-    for n in range(40):
-        await view.put(f"k{n:02}", "x")
+    await asyncio.gather(*(view.put(f"k{n:02}", "x") for n in range(40)))
     await kv.put("app", "outside")
     await kv.put("app0", "outside")
     assert [each.key async for each in view.scan()] == [b"k%02d" % n for n in range(40)]

@@ -41,9 +41,14 @@ MISMATCHES = {
 }
 
 
-@pytest.mark.parametrize("reason", MISMATCHES)
-async def test_the_reason_comes_at_once(start_server, authority, reason):
+async def test_the_reason_comes_at_once(start_server, authority, subtests):
     """The client does not wait for its time-out, because another attempt would fail, too."""
+    for reason in MISMATCHES:
+        with subtests.test(reason):
+            await mismatch(start_server, authority, reason)
+
+
+async def mismatch(start_server, authority, reason):
     server_options, client_options = MISMATCHES[reason]
     if server_options is not None:
         more = {"ca_file": authority.file} if server_options.get("ca_file") else {}

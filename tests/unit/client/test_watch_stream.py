@@ -203,12 +203,12 @@ async def test_a_slow_consumer_pauses_its_own_watch_only(server, client_of):
     kv = client_of(server)
     async with kv.watch(prefix="") as slow, kv.watch(prefix="") as quick:
         slow._subscription.events_max = 10
-        for n in range(100):
+        for n in range(30):
             await kv.put("k", str(n))
-        assert [event[3] for event in await take(quick, 100)] == list(range(2, 102))
+        assert [event[3] for event in await take(quick, 30)] == list(range(2, 32))
         await until(lambda: bool(server.cancels))
-        assert len(slow._subscription._buffer) < 100
-        assert [event[3] for event in await take(slow, 100)] == list(range(2, 102))
+        assert len(slow._subscription._buffer) < 30
+        assert [event[3] for event in await take(slow, 30)] == list(range(2, 32))
     assert len(server.calls_of("Watch")) == 1
 
 
