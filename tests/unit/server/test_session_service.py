@@ -380,6 +380,17 @@ async def test_a_client_whose_large_frames_are_postponed_hears_that_others_are_e
         await client.results(2)
 
 
+async def test_a_half_close_does_not_overtake_messages_that_wait_for_their_token(stage):
+    guard(stage.machine)
+    stage.hold()
+    client = SessionClient(stage.channel, "issued by another server")
+    await client.send(pb.ClientMessage(read=pb.Read(id=1, requests=[get(b"a")])), last=True)
+    await settle()
+    stage.etcd.identities._tokens["issued by another server"] = stage.etcd.identities._tokens["root"]
+    stage.release()
+    assert [message.read_results.id for message in await client.rest()] == [1]
+
+
 async def test_a_server_that_stops_refuses_the_frames_that_it_has_not_read():
     async with staged(pending_bytes_max=MIB) as stage:
         client = await opened(stage)
