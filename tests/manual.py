@@ -49,7 +49,7 @@ NOT_RUN = {
     "docs/PATRONI.md": {
         "apt-get install": "needs root and systemd; tests/interop/programs.py installs the same packages",
     },
-    "docs/TESTING.md": {"seed 18 failed after": "output"},
+    "docs/TESTING.md": {"seed 24 failed after": "output"},
 }
 """Blocks that no test of a page runs, by their beginning, with the reason."""
 

@@ -2,6 +2,13 @@
 
 Links, disks, clocks and clients are simulated. There is no wall clock, socket or thread, so a run is the same on every
 machine. ``run_seed(n)`` simulates one seed, ``paxos-rsm sim`` many.
+
+Runs of members (``member_run``) and runs of whole programs (``testing/world``) share these modules::
+
+    faults     the table of faults, and the random numbers of a seed
+    runner     plays runs in separate processes
+    campaign   sums up many runs
+    minimize   reduces a failing run
 """
 
 from paxos_rsm.sim.failure import Broken, SimFailure, SimResult

@@ -2,7 +2,7 @@
 
 There are two kinds of runs. A run of *members* plays the protocol with simulated clients, and ``weather.py`` injects
 its faults. A run of a *program* plays whole servers and clients, and ``testing/world/random_faults.py`` injects them.
-Both leave it to ``engine/disk.py`` what a fault does to a disk.
+In both, ``engine/disk.py`` plays the faults of disks. Real servers have their own table, ``testing/chaos/kinds.py``.
 """
 
 from collections.abc import Mapping
