@@ -40,6 +40,7 @@ class FileWatch:
         self._task: asyncio.Task[None] | None = None
         self._looking: set[asyncio.Future[None]] = set()
         self._log_waits = False
+        self.look_s = LOOK_S
         self.lost_at = 0.0
         """When a file was last found lost, in seconds since 1970; 0: not since the start."""
         self.lost_path = ""
@@ -69,7 +70,7 @@ class FileWatch:
 
     async def _run(self) -> None:
         while not self._failed.done():
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(self.look_s)
             await self.look()
 
     async def look(self) -> None:

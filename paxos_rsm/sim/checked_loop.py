@@ -32,6 +32,8 @@ TURNS_MAX = 200
 """Maximum number of turns in a row that each need a further one."""
 PIECE_BYTES = (100, 400, 3000)
 """Sizes of the pieces in which a new snapshot is written. One of them is drawn for each snapshot."""
+LOOK_S = 15.0
+"""Seconds between two looks for lost files. A look each second, as in real servers, would slow a run by a tenth."""
 CHECK_TURNS = 64
 """Turns between two checks of the node's own invariants, whose cost is proportional to the log."""
 
@@ -87,6 +89,7 @@ class CheckedLoop(ReplicaLoop):
         writer = PlayedWriter(log, self.on_durable, self.on_storage_failure, self.on_storage_full)
         super().__init__(blueprint, lambda _: cast("Transport", peers), lambda _: writer, clock)
         self.work_on_files, self.cut = self._work_on_files, self._cut
+        self.file_watch.look_s = LOOK_S
         self.files_lost = directory.on_lost = self._expect_lost
 
     def on_failed(self, error: BaseException) -> None:

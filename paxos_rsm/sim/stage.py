@@ -35,6 +35,8 @@ class Stage:
 
     def __init__(self, seed: int, traced: bool) -> None:
         self.seed = seed
+        self.now = 0
+        """Units from the start to the present round of the event loop."""
         self.events = 0
         self.fired: Counter[str] = Counter()
         self.trace: list[str] | None = [] if traced else None
@@ -53,6 +55,10 @@ class Stage:
 
     def next(self) -> None:
         """Runs the next round of the event loop."""
+        self.loop.advance()
+        self.now = int(
+            (self.loop.now - START_S) / UNIT_S + 0.001
+        )  # or a rounding error may yield the unit before
         self.perform(self.loop.run_round)
 
     def perform(self, action: Callable[..., None], *args: Any) -> None:
@@ -95,13 +101,6 @@ class Stage:
         """Adds a line to the trace. If making the line is expensive, check ``trace`` first."""
         if self.trace is not None:
             self.trace.append(f"{self.now / TICK_UNITS:9.3f} {line}")
-
-    @property
-    def now(self) -> int:
-        """Units since the start."""
-        return int(
-            (self.loop.now - START_S) / UNIT_S + 0.001
-        )  # a rounding error must not yield the unit before
 
     @property
     def tick(self) -> int:

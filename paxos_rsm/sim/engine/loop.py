@@ -157,6 +157,8 @@ class SimulatedLoop(base_events.BaseEventLoop):
         """The callbacks that are ready, by process."""
         self._timers: list[tuple[float, int, asyncio.Handle]] = []
         self._serial = itertools.count()
+        self._outside = Context()
+        """The context of callbacks that belong to no process."""
         self.set_task_factory(self._make_task)  # type: ignore[arg-type]
 
     # ---- time ----------------------------------------------------------------------------------------------
@@ -172,7 +174,7 @@ class SimulatedLoop(base_events.BaseEventLoop):
 
     def at(self, true_s: float, callback: Callable[..., Any], *arguments: Any) -> None:
         """Like :meth:`after`. Callbacks for the same time run in the order in which they were scheduled."""
-        self._push(true_s, asyncio.Handle(callback, arguments, self, Context()))
+        self._push(true_s, asyncio.Handle(callback, arguments, self, self._outside))
 
     def set_clock_rate(self, machine: Machine, rate: float) -> None:
         """Changes the speed of a machine's clocks, and of its timers."""
@@ -258,10 +260,11 @@ class SimulatedLoop(base_events.BaseEventLoop):
                 asyncio._enter_task(task.get_loop(), task)
 
     def _run_once(self) -> None:
+        self.advance()
         self.run_round()
 
-    def run_round(self) -> None:
-        """Runs all callbacks that are ready, process by process."""
+    def advance(self) -> None:
+        """Makes the timers ready that are due. If no callback is ready, time passes until the next timer."""
         timers, runnable = self._timers, self._runnable
         if not runnable:
             while timers and timers[0][2].cancelled():
@@ -272,7 +275,10 @@ class SimulatedLoop(base_events.BaseEventLoop):
         while timers and timers[0][0] <= self.now:
             handle = heapq.heappop(timers)[2]
             runnable[handle._context.get(CURRENT)].append(handle)  # type: ignore[attr-defined]
-        order = list(runnable)
+
+    def run_round(self) -> None:
+        """Runs all callbacks that are ready, process by process."""
+        order = list(self._runnable)
         if len(order) > 1:
             self.random.shuffle(order)
         for process in order:
@@ -281,7 +287,8 @@ class SimulatedLoop(base_events.BaseEventLoop):
         self.now += ROUND_S
 
     def _run_ready(self, process: Process | None) -> None:
-        for handle in _in_order(self._runnable.pop(process, [])):
+        handles = self._runnable.pop(process, [])
+        for handle in _in_order(handles) if len(handles) > 1 else handles:
             if process is not None and (process.is_frozen or not process.is_alive):
                 process.held.append(handle)
             elif not handle.cancelled():
@@ -314,8 +321,6 @@ def _due(timer: asyncio.TimerHandle) -> float:
 
 def _in_order(handles: list[asyncio.Handle]) -> list[asyncio.Handle]:
     """Sorts tasks that were woken by the same callback by their creation."""
-    if len(handles) <= 1:
-        return handles
     ordered: list[asyncio.Handle] = []
     for _, group in itertools.groupby((each for each in handles if not each.cancelled()), _woken_by):
         woken = list(group)
