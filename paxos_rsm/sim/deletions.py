@@ -97,5 +97,5 @@ class Deletions(Losses):
             paths
         )
         for path in paths:
-            (files.truncate if harm == "truncation" else files.delete)(path)
+            server.disk.destroy(path, truncates=harm == "truncation")
         self._stage.tell(f"n{server.number} loses {harm}: {', '.join(paths)}")

@@ -17,7 +17,6 @@ from paxos_rsm.sim.network import MessageNetwork
 from paxos_rsm.sim.oracle import Oracle
 from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.server import SimServer, number_of
-from paxos_rsm.storage.memory import PowerLost
 
 
 class Trouble:
@@ -166,15 +165,10 @@ class Losses(Trouble):
         if not paths:
             return False
         path = paths[-1] if rnd.random() < 0.7 else rnd.choice(paths)
-        try:
-            if rnd.random() < 0.3:
-                server.files.remove(path)
-                server.rotten = True  # set before the next line, which may raise
-                server.files.sync_directory(SNAPSHOTS)
-            else:
-                server.disk.flip_bit(path)
-        except PowerLost:
-            return False  # a power failure was armed before the server died
+        if rnd.random() < 0.3:
+            server.disk.destroy(path)
+        else:
+            server.disk.flip_bit(path)
         server.rotten = True
         return True
 

@@ -118,7 +118,7 @@ class Process:
         if not self.is_alive:
             return
         self.is_alive = False
-        self.loop.keep_tasks(self)
+        self.loop.on_killed(self)
         for socket in list(self.sockets):
             socket.process_died(silently)
         self.sockets.clear()
@@ -151,8 +151,6 @@ class SimulatedLoop(base_events.BaseEventLoop):
         self.rounds = 0
         self.callbacks = 0
         """Number of callbacks that have run."""
-        self.kept: list[Any] = []
-        """Objects of killed processes, which must not be freed."""
         self._runnable: defaultdict[Process | None, list[asyncio.Handle]] = defaultdict(list)
         """The callbacks that are ready, by process."""
         self._timers: list[tuple[float, int, asyncio.Handle]] = []
@@ -225,13 +223,8 @@ class SimulatedLoop(base_events.BaseEventLoop):
     def remove_signal_handler(self, sig: int) -> bool:
         return True
 
-    def keep_tasks(self, process: Process) -> None:
-        """Keeps the frames of a killed process, because Python runs ``finally`` blocks when it frees a frame."""
-        self.kept.append(process)
-        # Libraries may create tasks without the factory. Their process is unknown, so they are kept too.
-        self.kept += [
-            task for task in asyncio.all_tasks(self) if getattr(task, "process", process) is process
-        ]
+    def on_killed(self, process: Process) -> None:
+        """Does nothing. The objects of the process are freed some time later."""
 
     # ---- scheduling ----------------------------------------------------------------------------------------
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, NoReturn, Self, cast
 
-from paxos_rsm.sim.engine.loop import SimulatedLoop
+from paxos_rsm.sim.engine.loop import Process, SimulatedLoop
 from paxos_rsm.testing.world.network import End, Listener, Network
 from paxos_rsm.testing.world.not_played import NotPlayed
 from paxos_rsm.testing.world.played_tls import Certificates, greet
@@ -119,6 +119,15 @@ class WorldLoop(SimulatedLoop):
         self.network = Network(self, random)
         self.network.make_socket = _socket_of
         self.certificates = Certificates()
+        self._kept: list[Any] = []
+
+    def on_killed(self, process: Process) -> None:
+        """Keeps the frames of a killed process, because Python runs ``finally`` blocks when it frees a frame."""
+        self._kept.append(process)
+        # Libraries may create tasks without the factory. Their process is unknown, so they are kept too.
+        self._kept += [
+            task for task in asyncio.all_tasks(self) if getattr(task, "process", process) is process
+        ]
 
     def _run_once(self) -> None:
         super()._run_once()

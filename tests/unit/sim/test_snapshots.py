@@ -133,16 +133,6 @@ class TestDamage:
         server.boot()
         assert simulation.stage.fired["state missing"] == 1
 
-    def test_one_that_is_lost_as_the_power_goes_is_known_to_be(self):
-        simulation, server = compacted_follower()
-        server.kill()
-        before = server.files.paths(SNAPSHOTS)
-        while server.files.paths(SNAPSHOTS) == before:
-            server.rotten = False
-            server.files.power_off_after(1)
-            simulation.weather._rot()
-        assert server.rotten
-
     def test_a_log_that_no_snapshot_reaches_is_told(self):
         _, server = compacted_follower()
         newest = server.snapshots._store.newest()
