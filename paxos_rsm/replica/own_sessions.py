@@ -213,7 +213,7 @@ class OwnSessions:
 
     def answered(self, count: int) -> None:
         self.in_flight -= count
-        if self._closed and not self.in_flight:
+        if self._closed and not self.in_flight:  # not simulated: only services drain it
             self._idle.set()
 
 

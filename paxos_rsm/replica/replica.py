@@ -66,9 +66,6 @@ class Effects:
     snapshot_tasks: list[SnapshotTask] = field(default_factory=list)
     """Work on snapshot files, in order, after all tasks of earlier turns."""
 
-    def __bool__(self) -> bool:
-        return bool(self.batch or self.messages or self.decided or self.snapshot_tasks)
-
 
 _UNSYNCED = frozenset([WriteDecidedThrough, WriteCompacted])
 """Writes that need no sync, unless ``Ready.with_marks`` is set."""

@@ -20,6 +20,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
 from contextvars import Context, ContextVar, copy_context
 from functools import partial
+from inspect import CORO_CREATED, getcoroutinestate
 from random import Random
 from types import BuiltinMethodType
 from typing import Any, Protocol
@@ -224,7 +225,11 @@ class SimulatedLoop(base_events.BaseEventLoop):
         return True
 
     def on_killed(self, process: Process) -> None:
-        """Does nothing. The objects of the process are freed some time later."""
+        """Closes the coroutines that the process has not started, or Python would warn when it frees them."""
+        for task in asyncio.all_tasks(self):
+            main: Any = task.get_coro()
+            if getattr(task, "process", None) is process and getcoroutinestate(main) == CORO_CREATED:
+                main.close()
 
     # ---- scheduling ----------------------------------------------------------------------------------------
 

@@ -4,6 +4,8 @@ import asyncio
 
 import pytest
 
+from paxos_rsm.sim.engine.loop import Process
+from paxos_rsm.sim.engine.machine import Machine
 from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.stage import Stage
 from tests.unit.sim.helpers import pass_units
@@ -53,6 +55,17 @@ async def test_it_runs_its_own_event_loop_in_a_task_of_another():
     pass_units(at, 5 * TICK_UNITS)
     assert task.done()
     assert asyncio.get_running_loop() is outer
+
+
+def test_a_task_of_a_killed_process_never_starts():
+    at = stage()
+    process = Process(at.loop, "n1", Machine("n1", "", at.chance("disk")))
+    main = asyncio.sleep(0)
+    task = process.run(main)
+    process.kill()
+    pass_units(at, 1)
+    assert not task.done()
+    assert main.cr_frame is None, "closed, so that Python does not warn"
 
 
 def test_chance_is_a_function_of_seed_and_purpose():
