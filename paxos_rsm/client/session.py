@@ -7,7 +7,8 @@ The first call opens the stream, and the first command registers the session. A 
 waits is replaced at the next call.
 
 A busy server stops reading, and calls wait in the queues. Older servers refuse frames and Reads instead, which counts
-as a loss of the stream.
+as a loss of the stream. The client first waits for the answers to the accepted requests, because a refusal is faster
+than they are and would end each new stream before its first result.
 
 At its deadline, a command that was sent fails with UnknownOutcome. Everything else was not executed, and fails with the
 error that says why (``_too_late``).
@@ -99,6 +100,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         self._heard = False
         self._probe_due = False
         self._frame_next = False
+        self._refusal = ""
+        """Why a busy server has refused a request; empty if it has not. No further requests are sent to it."""
         self.when_connected: Callable[[], None] = lambda: None
         """Called after the first message of each new stream."""
         self._alarm: asyncio.TimerHandle | None = None
@@ -233,6 +236,7 @@ class SessionStream(ServerStream[pb.ServerMessage]):
     def _stream_lost(self) -> None:
         self._probe_due = False
         self._heard = False
+        self._refusal = ""
         self._window.stream_lost()
         self._reads.stream_lost()
 
@@ -249,6 +253,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         if self._probe_due:
             self._probe_due = False
             return read_message(PROBE_ID, True, self.cluster_id, [])
+        if self._refusal:
+            return None
         window = self._window
         if not self._open_sent and window.has_commands:
             self._open_sent = True
@@ -314,6 +320,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
                 self._take_failure(message.failure)
             case _:
                 raise LostError("it sent a message of a kind that this version does not know")
+        if self._refusal and not self._awaits:
+            raise LostError(self._refusal)
 
     def _take_refused(self, results: pb.Results) -> None:
         """Repeats commands that were refused because access control has changed meanwhile."""
@@ -366,6 +374,9 @@ class SessionStream(ServerStream[pb.ServerMessage]):
             # The server belongs to another cluster. (INVALID_ARGUMENT refers to the query.)
             self._reads.ask_again(read_id)
             self._leave_for_good(failure.message)
+        elif failure.code == StatusCode.RESOURCE_EXHAUSTED:
+            self._reads.ask_again(read_id)
+            self._refusal = f"{code_name(failure.code)}: {failure.message}"
         elif failure.code in MAY_SUCCEED_LATER:
             raise LostError(f"{code_name(failure.code)}: {failure.message}")
         else:
@@ -391,6 +402,10 @@ class SessionStream(ServerStream[pb.ServerMessage]):
                 self._fail_waiting(partial(error_of, failure.code, failure.message))
             elif failure.code in WRONG_FOR_EVER:
                 self._leave_for_good(failure.message)
+        elif failure.not_executed and failure.code == StatusCode.RESOURCE_EXHAUSTED:
+            self._window.refused(failure.first_seq)
+            self._refusal = said
+            return
         elif failure.not_executed and failure.code not in MAY_SUCCEED_LATER:
             # Sending it again would not help, and skipping it would leave a gap. An earlier stream may have taken it.
             self._window.session_lost(

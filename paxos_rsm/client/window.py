@@ -219,6 +219,10 @@ class Window:
         self.received_below = received_below
         return len(in_flight) < before
 
+    def refused(self, first_seq: int) -> None:
+        """The server has refused the frame at ``first_seq``. No results from there on come on this stream."""
+        self._cursor = min(self._cursor, first_seq)
+
     def stream_lost(self) -> None:
         """The stream is lost. The next frames repeat everything in flight."""
         self._cursor = self.received_below

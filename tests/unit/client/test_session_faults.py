@@ -41,6 +41,26 @@ async def test_a_refusal_of_a_busy_or_stopping_server_counts_as_a_lost_stream(st
     assert two.opens[0].session, "the session goes on"
 
 
+@pytest.mark.parametrize("refused", ["submit", "read"])
+@pytest.mark.parametrize("accepted", ["submit", "read"])
+async def test_a_busy_server_is_left_only_after_it_has_answered_what_it_accepted(
+    server, connect, accepted, refused
+):
+    caller = connect(server)
+    calls = {"submit": lambda: caller.submit("a"), "read": caller.query}
+    await calls["submit"]()
+    server.hold()
+    first = calls[accepted]()
+    await until(lambda: server.held)
+    server.refuse(refused, StatusCode.RESOURCE_EXHAUSTED, "not now")
+    second = calls[refused]()
+    await asyncio.sleep(1)
+    assert (server.streams, len(server.held)) == (1, 1)
+    server.release()
+    await asyncio.gather(first, second)
+    assert server.streams == 2
+
+
 async def test_a_frame_that_is_refused_for_ever_ends_the_session(server, connect):
     caller = connect(server)
     server.refuse("submit", StatusCode.INVALID_ARGUMENT, "larger than 10 bytes")
