@@ -9,12 +9,11 @@
 To a client, each tap is another member of the same cluster. Taps work on the stage and on real sockets.
 """
 
-from dataclasses import replace
 from functools import partial
 
 from paxos_rsm._proto import kv_pb2, session_pb2, watch_pb2
 from paxos_rsm.codec.services import message_types
-from paxos_rsm.server.rpc import status_of_error
+from paxos_rsm.server.rpc import StatusError, status_of_error
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.rpc_server import Server
 from paxos_rsm.wire.server_call import ServerCall, ServerCalls
@@ -52,6 +51,12 @@ class _TappedCall(ServerCall):
             self.tap.held.append(deliver)
         else:
             deliver()
+
+    def _begin(self, method):
+        try:
+            self.tap.begin(method, self)
+        except StatusError as error:
+            self.fail(*status_of_error(error))
 
     def send(self, *responses):
         for data in () if self.tap.silent else responses:
@@ -95,10 +100,7 @@ class Tap:
         return f"127.0.0.1:{self.port}"
 
     async def start(self, tls=None):
-        methods = {
-            path: replace(each, begin=partial(self._begin, each)) for path, each in self._methods.items()
-        }
-        calls = _TappedCalls(methods, status_of=status_of_error)
+        calls = _TappedCalls(self._methods, status_of=status_of_error)
         calls.tap, self._listener = self, Server(calls)
         self.port = self._listener.add_port(self.endpoint, tls)
         await self._listener.start()
@@ -107,7 +109,7 @@ class Tap:
         """Stops at once. ``start`` uses the same port again."""
         await self._listener.stop(None)
 
-    def _begin(self, method, call):
+    def begin(self, method, call):
         self.calls.append(call)
         self.admit(call)
         answers = self._answers.get(_name(call))

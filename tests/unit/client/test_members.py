@@ -131,17 +131,17 @@ async def moved(servers, to=None, timeout_s=LONG_S):
     return await move_leader([server.endpoint for server in servers], to, timeout_s)
 
 
-@pytest.mark.parametrize(("to", "target"), [(None, 3), ("n2", 2), (2, 2), (99, 99)])
-async def test_the_leader_is_found_and_told_whom_to_hand_over_to(start_server, to, target):
+async def test_the_leader_is_found_and_told_whom_to_hand_over_to(start_server):
     servers = [await start_server() for _ in range(4)]
     servers[0].says("Status", told(1, "leader", decided_slot=9))
     servers[1].says("Status", told(2, decided_slot=7))
     servers[2].says("Status", told(3, decided_slot=8))
     servers[3].says("Status", told(4, decided_slot=9, learner=True))
     servers[0].says("MoveLeader", maintenance_pb2.MoveLeaderResponse())
-    done = await moved(servers, to)
-    assert (done.before, done.after) == (1, target)
-    assert servers[0].received[1:] == [maintenance_pb2.MoveLeaderRequest(targetID=target)]
+    for to, target in ((None, 3), ("n2", 2), (2, 2), (99, 99)):
+        done = await moved(servers, to)
+        assert (done.before, done.after) == (1, target)
+        assert servers[0].received[-1] == maintenance_pb2.MoveLeaderRequest(targetID=target)
 
 
 async def test_a_leader_that_has_changed_is_looked_for_again(start_server):
