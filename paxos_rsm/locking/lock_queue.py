@@ -1,6 +1,6 @@
 """Reads the queue of a lock or an election: waits in it, finds its leader, and follows the leaders.
 
-Each step reads a few keys, however long the queue is. Only if it meets a key that is no place does it list all places.
+Each step reads a few keys, however long the queue is. It lists all places only if it finds a foreign key.
 """
 
 from collections.abc import AsyncGenerator, Iterable

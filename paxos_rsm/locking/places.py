@@ -9,7 +9,7 @@ from paxos_rsm.ground.structs import frozen
 
 @frozen
 class QueuePlace:
-    """The key of a contender, as its :func:`entry` has left it."""
+    """The key of a contender, after its :func:`entry`."""
 
     key: bytes
     lease: int

@@ -51,7 +51,7 @@ class SegmentWalk:
             raise SegmentDamaged(len(self.data), None, why)
 
     def records(self) -> Iterator[Record]:
-        """Yields each record while ``end`` is its start. Stops at a torn write. Raises SegmentDamaged.
+        """Yields the records; ``end`` is the offset of the current one. Stops at a torn write. Raises SegmentDamaged.
 
         For a record that is not valid, ``left_of`` returns what its header says.
         """
