@@ -1,6 +1,6 @@
 """A log and links in memory for a lone ReplicaLoop.
 
-Only ``../shared/faults/acknowledged_command_lost_by_replay.py`` imports these. Tests use tests/stage.py.
+Programs outside the repository that reproduce faults import these. Tests use tests/stage.py.
 """
 
 import asyncio
