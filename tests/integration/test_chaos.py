@@ -96,14 +96,14 @@ def begin_query(self, request):
     asked[0] += 1
     answer = honest(self, request)
     stale = first.setdefault(request, answer)
-    if asked[0] % 5 or stale == answer:
+    if asked[0] % 2 or stale == answer:
         return answer
     Path(__file__).with_name("lied").touch()
     return stale
 
 KeyValueMachine.begin_query = begin_query
 """
-"""A bug for every server: each fifth read returns the first answer to its request again."""
+"""A bug for every server: every second read returns the first answer to its request again."""
 
 
 def test_servers_that_answer_stale_reads_are_found_out(tmp_path):

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
 from contextlib import closing
 from dataclasses import replace
 from math import inf
+from random import Random
 from typing import Any
 
 from paxos_rsm.config import Tuning
@@ -55,8 +56,8 @@ class ProgramFailed(PaxosRsmError, AssertionError):
 class World(Scene):
     """The simulated world, which is passed to the program."""
 
-    def __init__(self, loop: WorldLoop, run: ProgramRun) -> None:
-        super().__init__(loop, run.seed)
+    def __init__(self, loop: WorldLoop, drawn: Random, run: ProgramRun) -> None:
+        super().__init__(loop, drawn, run.seed)
         self.processes: list[Supervised] = []
         self._faults = Faults(self, self.processes, run.faults, run.faults_end_s)
         self._faults.start()
@@ -164,7 +165,7 @@ def _play(program: Program, places: Places, run: ProgramRun, traced: bool) -> Si
     asyncio.events._set_running_loop(None)
     asyncio.set_event_loop(loop)
     machine = loop.network.add_machine("program")
-    world = World(loop, run)
+    world = World(loop, chance(run.seed, "program"), run)
     play_surroundings(loop, chance(run.seed, "surroundings"), places)
     gc.freeze()
     logging.getLogger().addHandler(world.events)

@@ -2,20 +2,20 @@
 
 import asyncio
 from collections.abc import Iterable
+from random import Random
 
 from paxos_rsm.ground.tls import Tls
 from paxos_rsm.sim.engine.machine import EPOCH_S
-from paxos_rsm.sim.faults import chance
 from paxos_rsm.testing.world.event_log import Timeline
 from paxos_rsm.testing.world.sockets import WorldLoop
 
 
 class Scene:
-    def __init__(self, loop: WorldLoop, seed: int) -> None:
+    def __init__(self, loop: WorldLoop, drawn: Random, seed: int) -> None:
         self.loop = loop
         self.network = loop.network
         self.seed = seed
-        self.random = chance(seed, "program")
+        self.random = drawn
         """Random numbers for the program, drawn from the seed."""
         self.failed: asyncio.Future[None] = loop.create_future()
         """Gets the exception of a server that has failed."""

@@ -44,7 +44,7 @@ def test_a_slow_request_says_where_its_time_went():
         records = Records()
         # A slow disk must not depose the leader.
         cluster = await world.cluster(1, tuning=Tuning(election_timeout_ms=5_000))
-        disk = cluster["n1"].machine
+        disk = cluster["n1"].machine.disk
         async with cluster.client() as kv:
             await kv.put("a", "secret")
             await call(cluster, "KV/Put", kv_pb2.PutRequest(key=b"a", value=b"secret"))

@@ -11,8 +11,8 @@ from tests.unit.sim.helpers import broken, busy, follower, play, the_leader, wai
     ("kind", "name", "wrong", "says"),
     [
         (Lease, "is_valid_at", lambda lease, clock_us: True, "lasts longer than a quorum holds for it"),
-        (Holds, "bind", lambda holds, candidate: False, "does not hold any more"),
-        (Holds, "bind", lambda holds, candidate: not candidate, "but holds for the leader of"),
+        (Holds, "forbid_promise_to", lambda holds, candidate: False, "does not hold any more"),
+        (Holds, "forbid_promise_to", lambda holds, candidate: not candidate, "but holds for the leader of"),
     ],
 )
 def test_a_lease_without_holds_and_a_broken_hold_are_told(kind, name, wrong, says, monkeypatch):

@@ -140,7 +140,7 @@ async def test_a_time_out_of_the_server_is_etcds():
 async def test_a_change_is_not_given_up_while_slow_disks_hold_up_all_changes():
     async with staged(request_timeout_ms=1_000) as stage:
         await stage.call("KV/Put key: 'a'")
-        stage.host.sync_s = 5
+        stage.host.disk.draw_delay_s = lambda: 5
         assert (await stage.call("KV/Put key: 'a'")).header.revision == 3
 
 
