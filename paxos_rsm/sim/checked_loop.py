@@ -17,7 +17,7 @@ from paxos_rsm.replica.surroundings import Clock, Peers
 from paxos_rsm.sim.engine.writer import PlayedWriter
 from paxos_rsm.sim.executions import Executions, Watched
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.host import SNAPSHOTS, Host
+from paxos_rsm.sim.host import INITIAL, SNAPSHOTS, Host
 from paxos_rsm.sim.oracle import DiskModel, Oracle
 from paxos_rsm.sim.read_lease_checks import ReadLeaseChecks
 from paxos_rsm.sim.stage import Event
@@ -294,6 +294,8 @@ class CheckedLoop(ReplicaLoop):
             )
 
     def _expect_lost(self, paths: Sequence[str]) -> None:
-        if self._host.exposure is None and not (self._host.spoilt or self._host.rotten):
-            raise Broken("liveness", f"n{self._host.number} reports files as lost that are not: {paths}")
-        self._host.fire("lost files noticed")
+        host = self._host
+        is_known = host.lacks_initial and list(paths) == [INITIAL]
+        if host.exposure is None and not (host.spoilt or host.rotten or is_known):
+            raise Broken("liveness", f"n{host.number} reports files as lost that are not: {paths}")
+        host.fire("lost files noticed")

@@ -10,7 +10,7 @@ A server that dies before it has done so has lost its disk. So there are two way
 from functools import partial
 
 from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
-from paxos_rsm.sim.host import SNAPSHOTS
+from paxos_rsm.sim.host import INITIAL, SNAPSHOTS
 from paxos_rsm.sim.losses import Losses
 from paxos_rsm.sim.scenario import ELECTION_TICKS
 from paxos_rsm.sim.server import SimServer
@@ -96,6 +96,7 @@ class Deletions(Losses):
         exposure.stops_votes = harm != "truncation" and not {segments[-1], LOG, DATA_DIRECTORY}.isdisjoint(
             paths
         )
+        server.lacks_initial |= INITIAL in paths or DATA_DIRECTORY in paths
         for path in paths:
             server.disk.destroy(path, truncates=harm == "truncation")
         self._stage.tell(f"n{server.number} loses {harm}: {', '.join(paths)}")

@@ -10,9 +10,11 @@ from paxos_rsm.sim.engine.machine import Machine
 from paxos_rsm.sim.exposure import Exposure
 from paxos_rsm.sim.scenario import TICK_UNITS, UNIT_S, Scenario
 from paxos_rsm.sim.stage import Stage
+from paxos_rsm.storage.initial import INITIAL_NAME
 from paxos_rsm.storage.memory import MemoryFiles, PowerLost
 from paxos_rsm.storage.snapshot_files import snapshot_slot
 
+INITIAL = f"{DATA_DIRECTORY}/{INITIAL_NAME}"
 SNAPSHOTS = f"{DATA_DIRECTORY}/snapshots"
 
 
@@ -33,6 +35,8 @@ class Host:
         """Whether its files were damaged or deleted. It may refuse to start, or be refused."""
         self.rotten = False
         """Whether a snapshot was damaged or lost. It starts, but may have to fetch another."""
+        self.lacks_initial = False
+        """Whether its initial state was deleted. No server writes it anew, and one may miss it only much later."""
         self.suspect = False
         """Whether its state, or the one on its disk, is wrong (marks.py)."""
         self.wrong = False

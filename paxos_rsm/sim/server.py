@@ -348,7 +348,7 @@ class SimServer(Host):
         self.member_id = member_id
         self.disk.wipe()
         self.lost = ""
-        self.spoilt = self.rotten = self.suspect = False
+        self.spoilt = self.rotten = self.suspect = self.lacks_initial = False
         self.joins = self.wanted = True
         self._told_ids = set()
         self.boot()
