@@ -40,7 +40,7 @@ PACKAGE_TESTS := $(addprefix tests/,unit/cli unit/client unit/codec unit/server 
 
 # What depends on the interpreter: it reads code and annotations, or uses threads, event loops, processes or TLS.
 PYTHON_TESTS := $(addprefix tests/,pythons test_private_names.py compatibility unit/objects unit/recipes unit/client \
-    unit/server unit/testing unit/local unit/test_structs.py unit/test_shared_server.py unit/test_tls.py \
+    unit/server unit/testing unit/local unit/ground/test_structs.py unit/test_shared_server.py unit/ground/test_tls.py \
     unit/test_package.py unit/machines/test_object_machine.py unit/machines/test_forms_in_log.py \
     unit/machines/test_any_upgrade.py sim integration/test_shared_server.py integration/test_client_surroundings.py \
     integration/test_user_machine.py integration/test_tls.py)
