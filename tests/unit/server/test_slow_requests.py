@@ -50,7 +50,7 @@ def test_a_slow_request_says_where_its_time_went():
             await call(cluster, "KV/Put", kv_pb2.PutRequest(key=b"a", value=b"secret"))
             assert not records.take(), "these were quick"
 
-            disk.sync_s = SLOW_S
+            disk.draw_delay_s = lambda: SLOW_S
             await kv.put("a", "secret")
             (frame,) = records.take()
             put = kv_pb2.PutRequest(key=b"\xff\n" + b"k" * 200, value=b"secret")
@@ -65,7 +65,7 @@ def test_a_slow_request_says_where_its_time_went():
                 (gateway,) = records.take()
                 await http.post(f"{url}/range", json={"key": "YQ=="})
                 assert not records.take(), "a read needs no disk"
-            disk.sync_s = FAST_S
+            disk.draw_delay_s = lambda: FAST_S
             shown = await call(cluster, "Admin/Overview", admin_pb2.OverviewRequest())
 
         for each in (frame, unary, several, gateway):
