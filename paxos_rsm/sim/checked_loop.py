@@ -116,7 +116,9 @@ class CheckedLoop(ReplicaLoop):
         node = self.replica.node
         self._turns_in_a_row = self._turns_in_a_row + 1 if self._turn_due else 0
         if self._turns_in_a_row >= TURNS_MAX:
-            raise Broken("liveness", f"n{self._host.number} still needs a turn after {TURNS_MAX} turns")
+            why = f"n{self._host.number} still needs a turn after {TURNS_MAX} turns"
+            self.on_failed(Broken("liveness", why))  # raising would not stop the next turn, which is due
+            return
         if self._read_leases is not None and not self._turn_due:
             self._read_leases.check(node, self.turns.clock.read_us(), is_spoilt=self._host.spoilt)
         self._turns_taken += 1
