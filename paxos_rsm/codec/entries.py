@@ -105,7 +105,7 @@ def entry_to_kind(entry: Entry) -> tuple[int, bytes]:
 
 
 def entry_parts(entry: Entry) -> tuple[bytes, bytes]:
-    """Serializes an ``Entry`` without copying its data. Returns what precedes the data, and the data."""
+    """Serializes an ``Entry`` without copying its data. Returns the encoded head and the data."""
     kind, data = entry_to_kind(entry)
     return _KIND_FIELDS[kind] + (length_prefix(pb.Entry.DATA_FIELD_NUMBER, len(data)) if data else b""), data
 

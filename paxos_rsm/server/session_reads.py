@@ -49,7 +49,7 @@ class Pause(Enum):
 
 
 NO_STEPS: Iterator[Pause] = iter(())
-"""Replaces steps that are over. They refer to their Read, so only the garbage collector could free their results."""
+"""An empty iterator that replaces the finished steps of a Read. This breaks a reference cycle that holds results."""
 
 
 class ReadSink(Protocol):

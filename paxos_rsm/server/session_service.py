@@ -128,7 +128,7 @@ class SessionService:
         self._executed = 0
         self.local = replica.replica.local
         self.line: dict[SessionCall, int] = {}
-        """Streams whose next frame has no room, in the order of their turns, and the sizes of these frames."""
+        """The streams that wait for room, in order of admission. Each maps to the bytes of its next frame."""
         self._admission_is_due = False
         replica.watch_applied(self._admit_soon)
         self.identities.watch(self._rights_changed)
