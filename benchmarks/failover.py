@@ -10,7 +10,7 @@ import argparse
 import statistics
 import time
 
-from paxos_rsm.cli.demo import Writer
+from paxos_rsm.cli.demo import SteadyWriter
 from paxos_rsm.local.cluster import LocalCluster
 from paxos_rsm.testing.chaos.gaps import longest_gap
 
@@ -22,7 +22,7 @@ SETTLE_S = 1.0
 
 def measure(cluster: LocalCluster, kills: int) -> list[float]:
     """Returns the interruption after each kill, in ms."""
-    writer = Writer(cluster.endpoints)
+    writer = SteadyWriter(cluster.endpoints)
     gaps_ms = []
     try:
         for _ in range(kills):

@@ -24,7 +24,7 @@ from typing import TypeAlias
 from benchmarks.peers.stores import Store, both_stores, take_turns
 from benchmarks.run import cpu_s, spread
 from paxos_rsm._proto import kv_pb2, watch_pb2
-from paxos_rsm.wire.channel import Call, Channel
+from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError
 
 WATCHED, OTHER = b"watched", b"other"
@@ -56,7 +56,7 @@ async def watch(endpoint: str, connections: int, each: int, created: Count, even
     def end(error: RpcError | None) -> None:
         sys.exit(f"a stream of watches has ended: {error}")
 
-    calls: list[Call] = []
+    calls: list[ChannelCall] = []
     for _ in range(connections):
         call = await Channel(endpoint).stream("/etcdserverpb.Watch/Watch", on_message=take, on_end=end)
         calls.append(call)

@@ -17,7 +17,7 @@ from rich.table import Table
 from benchmarks.peers.stores import Store, both_stores, take_turns
 from benchmarks.run import cpu_s, spread
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.wire.channel import Call, Channel
+from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError
 
 GRANT, KEEP_ALIVE = "/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.Lease/LeaseKeepAlive"
@@ -33,7 +33,7 @@ class Holders:
     def __init__(self, endpoint: str, streams: int, leases: int) -> None:
         self._channels = [Channel(endpoint) for _ in range(streams)]
         self._leases = leases
-        self._calls: list[Call] = []
+        self._calls: list[ChannelCall] = []
         self._requests: list[bytes] = []
         self._loss = ""
         self.sent = self.answered = 0

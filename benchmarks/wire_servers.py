@@ -57,10 +57,10 @@ async def run(server: Any, report: Report) -> None:
 
 
 async def run_ours(begin: "Callable[[ServerCall], None]", report: Report) -> None:
-    from paxos_rsm.wire.rpc_server import Server
-    from paxos_rsm.wire.server_call import Method, ServerCalls
+    from paxos_rsm.wire.rpc_server import RpcServer
+    from paxos_rsm.wire.server_call import RpcMethod, ServerCalls
 
-    server = Server(ServerCalls({f"/{SERVICE}/{METHOD}": Method(begin)}))
+    server = RpcServer(ServerCalls({f"/{SERVICE}/{METHOD}": RpcMethod(begin)}))
     port = server.add_port(f"{HOST}:0")
     await server.start()
     report(port)

@@ -25,8 +25,8 @@ from paxos_rsm.settings.definitions import (
     Tuning,
     member_id_of,
 )
-from paxos_rsm.settings.etcd_flags import EtcdFlag, Refusal
-from paxos_rsm.settings.sources import ETCD_FILE_VARIABLE, Given, Sources, read_sources
+from paxos_rsm.settings.etcd_flags import EtcdFlag, FlagRefusal
+from paxos_rsm.settings.sources import ETCD_FILE_VARIABLE, GivenValue, Sources, read_sources
 from paxos_rsm.settings.values import checked
 
 if TYPE_CHECKING:
@@ -92,11 +92,11 @@ def load_config(
 # ---- merging -----------------------------------------------------------------------------------------------
 
 
-def _merged(sources: Iterable[Given]) -> Loaded:
+def _merged(sources: Iterable[GivenValue]) -> Loaded:
     """Merges values, of which the first for each setting wins. Raises ConfigError."""
-    winners: dict[Option, Given] = {}
+    winners: dict[Option, GivenValue] = {}
     values: dict[Option, Any] = {}
-    ignored: list[tuple[EtcdFlag, Given]] = []
+    ignored: list[tuple[EtcdFlag, GivenValue]] = []
     warnings = []
     for given in sources:
         option = given.setting
@@ -117,14 +117,14 @@ def _merged(sources: Iterable[Given]) -> Loaded:
     for flag, given in ignored:
         if _is_refused(flag, given.value, config):
             raise ConfigError(f"{given.source} is refused: {flag.reason}")
-        if flag.refusal is not Refusal.UNLESS_OFF:
-            reason = flag.reason if flag.refusal is Refusal.NEVER else "the members are already known"
+        if flag.refusal is not FlagRefusal.UNLESS_OFF:
+            reason = flag.reason if flag.refusal is FlagRefusal.NEVER else "the members are already known"
             warnings.append(f"{given.source} has no effect here: {reason}")
     config.validate()
     return Loaded(config, warnings)
 
 
-def _agrees(option: Option, given: Given, value: Any) -> bool:
+def _agrees(option: Option, given: GivenValue, value: Any) -> bool:
     try:
         return bool(checked(option, given.value, given.source) == value)
     except ConfigError:
@@ -141,9 +141,9 @@ def _fitted(values: dict[str, Any]) -> Tuning:
 
 
 def _is_refused(flag: EtcdFlag, value: Any, config: ServerConfig) -> bool:
-    if flag.refusal is Refusal.WITHOUT_MEMBERS:
+    if flag.refusal is FlagRefusal.WITHOUT_MEMBERS:
         return not config.initial_cluster and not _has_data(config)
-    return flag.refusal is Refusal.UNLESS_OFF and SWITCHES.get(unquoted(str(value)).lower()) != 0
+    return flag.refusal is FlagRefusal.UNLESS_OFF and SWITCHES.get(unquoted(str(value)).lower()) != 0
 
 
 # ---- upgrades ----------------------------------------------------------------------------------------------
@@ -158,7 +158,7 @@ def _with_etcd_variables(sources: Sources, probe: Probe) -> Loaded:
         earlier = _merged(sources.given)
     except ConfigError:
         return _merged([*sources.given, *sources.from_etcd_variables()])
-    given: list[Given] = []
+    given: list[GivenValue] = []
     try:
         given += sources.from_etcd_variables()
         if _are_for_another(given, sources.given, earlier.config):
@@ -195,7 +195,7 @@ def _without_variables(sources: Sources, earlier: Loaded, reason: str) -> Loaded
     return Loaded(earlier.config, [*earlier.warnings, warning])
 
 
-def _are_for_another(theirs: list[Given], ours: list[Given], config: ServerConfig) -> bool:
+def _are_for_another(theirs: list[GivenValue], ours: list[GivenValue], config: ServerConfig) -> bool:
     """Whether etcd's variables contradict the other sources in everything that identifies a server."""
     given = {each.setting for each in ours}
     contradicted = {
@@ -250,7 +250,7 @@ def _identity_of(config: ServerConfig) -> "Identity | None":
         return None  # the start reports it
 
 
-def _may_guard(sources: Sources, given: list[Given], earlier: ServerConfig) -> bool:
+def _may_guard(sources: Sources, given: list[GivenValue], earlier: ServerConfig) -> bool:
     """Whether the variables may ask for certificates at a port with TLS. If so, a server needs them."""
     values = [(each.setting, each.value) for each in given if isinstance(each.setting, Option)]
     urls = [*earlier.listen_client_urls, *earlier.listen_peer_urls, *earlier.listen_http_urls]

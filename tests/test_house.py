@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -38,6 +39,13 @@ WITHOUT_MIRRORED_TEST = {
     "paxos_rsm/wire/http2_frames.py": "a format; all tests of HTTP/2 use it",
 }
 
+# Names of several classes. Users import each of these classes, or the protocol has the same noun as the client.
+SHARED_NAMES = {
+    "Ballot": 2,  # client, paxos
+    "Counter": 2,  # checker, recipes
+    "Lock": 2,  # checker, client
+    "Member": 2,  # client, paxos
+}
 
 HOST = re.compile(
     r"(?<![\w.])(\d{1,3}(?:\.\d{1,3}){3})(?![\w.])"  # IPv4
@@ -94,6 +102,13 @@ def test_every_module_has_its_mirrored_test():
     """If a module needs no test file, give the reason in WITHOUT_MIRRORED_TEST."""
     without = [module for module in package_modules() if not has_mirrored_test(module)]
     assert without == sorted(WITHOUT_MIRRORED_TEST)
+
+
+def test_the_name_of_a_class_is_unique():
+    """A second class of one name sends readers to the wrong file. Choose a name that tells the two apart."""
+    texts = ((ROOT / module).read_text(encoding="utf-8") for module in package_modules())
+    names = Counter(name for text in texts for name in re.findall(r"\nclass (\w+)", text))
+    assert {name: count for name, count in names.items() if count > 1} == SHARED_NAMES
 
 
 def committed_texts():

@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 from paxos_rsm.checker.history import freeze
 
 
-class KeyValue(NamedTuple):
+class ReplayedKey(NamedTuple):
     value: Hashable
     create_revision: int
     mod_revision: int
@@ -65,8 +65,8 @@ class Store:
     """The current state. :meth:`mark` and :meth:`undo` go back to an earlier one."""
 
     def __init__(self) -> None:
-        self.kvs: dict[Hashable, KeyValue] = {}
-        self._undo: list[tuple[Hashable, KeyValue | None]] = []
+        self.kvs: dict[Hashable, ReplayedKey] = {}
+        self._undo: list[tuple[Hashable, ReplayedKey | None]] = []
 
     def mark(self) -> int:
         return len(self._undo)
@@ -80,7 +80,7 @@ class Store:
                 self.kvs[key] = before
 
     def apply(self, op: str, key: Any, given: Any, revision: int) -> dict[str, Any]:
-        """Returns the complete output, with pairs as KeyValue."""
+        """Returns the complete output, with pairs as ReplayedKey."""
         name = comparable(key)
         if op == "put":
             return {"prev_kv": self._put(name, comparable(given), revision)}
@@ -107,16 +107,16 @@ class Store:
             ],
         }
 
-    def _put(self, key: Hashable, value: Hashable, revision: int) -> KeyValue | None:
+    def _put(self, key: Hashable, value: Hashable, revision: int) -> ReplayedKey | None:
         before = self.kvs.get(key)
         self._undo.append((key, before))
         if before is None:
-            self.kvs[key] = KeyValue(value, revision, revision, 1)
+            self.kvs[key] = ReplayedKey(value, revision, revision, 1)
         else:
-            self.kvs[key] = KeyValue(value, before.create_revision, revision, before.version + 1)
+            self.kvs[key] = ReplayedKey(value, before.create_revision, revision, before.version + 1)
         return before
 
-    def _delete(self, key: Hashable) -> KeyValue | None:
+    def _delete(self, key: Hashable) -> ReplayedKey | None:
         before = self.kvs.pop(key, None)
         if before is not None:
             self._undo.append((key, before))
@@ -165,7 +165,7 @@ def differs(told: Mapping[str, Any], replayed: Mapping[str, Any]) -> str:
     return ""
 
 
-def _kv_differs(shown: Mapping[str, Any] | None, actual: KeyValue | None) -> str:
+def _kv_differs(shown: Mapping[str, Any] | None, actual: ReplayedKey | None) -> str:
     if shown is None or actual is None:
         return "" if shown is None and actual is None else f"{_told(shown)} instead of {_kept(actual)}"
     same = comparable(shown["value"]) == actual.value if "value" in shown else True
@@ -175,7 +175,7 @@ def _kv_differs(shown: Mapping[str, Any] | None, actual: KeyValue | None) -> str
 
 
 def _kvs_differ(
-    shown: Sequence[Mapping[str, Any]], actual: Sequence[tuple[Hashable, KeyValue | None]]
+    shown: Sequence[Mapping[str, Any]], actual: Sequence[tuple[Hashable, ReplayedKey | None]]
 ) -> str:
     keys, expected = [comparable(each["key"]) for each in shown], [key for key, _ in actual]
     if keys != expected:
@@ -198,7 +198,7 @@ def _told(shown: Mapping[str, Any] | None) -> str:
     return f"{shown.get('value')!r}{revision}{version}"
 
 
-def _kept(actual: KeyValue | None) -> str:
+def _kept(actual: ReplayedKey | None) -> str:
     if actual is None:
         return "nothing"
     value = actual.value

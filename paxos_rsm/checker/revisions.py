@@ -80,14 +80,14 @@ def check_revisions(
     ``clock`` returns seconds. Raises HistoryError if an operation is invalid or not one of such a store.
     """
     started_s = clock()
-    replay: _Replay | None = None
+    replay: _RevisionReplay | None = None
     verdict, reason = Verdict.LINEARIZABLE, "a replay of all revisions explains every answer"
     ops: tuple[Operation, ...] = ()
     told, unknown = _sorted_out(history)
     try:
         floor = _Floor(told)
         _check_order(told, floor)
-        replay = _Replay(told, initial_revision, inf if steps_max is None else steps_max)
+        replay = _RevisionReplay(told, initial_revision, inf if steps_max is None else steps_max)
         replay.find_gaps(told, unknown, floor, complete)
         replay.run(lambda: clock() >= started_s + timeout_s)
     except _Contradiction as found:
@@ -191,7 +191,7 @@ def _check_order(told: list[Told], floor: _Floor) -> None:
         raise _Contradiction(*found)
 
 
-class _Replay:
+class _RevisionReplay:
     """Checks rule 3 and finds writes for the gaps."""
 
     def __init__(self, told: list[Told], initial: int, steps_max: float) -> None:

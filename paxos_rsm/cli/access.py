@@ -9,7 +9,7 @@ import click
 from paxos_rsm.cli.answers import show, show_or_say
 from paxos_rsm.cli.direct import ask_any
 from paxos_rsm.cli.one_call import NAME, one_call
-from paxos_rsm.cli.options import Settings, command_group, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, command_group, option, subcommand
 from paxos_rsm.cli.output import print_lines
 from paxos_rsm.cli.stdin import text_lines
 from paxos_rsm.errors import ClientError, InvalidArgument
@@ -87,7 +87,7 @@ one_call(
 @option("--new-user-password PASSWORD", "Password of the new user.", str)
 @option("--no-password", "The user has a client certificate with this common name.")
 def add_user(
-    settings: Settings, name: str, interactive: bool, new_user_password: str | None, no_password: bool
+    settings: GlobalOptions, name: str, interactive: bool, new_user_password: str | None, no_password: bool
 ) -> None:
     """Add a user.
 
@@ -118,7 +118,7 @@ def add_user(
 @subcommand("get", user)
 @click.argument("name", type=NAME)
 @option("--detail", "Also print the permissions of the user's roles.")
-def get_user(settings: Settings, name: str, detail: bool) -> None:
+def get_user(settings: GlobalOptions, name: str, detail: bool) -> None:
     """Print the roles of a user.
 
     Examples:
@@ -137,7 +137,7 @@ def get_user(settings: Settings, name: str, detail: bool) -> None:
 @subcommand("passwd", user)
 @click.argument("name", type=NAME)
 @interactive_option
-def change_password(settings: Settings, name: str, interactive: bool) -> None:
+def change_password(settings: GlobalOptions, name: str, interactive: bool) -> None:
     """Change the password of a user. Tokens that were issued for the old one end at once.
 
     Examples:
@@ -180,7 +180,7 @@ one_call(
 
 @subcommand("get", role)
 @click.argument("name", type=NAME)
-def get_role(settings: Settings, name: str) -> None:
+def get_role(settings: GlobalOptions, name: str) -> None:
     """Print the permissions of a role.
 
     Examples:
@@ -189,7 +189,7 @@ def get_role(settings: Settings, name: str) -> None:
     _show_role(settings, name)
 
 
-def _show_role(settings: Settings, name: str) -> None:
+def _show_role(settings: GlobalOptions, name: str) -> None:
     from paxos_rsm._proto import access_pb2
 
     answer = ask_any(settings, "Auth/RoleGet", role=name)
@@ -240,7 +240,7 @@ def _key_range(key: str, end: str | None, prefix: bool, from_key: bool) -> tuple
 @prefix_option
 @from_key_option
 def grant_permission(
-    settings: Settings, name: str, kind: str, key: str, end: str | None, prefix: bool, from_key: bool
+    settings: GlobalOptions, name: str, kind: str, key: str, end: str | None, prefix: bool, from_key: bool
 ) -> None:
     """Allow ROLE to read or write KEY, or the keys from KEY up to ENDKEY, which is not included.
 
@@ -263,7 +263,7 @@ def grant_permission(
 @prefix_option
 @from_key_option
 def revoke_permission(
-    settings: Settings, name: str, key: str, end: str | None, prefix: bool, from_key: bool
+    settings: GlobalOptions, name: str, key: str, end: str | None, prefix: bool, from_key: bool
 ) -> None:
     """Take a permission from ROLE. Name the same key or range as when it was granted.
 
@@ -305,7 +305,7 @@ one_call(
 
 
 @subcommand("enable", auth)
-def enable(settings: Settings) -> None:
+def enable(settings: GlobalOptions) -> None:
     """Require a user for each call from now on. The user root must exist.
 
     Gives root the role root if it is missing.
@@ -329,7 +329,7 @@ def enable(settings: Settings) -> None:
 
 
 @subcommand("disable", auth)
-def disable(settings: Settings) -> None:
+def disable(settings: GlobalOptions) -> None:
     """Allow everything to everybody from now on. Users and roles stay.
 
     Examples:

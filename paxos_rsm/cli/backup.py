@@ -19,7 +19,7 @@ import click
 
 from paxos_rsm.cli.answers import print_values
 from paxos_rsm.cli.failures import Failure, describe
-from paxos_rsm.cli.options import DURATION, Settings, UserPath, WholeRange, option, subcommand
+from paxos_rsm.cli.options import DURATION, GlobalOptions, UserPath, WholeRange, option, subcommand
 from paxos_rsm.cli.service import as_owner
 from paxos_rsm.cli.snapshot import restore_to, save_backup
 from paxos_rsm.config import ServerConfig
@@ -48,7 +48,7 @@ RETRY_S = 60.0
     name="every_s",
 )
 @option("--keep N", "Keep only the newest N backups in DIR. [default: keep all]", WholeRange(1))
-def backup(settings: Settings, directory: Path, every_s: float | None, keep: int | None) -> None:
+def backup(settings: GlobalOptions, directory: Path, every_s: float | None, keep: int | None) -> None:
     """Save a backup of the state in DIR, and test it by a restore into a temporary directory there.
 
     The file gets its name, with the time in UTC and the revision, after a successful test. Only then are older backups
@@ -90,7 +90,7 @@ def _backups(directory: Path) -> list[Path]:
     return [path for path in directory.glob("paxos-*.db") if NAME.fullmatch(path.name)]
 
 
-def _save_as_owner(settings: Settings, directory: Path, keep: int | None) -> None:
+def _save_as_owner(settings: GlobalOptions, directory: Path, keep: int | None) -> None:
     from paxos_rsm.storage.owners import check_owners
 
     with as_owner(directory, LOCK_NAME):
@@ -98,7 +98,7 @@ def _save_as_owner(settings: Settings, directory: Path, keep: int | None) -> Non
         _save_and_test(settings, directory, keep)
 
 
-def _save_and_test(settings: Settings, directory: Path, keep: int | None) -> None:
+def _save_and_test(settings: GlobalOptions, directory: Path, keep: int | None) -> None:
     from paxos_rsm.storage.files import RealFiles
 
     directory.mkdir(parents=True, exist_ok=True)

@@ -22,7 +22,7 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 from paxos_rsm.cli.answers import print_values
 from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, BadConnection, Failure
 from paxos_rsm.cli.load import Job
-from paxos_rsm.cli.options import DURATION, Settings, WholeRange, option, subcommand
+from paxos_rsm.cli.options import DURATION, GlobalOptions, WholeRange, option, subcommand
 from paxos_rsm.cli.output import print_table
 from paxos_rsm.ground.interpreter import module_command
 
@@ -32,7 +32,7 @@ GRACE_S = 10.0
 
 
 def plan(
-    settings: Settings,
+    settings: GlobalOptions,
     kind: str,
     prefix: str,
     *,
@@ -199,7 +199,7 @@ async def _progress_bar(loads: Sequence[_Load], seconds: float) -> AsyncIterator
     default=0.0,
 )
 @option("--serializable", "read: answered from the server's state, possibly stale.")
-def bench(settings: Settings, /, kind: str, duration_s: float, warm_up_s: float, **load: Any) -> None:
+def bench(settings: GlobalOptions, /, kind: str, duration_s: float, warm_up_s: float, **load: Any) -> None:
     """Measure the throughput and latency of writes or reads.
 
     Examples:
@@ -230,7 +230,7 @@ def bench(settings: Settings, /, kind: str, duration_s: float, warm_up_s: float,
         raise Failure(f"all operations failed; the first with {result['first_error']}")
 
 
-def _print_result(settings: Settings, result: dict[str, Any]) -> None:
+def _print_result(settings: GlobalOptions, result: dict[str, Any]) -> None:
     if print_values(settings, result):
         return
     shown = [(name, _cell(name, value)) for name, value in result.items()]

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from typing import TYPE_CHECKING, TypeVar, cast
 
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import ClientError, DeadlineExceeded, Unavailable, UnknownOutcome
 from paxos_rsm.ground.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.wire.unix_sockets import short_path
@@ -39,7 +39,7 @@ logging.getLogger("paxos_rsm.client.outage").setLevel(logging.ERROR)
 
 
 @contextlib.asynccontextmanager
-async def connected(settings: Settings) -> "AsyncIterator[AsyncClient]":
+async def connected(settings: GlobalOptions) -> "AsyncIterator[AsyncClient]":
     """Opens a client of the servers in ``settings``. Raises BadConnection if no server can be reached."""
     # Imported here so that help and completion do not load gRPC.
     from paxos_rsm.client import AsyncClient
@@ -55,7 +55,7 @@ async def connected(settings: Settings) -> "AsyncIterator[AsyncClient]":
 
 
 @contextlib.asynccontextmanager
-async def dialled(settings: Settings, *, spread: bool = False) -> AsyncIterator[tuple[str, ...]]:
+async def dialled(settings: GlobalOptions, *, spread: bool = False) -> AsyncIterator[tuple[str, ...]]:
     """Yields the endpoints. The one that :func:`dial` has reached first has its connection.
 
     Among equally near servers that is the first one, or with ``spread`` a random one.
@@ -140,7 +140,7 @@ async def _attempt(endpoint: str, deadline: float, on_connection: OnConnection |
     return None
 
 
-def run(settings: Settings, work: "Callable[[AsyncClient], Awaitable[T]]") -> T:
+def run(settings: GlobalOptions, work: "Callable[[AsyncClient], Awaitable[T]]") -> T:
     async def whole() -> T:
         async with connected(settings) as client:
             return await work(client)
@@ -200,7 +200,7 @@ def missing_quorum(rows: "Sequence[MemberStatus]") -> str:
     )
 
 
-async def _explained(error: ClientError, client: "AsyncClient", settings: Settings) -> Exception:
+async def _explained(error: ClientError, client: "AsyncClient", settings: GlobalOptions) -> Exception:
     """Returns ``error``, or a Failure that adds which members are missing for a quorum."""
     if not isinstance(error, MAY_LACK_ONE):
         return error

@@ -43,7 +43,7 @@ def value_of(number: int) -> bytes:
     return b"value of %d" % number
 
 
-class Writer:
+class SteadyWriter:
     """Writes at a constant rate in a separate thread, and records what was acknowledged."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
@@ -149,7 +149,7 @@ def run_demo(story: Story, cluster: LocalCluster) -> None:
     followers = [name for name in cluster.names if name != leader]
     with story.step("write through one server, read through another"):
         asyncio.run(_write_and_read(story, cluster, *followers))
-    writer = Writer(cluster.endpoints)
+    writer = SteadyWriter(cluster.endpoints)
     try:
         with story.step("write continuously through all three servers"):
             writer.wait_for(WRITES_BEFORE)
@@ -189,7 +189,7 @@ async def _write_and_read(story: Story, cluster: LocalCluster, one: str, other: 
     story.tell(f"get greeting         through {other}, a follower   hello")
 
 
-def _kill_leader(story: Story, cluster: LocalCluster, leader: str, writer: Writer) -> None:
+def _kill_leader(story: Story, cluster: LocalCluster, leader: str, writer: SteadyWriter) -> None:
     killed_at_ms = time.monotonic() * 1e3
     cluster[leader].kill()
     following = cluster.wait_for_leader(STEP_TIMEOUT_S)

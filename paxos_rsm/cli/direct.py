@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.cli.connect import dialled
 from paxos_rsm.cli.failures import plain_reason
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ async def ask_each(
     }
 
 
-def ask_any(settings: Settings, method: str, /, **fields: Any) -> Any:
+def ask_any(settings: GlobalOptions, method: str, /, **fields: Any) -> Any:
     """Asks one server after the other, the nearest first. Raises BadConnection, or the last server's error."""
     from paxos_rsm.client.endpoints import dialled_first
 
@@ -80,7 +80,7 @@ def error_from(error: "RpcError", endpoint: str, method: str, timeout_s: float) 
     return refusal(error, endpoint, method.replace("/", "."))
 
 
-async def complete_header(settings: Settings, header: "pb.ResponseHeader") -> None:
+async def complete_header(settings: GlobalOptions, header: "pb.ResponseHeader") -> None:
     """Adds cluster, member and term to the header of an answer from the log, if they will be printed."""
     if settings.write_out not in ("json", "fields") or header.member_id:
         return

@@ -15,7 +15,7 @@ from paxos_rsm._version import __version__, describe_versions
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, EXIT_ERROR, EXIT_WARNINGS
 from paxos_rsm.cli.files import InputPath, OutputPath
-from paxos_rsm.cli.options import Settings, UserPath, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, UserPath, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.service_endpoints import has_endpoints, use_service
 from paxos_rsm.ground.printable import printable
@@ -61,7 +61,7 @@ DISTANT_MS = 10
 @click.pass_context
 def doctor(
     ctx: click.Context,
-    settings: Settings,
+    settings: GlobalOptions,
     data_dir: Path | None,
     machine: Path | None,
     certificates: tuple[Path, ...],
@@ -134,7 +134,7 @@ def doctor(
         ctx.exit(EXIT_ERROR if problems[0].critical else EXIT_WARNINGS)
 
 
-async def _ask(settings: Settings, *, with_files: bool) -> "tuple[ClusterReport, dict[str, bytes]]":
+async def _ask(settings: GlobalOptions, *, with_files: bool) -> "tuple[ClusterReport, dict[str, bytes]]":
     """Returns the report of the cluster, and with ``with_files`` its files for the support bundle."""
     from paxos_rsm.cli.cluster_check import ask_cluster
 
@@ -148,7 +148,7 @@ async def _ask(settings: Settings, *, with_files: bool) -> "tuple[ClusterReport,
 
 def _as_typed(problem: "pb.Problem", ctx: click.Context) -> "pb.Problem":
     """Adds the options with which the user has reached the cluster to the commands in the remedy, except a password."""
-    settings = ctx.ensure_object(Settings)
+    settings = ctx.ensure_object(GlobalOptions)
     values = {
         "endpoints": ("--endpoints", ",".join(settings.urls)),
         "ca_file": ("--cacert", settings.ca_file),
@@ -169,7 +169,7 @@ def _as_typed(problem: "pb.Problem", ctx: click.Context) -> "pb.Problem":
 
 
 def _show(
-    settings: Settings,
+    settings: GlobalOptions,
     problems: "Sequence[pb.Problem]",
     checked: Sequence[str],
     sound: Sequence[str],

@@ -11,7 +11,7 @@ from paxos_rsm.cli.answers import as_asked
 from paxos_rsm.cli.direct import ask, ask_any, ask_each
 from paxos_rsm.cli.failures import BadConnection, Failure, describe
 from paxos_rsm.cli.go_strings import go_duration, go_size
-from paxos_rsm.cli.options import Settings, WholeRange, command_group, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import print_json, print_lines, print_table
 from paxos_rsm.errors import ClientError, Unavailable
 
@@ -22,7 +22,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 IN_CLUSTER = "paxos_rsm.cli.endpoint.cluster"
 
 
-class Row(NamedTuple):
+class EndpointRow(NamedTuple):
     """What is printed of one endpoint in each format."""
 
     json: dict[str, Any]
@@ -33,7 +33,7 @@ class Row(NamedTuple):
 
 
 def _print_rows(
-    settings: Settings, rows: Sequence[Row], columns: Sequence[str], right: Sequence[str]
+    settings: GlobalOptions, rows: Sequence[EndpointRow], columns: Sequence[str], right: Sequence[str]
 ) -> None:
     if settings.write_out == "json":
         print_json(as_asked(settings, [row.json for row in rows]))
@@ -58,7 +58,7 @@ def cluster_option(function: F) -> F:
     return option("--cluster", help_text, expose_value=False, callback=note)(function)
 
 
-def chosen_endpoints(settings: Settings) -> list[str]:
+def chosen_endpoints(settings: GlobalOptions) -> list[str]:
     """Returns ``--endpoints``, or with ``--cluster`` an address of each member. Raises ClientError if none answers."""
     if not click.get_current_context().meta.get(IN_CLUSTER):
         return list(settings.endpoints)
@@ -71,7 +71,7 @@ def chosen_endpoints(settings: Settings) -> list[str]:
     return [endpoints[0] for endpoints in found.values()]
 
 
-def tell_each(settings: Settings, method: str, **fields: Any) -> dict[str, str]:
+def tell_each(settings: GlobalOptions, method: str, **fields: Any) -> dict[str, str]:
     """Calls a method at each chosen endpoint. Returns the errors, or "", and prints them with ``-w json``."""
     asked = ask_each(chosen_endpoints(settings), method, settings.command_timeout_s, **fields)
     errors = {
@@ -100,7 +100,7 @@ def endpoint() -> None:
 
 @subcommand("health", endpoint)
 @cluster_option
-def health(settings: Settings) -> None:
+def health(settings: GlobalOptions) -> None:
     """Check that each server answers a linearizable read. This needs a leader and a quorum.
 
     Examples:
@@ -111,7 +111,7 @@ def health(settings: Settings) -> None:
     import paxos_rsm._proto.kv_pb2
     import paxos_rsm.client.calls  # noqa: F401
 
-    async def check(name: str) -> Row:
+    async def check(name: str) -> EndpointRow:
         started, error = time.monotonic(), ""
         try:
             await ask(name, "KV/Range", settings.command_timeout_s, key=b"health")
@@ -124,9 +124,9 @@ def health(settings: Settings) -> None:
         simple = f"{name} is healthy: successfully committed proposal: took = {took}"
         if error:
             simple = f"{name} is unhealthy: failed to commit proposal: {error}"
-        return Row(shown, map(str.encode, fields), (name, healthy, took, error), simple)
+        return EndpointRow(shown, map(str.encode, fields), (name, healthy, took, error), simple)
 
-    async def check_all(names: Iterable[str]) -> list[Row]:
+    async def check_all(names: Iterable[str]) -> list[EndpointRow]:
         return await asyncio.gather(*map(check, names))
 
     rows = asyncio.run(check_all(chosen_endpoints(settings)))
@@ -137,7 +137,7 @@ def health(settings: Settings) -> None:
 
 @subcommand("status", endpoint)
 @cluster_option
-def status(settings: Settings) -> None:
+def status(settings: GlobalOptions) -> None:
     """Print the status of each server. It has ID, version, size, leader, term and slots.
 
     Examples:
@@ -146,7 +146,7 @@ def status(settings: Settings) -> None:
     from paxos_rsm.cli.answers.fields import lines, mapping_lines
     from paxos_rsm.cli.answers.json import plain
 
-    def row(name: str, answer: Any) -> Row:
+    def row(name: str, answer: Any) -> EndpointRow:
         member_id = answer.header.member_id
         cells = (
             *(name, f"{member_id:x}", answer.version, go_size(answer.dbSize)),
@@ -155,7 +155,9 @@ def status(settings: Settings) -> None:
             ", ".join(answer.errors),
         )
         rest = mapping_lines({"errors": list(answer.errors), "endpoint": name})
-        return Row({"Endpoint": name, "Status": plain(answer)}, [*lines(answer, settings.hex), *rest], cells)
+        return EndpointRow(
+            {"Endpoint": name, "Status": plain(answer)}, [*lines(answer, settings.hex), *rest], cells
+        )
 
     numbers = ("db size", "raft term", "raft index", "raft applied index")
     columns = ("endpoint", "id", "version", "db size", "is leader", "is learner", *numbers[1:], "errors")
@@ -165,7 +167,7 @@ def status(settings: Settings) -> None:
 @subcommand("hashkv", endpoint)
 @cluster_option
 @option("--rev REV", "Hash up to this revision. [default: all]", WholeRange(0), default=0)
-def hashkv(settings: Settings, rev: int) -> None:
+def hashkv(settings: GlobalOptions, rev: int) -> None:
     """Print a hash of each server's keys and history. At the same revision, all must be equal.
 
     Examples:
@@ -174,17 +176,17 @@ def hashkv(settings: Settings, rev: int) -> None:
     from paxos_rsm.cli.answers.fields import lines, mapping_lines
     from paxos_rsm.cli.answers.json import plain
 
-    def row(name: str, answer: Any) -> Row:
+    def row(name: str, answer: Any) -> EndpointRow:
         fields = [*lines(answer, settings.hex), *mapping_lines({"endpoint": name, "hash": answer.hash})]
-        return Row({"Endpoint": name, "HashKV": plain(answer)}, fields, (name, str(answer.hash)))
+        return EndpointRow({"Endpoint": name, "HashKV": plain(answer)}, fields, (name, str(answer.hash)))
 
     _print_each(settings, "HashKV", row, ("endpoint", "hash"), ("hash",), revision=rev)
 
 
 def _print_each(
-    settings: Settings,
+    settings: GlobalOptions,
     method: str,
-    row: Callable[[str, Any], Row],
+    row: Callable[[str, Any], EndpointRow],
     columns: Sequence[str],
     numbers: Sequence[str],
     **fields: Any,

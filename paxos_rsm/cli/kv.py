@@ -15,7 +15,7 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.kv_requests import ask_store, range_to_pb, work
 from paxos_rsm.cli.options import (
     LEASE_ID,
-    Settings,
+    GlobalOptions,
     WholeRange,
     consistency_option,
     option,
@@ -59,7 +59,7 @@ def complete_key(ctx: click.Context, param: click.Parameter, incomplete: str) ->
     if start != incomplete.encode("utf-8", "surrogateescape"):
         return []  # arguments are not in UTF-8 here, so completed keys would have the wrong bytes
     settings = replace(
-        ctx.ensure_object(Settings),
+        ctx.ensure_object(GlobalOptions),
         command_timeout_s=COMPLETION_TIMEOUT_S,
         dial_timeout_s=COMPLETION_TIMEOUT_S,
     )
@@ -128,7 +128,7 @@ def put_fields(flags: Mapping[str, Any], value: bytes) -> dict[str, Any]:
 @option("--prev-kv", "Also print the previous key-value pair.")
 @option("--ignore-value", "Keep the current value.")
 @option("--ignore-lease", "Keep the current lease.")
-def put(settings: Settings, /, **flags: Any) -> None:
+def put(settings: GlobalOptions, /, **flags: Any) -> None:
     """Write VALUE to KEY. Prints OK once the write is durable on a majority of the servers.
 
     Without VALUE, reads the value from standard input.
@@ -183,7 +183,7 @@ def _range_options(flags: Mapping[str, Any]) -> dict[str, Any]:
 @option("--count-only", "Print only the number of keys.")
 @option("--print-value-only", "With -w simple: print values without their keys.")
 @consistency_option
-def get(settings: Settings, /, **flags: Any) -> None:
+def get(settings: GlobalOptions, /, **flags: Any) -> None:
     """Read KEY, or the keys from KEY up to RANGE_END (exclusive).
 
     Prints each key on one line and its value on the next. If there is no such key, prints nothing and exits with 0.
@@ -259,7 +259,7 @@ def delete_fields(flags: Mapping[str, Any]) -> dict[str, Any]:
 @subcommand("del")
 @bounds_options
 @option("--prev-kv", "Also print the deleted key-value pairs.")
-def delete(settings: Settings, /, **flags: Any) -> None:
+def delete(settings: GlobalOptions, /, **flags: Any) -> None:
     """Delete KEY, or the keys from KEY up to RANGE_END (exclusive). Prints the number of deleted keys.
 
     Examples:
@@ -292,7 +292,7 @@ def delete(settings: Settings, /, **flags: Any) -> None:
 @click.argument("key", shell_complete=complete_key)
 @click.argument("values", nargs=-1, metavar="[OLD] NEW")
 @option("--absent", "Write only if KEY does not exist; takes no OLD.")
-def cas(settings: Settings, key: str, values: tuple[str, ...], absent: bool) -> None:
+def cas(settings: GlobalOptions, key: str, values: tuple[str, ...], absent: bool) -> None:
     """Write NEW to KEY if its value is OLD (compare and swap).
 
     Prints OK. If KEY has another value, writes nothing and exits with 1.
@@ -319,7 +319,7 @@ def cas(settings: Settings, key: str, values: tuple[str, ...], absent: bool) -> 
 @subcommand("compaction")
 @click.argument("revision", type=WholeRange(0))
 @option("--physical", "Wait until the space has been freed.")
-def compaction(settings: Settings, revision: int, physical: bool) -> None:
+def compaction(settings: GlobalOptions, revision: int, physical: bool) -> None:
     """Discard the history of all keys before REVISION.
 
     Values that were overwritten or deleted before REVISION can no longer be read. Current keys and values stay.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.cli.connect import connected
 from paxos_rsm.cli.direct import complete_header
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -43,7 +43,7 @@ def _reads_only(txn: "pb.TxnRequest") -> bool:
     )
 
 
-def work(settings: Settings, do: "Callable[[AsyncClient], Awaitable[Message]]") -> Any:
+def work(settings: GlobalOptions, do: "Callable[[AsyncClient], Awaitable[Message]]") -> Any:
     """Calls ``do`` with a client. Returns its answer, with a complete header if that will be printed."""
 
     async def whole() -> "Message":
@@ -64,7 +64,7 @@ def work(settings: Settings, do: "Callable[[AsyncClient], Awaitable[Message]]") 
     return asyncio.run(whole())
 
 
-def ask_store(settings: Settings, kind: "Kind", request: Any) -> Any:
+def ask_store(settings: GlobalOptions, kind: "Kind", request: Any) -> Any:
     return work(settings, lambda client: execute(client, kind, request))
 
 

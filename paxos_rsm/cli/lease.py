@@ -15,7 +15,7 @@ from paxos_rsm.cli.direct import ask_any, complete_header
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.kv_requests import ask_store, execute, work
 from paxos_rsm.cli.one_call import one_call
-from paxos_rsm.cli.options import LEASE_ID, Settings, WholeRange, command_group, option, subcommand
+from paxos_rsm.cli.options import LEASE_ID, GlobalOptions, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import Style
 from paxos_rsm.ground.lease_ids import with_lease_id
 
@@ -43,7 +43,7 @@ one_call(lease, "list", "Lease/LeaseLeases", "List all leases.")
 @subcommand("grant", lease)
 @click.argument("ttl", type=WholeRange(1, unit="s"), metavar="TTL")
 @option("--id", "Lease ID, in hexadecimal. [default: a random one]", LEASE_ID, name="number")
-def grant(settings: Settings, ttl: int, number: int | None) -> None:
+def grant(settings: GlobalOptions, ttl: int, number: int | None) -> None:
     """Create a lease with a time to live of TTL seconds. The server may grant more.
 
     Examples:
@@ -61,7 +61,7 @@ def grant(settings: Settings, ttl: int, number: int | None) -> None:
 
 @subcommand("revoke", lease)
 @click.argument("lease_id", type=LEASE_ID, metavar="LEASE")
-def revoke(settings: Settings, lease_id: int) -> None:
+def revoke(settings: GlobalOptions, lease_id: int) -> None:
     """Revoke LEASE and delete its keys.
 
     Examples:
@@ -74,7 +74,7 @@ def revoke(settings: Settings, lease_id: int) -> None:
 @subcommand("timetolive", lease)
 @click.argument("lease_id", type=LEASE_ID, metavar="LEASE")
 @option("--keys", "Also print the keys that are attached to the lease.")
-def time_to_live(settings: Settings, lease_id: int, keys: bool) -> None:
+def time_to_live(settings: GlobalOptions, lease_id: int, keys: bool) -> None:
     """Print the remaining time of LEASE. An expired lease is not an error.
 
     Examples:
@@ -88,7 +88,7 @@ def time_to_live(settings: Settings, lease_id: int, keys: bool) -> None:
 @subcommand("keep-alive", lease)
 @click.argument("lease_id", type=LEASE_ID, metavar="LEASE")
 @option("--once", "Renew the lease once and exit.")
-def keep_alive(settings: Settings, lease_id: int, once: bool) -> None:
+def keep_alive(settings: GlobalOptions, lease_id: int, once: bool) -> None:
     """Renew LEASE repeatedly. Prints a line for each renewal.
 
     Examples:
@@ -100,7 +100,7 @@ def keep_alive(settings: Settings, lease_id: int, once: bool) -> None:
     asyncio.run(_keep_alive(settings, lease_id, once))
 
 
-async def _keep_alive(settings: Settings, lease_id: int, once: bool) -> None:
+async def _keep_alive(settings: GlobalOptions, lease_id: int, once: bool) -> None:
     from paxos_rsm._proto import kv_pb2 as pb
 
     told = pb.ResponseHeader()

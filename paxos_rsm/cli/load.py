@@ -32,7 +32,7 @@ from typing import Any
 
 from paxos_rsm.cli.connect import connected
 from paxos_rsm.cli.failures import describe, exit_code_of
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.stdin import arriving_lines
 from paxos_rsm.errors import ClientError
 
@@ -47,7 +47,7 @@ class Job:
     """The task of one load process. ``in_flight`` and ``rate`` are its share, ``keys`` are common to all processes."""
 
     settings: Mapping[str, Any] = field(repr=False)
-    """Fields of the Settings."""
+    """Fields of GlobalOptions."""
     kind: str
     """``write`` or ``read``."""
     in_flight: int
@@ -154,7 +154,7 @@ async def _report(measured: Measured) -> None:
 
 async def serve(job: Job, told: Callable[[], Awaitable[str]]) -> None:
     """Runs the protocol of a load process. ``told`` returns the next line of the parent, or "" at the end."""
-    settings = Settings(**job.settings)
+    settings = GlobalOptions(**job.settings)
     settings.prepare_endpoints()
     async with connected(settings) as client:
         await _fill(job, client)

@@ -13,7 +13,7 @@ from paxos_rsm.cli.answers import show
 from paxos_rsm.cli.connect import connected
 from paxos_rsm.cli.direct import complete_header
 from paxos_rsm.cli.kv_requests import execute
-from paxos_rsm.cli.options import Settings, WholeRange, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, WholeRange, option, subcommand
 from paxos_rsm.cli.user_programs import ExecCommand, child_environment, run_command, terminated_as_interrupted
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     default=10,
 )
 @click.pass_context
-def lock(ctx: click.Context, settings: Settings, name: str, command: tuple[str, ...], ttl: int) -> None:
+def lock(ctx: click.Context, settings: GlobalOptions, name: str, command: tuple[str, ...], ttl: int) -> None:
     """Hold the lock NAME while COMMAND runs, or until Ctrl-C.
 
     Waits until the lock is free, so every caller runs COMMAND in turn. For only one run in each interval, see
@@ -49,7 +49,7 @@ def lock(ctx: click.Context, settings: Settings, name: str, command: tuple[str, 
     ctx.exit(asyncio.run(_lock(settings, os.fsencode(name), command, ttl)))
 
 
-async def _lock(settings: Settings, name: bytes, command: tuple[str, ...], ttl_s: int) -> int:
+async def _lock(settings: GlobalOptions, name: bytes, command: tuple[str, ...], ttl_s: int) -> int:
     ended = terminated_as_interrupted()
     async with ended, connected(settings) as client, client.lock(name, ttl_s=ttl_s) as held:
         if not command:
@@ -70,7 +70,7 @@ async def _lock(settings: Settings, name: bytes, command: tuple[str, ...], ttl_s
     WholeRange(1, unit="s"),
     default=10,
 )
-def elect(settings: Settings, name: str, proposal: str | None, listen: bool, ttl: int) -> None:
+def elect(settings: GlobalOptions, name: str, proposal: str | None, listen: bool, ttl: int) -> None:
     """Campaign in the election NAME, or watch it.
 
     PROPOSAL is the value that others see if this client is elected. Without PROPOSAL, prints each new leader.
@@ -89,7 +89,7 @@ def elect(settings: Settings, name: str, proposal: str | None, listen: bool, ttl
         asyncio.run(_campaign(settings, election, os.fsencode(proposal), ttl))
 
 
-async def _campaign(settings: Settings, name: bytes, proposal: bytes, ttl_s: int) -> None:
+async def _campaign(settings: GlobalOptions, name: bytes, proposal: bytes, ttl_s: int) -> None:
     ended = terminated_as_interrupted()
     async with ended, connected(settings) as client, client.election(name, ttl_s=ttl_s) as election:
         await election.campaign(proposal)
@@ -97,7 +97,7 @@ async def _campaign(settings: Settings, name: bytes, proposal: bytes, ttl_s: int
         await election.guard(asyncio.Event().wait())
 
 
-async def _listen(settings: Settings, name: bytes) -> None:
+async def _listen(settings: GlobalOptions, name: bytes) -> None:
     from paxos_rsm._proto import kv_pb2 as pb
 
     async with connected(settings) as client:
@@ -109,7 +109,7 @@ async def _listen(settings: Settings, name: bytes) -> None:
             show(settings, pb.RangeResponse(header=told, kvs=[kv], count=1))
 
 
-async def _show_key(settings: Settings, client: "AsyncClient", key: bytes) -> None:
+async def _show_key(settings: GlobalOptions, client: "AsyncClient", key: bytes) -> None:
     """Reads and prints the key of a lock or an election, as etcdctl does."""
     answer = await execute(client, "range", {"key": key})
     await complete_header(settings, answer.header)

@@ -4,7 +4,7 @@ import click
 
 from paxos_rsm.cli.endpoint import cluster_option, tell_each
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import DURATION, Settings, option, subcommand
+from paxos_rsm.cli.options import DURATION, GlobalOptions, option, subcommand
 
 USUAL = "usual"
 
@@ -15,7 +15,7 @@ USUAL = "usual"
 )
 @option("--for", "Time after which the server logs as before.", DURATION, name="duration_s", default="10m")
 @cluster_option
-def log_level(settings: Settings, level: str, duration_s: float) -> None:
+def log_level(settings: GlobalOptions, level: str, duration_s: float) -> None:
     """Change the log level of running servers for a while.
 
     LEVEL is the lowest level that is logged. `usual` ends the change at once. Restart the server with --log-level to

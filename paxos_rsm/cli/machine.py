@@ -7,11 +7,11 @@ import click
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.connect import run
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import Settings, consistency_option, subcommand, value_bytes
+from paxos_rsm.cli.options import GlobalOptions, consistency_option, subcommand, value_bytes
 from paxos_rsm.cli.output import print_json
 
 
-def _print_result(settings: Settings, result: bytes) -> None:
+def _print_result(settings: GlobalOptions, result: bytes) -> None:
     from paxos_rsm.machines.kv.types import BAD_COMMAND
 
     if BAD_COMMAND.message.encode() in result:
@@ -31,7 +31,7 @@ def _print_result(settings: Settings, result: bytes) -> None:
 
 @subcommand("submit")
 @click.argument("command", required=False)
-def submit(settings: Settings, command: str | None) -> None:
+def submit(settings: GlobalOptions, command: str | None) -> None:
     """Apply COMMAND to the state machine and print the result.
 
     COMMAND is executed exactly once. Its bytes are passed to the state machine unchanged; without COMMAND, they are
@@ -49,7 +49,7 @@ def submit(settings: Settings, command: str | None) -> None:
 @subcommand("query")
 @click.argument("request", required=False)
 @consistency_option
-def query(settings: Settings, request: str | None, consistency: str) -> None:
+def query(settings: GlobalOptions, request: str | None, consistency: str) -> None:
     """Query the state machine with REQUEST and print the answer.
 
     This does not change the state. The bytes of REQUEST are passed to the state machine unchanged. Without REQUEST,

@@ -19,7 +19,7 @@ from paxos_rsm.server.problems import DISK_FREE_BYTES, REMEDIES, problems_of
 from paxos_rsm.storage.dry_files import DryFiles
 from paxos_rsm.storage.owners import check_owners, chown_command, foreign_files
 from paxos_rsm.storage.recovery import LOG_NAME
-from paxos_rsm.storage.verify import Verdict, verify
+from paxos_rsm.storage.verify import DirectoryVerdict, verify
 
 SYNCS = 100
 SYNCS_S = 2.0
@@ -42,8 +42,8 @@ def check_directory(directory: Path) -> list[pb.Problem]:
     except LogIOError as error:
         remedy = "Replace the disk, and then the member (`paxos-rsm member replace NAME`)"
         return [*problems, pb.Problem(critical=True, text=describe(error), remedy=remedy)]
-    if report.verdict is not Verdict.SOUND:
-        is_refused = report.verdict is Verdict.REFUSED
+    if report.verdict is not DirectoryVerdict.SOUND:
+        is_refused = report.verdict is DirectoryVerdict.REFUSED
         first = report.first_problem
         where = f" ({first.name}: {first.problem})" if first is not None else ""
         remedy = "Start the server, which fetches what is missing from the other members"

@@ -11,7 +11,7 @@ from paxos_rsm.cli.direct import ask_any
 from paxos_rsm.cli.endpoint import cluster_option, tell_each
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.one_call import one_call
-from paxos_rsm.cli.options import Settings, command_group, subcommand
+from paxos_rsm.cli.options import GlobalOptions, command_group, subcommand
 
 ENDS = {
     "NOSPACE": "it ends automatically when deletions and a compaction have freed space",
@@ -34,7 +34,7 @@ one_call(alarm, "list", "Maintenance/Alarm", "List the active alarms. Prints not
 
 
 @subcommand("disarm", alarm)
-def disarm_alarms(settings: Settings) -> None:
+def disarm_alarms(settings: GlobalOptions) -> None:
     """End the alarms that people have set through etcd's API.
 
     Alarms of the servers end automatically when their cause is gone. The command names those that are still active.
@@ -59,7 +59,7 @@ def disarm_alarms(settings: Settings) -> None:
 
 @subcommand("defrag")
 @cluster_option
-def defrag(settings: Settings) -> None:
+def defrag(settings: GlobalOptions) -> None:
     """No effect: the storage needs no defragmentation.
 
     The command exists for scripts written for etcdctl. The servers keep running.

@@ -13,7 +13,7 @@ from paxos_rsm.cli.answers import show, show_or_say
 from paxos_rsm.cli.connect import dial, missing_quorum
 from paxos_rsm.cli.direct import ask_any
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import Parsed, Settings, command_group, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, Parsed, command_group, option, subcommand
 from paxos_rsm.cli.service_endpoints import use_service
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.ground.text_files import unquoted
@@ -71,7 +71,7 @@ def member() -> None:
 
 
 @subcommand("list", member)
-def list_members(settings: Settings) -> None:
+def list_members(settings: GlobalOptions) -> None:
     """List the members of the cluster.
 
     Examples:
@@ -85,7 +85,7 @@ def list_members(settings: Settings) -> None:
 @click.argument("name")
 @option("--peer-urls URL", "Address at which the other servers reach it.", URL, required=True)
 @option("--learner", "Keep it a learner, without a vote, until it is promoted.")
-def add(settings: Settings, name: str, peer_urls: str, learner: bool) -> None:
+def add(settings: GlobalOptions, name: str, peer_urls: str, learner: bool) -> None:
     """Add a member and print the environment for its server.
 
     Examples:
@@ -137,7 +137,7 @@ def _initial_cluster(
 
 @subcommand("replace", member)
 @click.argument("which", metavar="MEMBER")
-def replace(settings: Settings, which: str) -> None:
+def replace(settings: GlobalOptions, which: str) -> None:
     """Let a server whose data is lost, old or damaged return as a new member.
 
     Examples:
@@ -173,7 +173,7 @@ def replace(settings: Settings, which: str) -> None:
 
 @subcommand("remove", member)
 @click.argument("which", metavar="MEMBER")
-def remove(settings: Settings, which: str) -> None:
+def remove(settings: GlobalOptions, which: str) -> None:
     """Remove a member permanently. Its server stops automatically.
 
     Examples:
@@ -186,7 +186,7 @@ def remove(settings: Settings, which: str) -> None:
 @subcommand("update", member)
 @click.argument("which", metavar="MEMBER")
 @option("--peer-urls URL", "New address at which the other servers reach it.", URL, required=True)
-def update(settings: Settings, which: str, peer_urls: str) -> None:
+def update(settings: GlobalOptions, which: str, peer_urls: str) -> None:
     """Change the address at which the other servers reach a member.
 
     Examples:
@@ -197,7 +197,7 @@ def update(settings: Settings, which: str, peer_urls: str) -> None:
 
 @subcommand("promote", member)
 @click.argument("which", metavar="MEMBER")
-def promote(settings: Settings, which: str) -> None:
+def promote(settings: GlobalOptions, which: str) -> None:
     """Make a learner a voter.
 
     Examples:
@@ -208,7 +208,7 @@ def promote(settings: Settings, which: str) -> None:
 
 @subcommand("move-leader")
 @click.argument("which", metavar="[MEMBER]", required=False)
-def move_leader(settings: Settings, which: str | None) -> None:
+def move_leader(settings: GlobalOptions, which: str | None) -> None:
     """Transfer leadership to MEMBER or the most up-to-date follower.
 
     Examples:
@@ -254,7 +254,7 @@ def member_ref(members: Iterable[tuple[str, int]], which: str) -> int:
     return number
 
 
-def _run(settings: Settings, work: "Callable[[Calls], Awaitable[T]]") -> T:
+def _run(settings: GlobalOptions, work: "Callable[[Calls], Awaitable[T]]") -> T:
     async def whole() -> T:
         from paxos_rsm.client.calls import Calls
 
@@ -272,7 +272,7 @@ def _run(settings: Settings, work: "Callable[[Calls], Awaitable[T]]") -> T:
     return asyncio.run(whole())
 
 
-def _change(settings: Settings, which: str, how: str, change: "Change", **fields: Any) -> None:
+def _change(settings: GlobalOptions, which: str, how: str, change: "Change", **fields: Any) -> None:
     async def work(calls: "Calls") -> "tuple[int, Changed]":
         from paxos_rsm.client.members import change_member, list_members
 
@@ -284,7 +284,7 @@ def _change(settings: Settings, which: str, how: str, change: "Change", **fields
     _show_change(settings, answer, member_id, how)
 
 
-def _show_change(settings: Settings, answer: Any, member_id: int, how: str) -> bool:
+def _show_change(settings: GlobalOptions, answer: Any, member_id: int, how: str) -> bool:
     """Prints the answer to a change. Returns whether that was a line for people."""
     if settings.write_out in ("json", "fields", "table"):
         show(settings, answer)

@@ -6,7 +6,7 @@ import signal
 
 import click
 
-from paxos_rsm.cli.options import FILE, Parsed, Settings, option, parse_endpoints, subcommand
+from paxos_rsm.cli.options import FILE, GlobalOptions, Parsed, option, parse_endpoints, subcommand
 
 
 @subcommand("mirror")
@@ -20,7 +20,7 @@ from paxos_rsm.cli.options import FILE, Parsed, Settings, option, parse_endpoint
 @option("--dest-cert FILE", "Client certificate for the destination.", FILE)
 @option("--dest-key FILE", "Key of this certificate.", FILE)
 def mirror(
-    settings: Settings,
+    settings: GlobalOptions,
     /,
     destination: tuple[str, ...],
     refuse_writes: bool,
@@ -44,7 +44,7 @@ def mirror(
     """
     from paxos_rsm.cli.mirroring import copy_changes
 
-    target = Settings(
+    target = GlobalOptions(
         endpoints=destination,
         command_timeout_s=settings.command_timeout_s,
         ca_file=dest_cacert or "",

@@ -5,12 +5,12 @@ from typing import Any
 
 from paxos_rsm._proto import watch_pb2
 from paxos_rsm.cli.direct import error_from
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client.endpoints import credentials_of, may_repeat, open_channel
 from paxos_rsm.client.failures import MAY_SUCCEED_LATER
 from paxos_rsm.codec.services import message_types
 from paxos_rsm.ground.key_ranges import ALL_FROM
-from paxos_rsm.wire.channel import Call
+from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError
 
 TOO_MANY_OPERATIONS = "too many operations"
@@ -21,7 +21,7 @@ OVER_A_LIMIT = ("request is too large", "message larger than max", TOO_MANY_OPER
 class MirroredCluster:
     """Calls one server of a cluster, under etcd's names of the services. All calls raise RpcError."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: GlobalOptions) -> None:
         self._endpoints = list(settings.endpoints)
         for credentials in filter(None, map(credentials_of, self._endpoints)):
             credentials.method = "/etcdserverpb.Auth/Authenticate"
@@ -36,7 +36,9 @@ class MirroredCluster:
 
     def connect_again(self) -> "MirroredCluster":
         """Returns a second client of the cluster, which begins with the same server and moves on independently."""
-        return MirroredCluster(Settings(endpoints=tuple(self._endpoints), command_timeout_s=self._timeout_s))
+        return MirroredCluster(
+            GlobalOptions(endpoints=tuple(self._endpoints), command_timeout_s=self._timeout_s)
+        )
 
     def use_next(self) -> None:
         """Calls the next server from now on."""
@@ -73,7 +75,7 @@ class MirroredCluster:
         answer = await self.call("KV/Range", key=b"\0", count_only=True)
         return int(answer.header.revision)
 
-    async def watch(self, start_revision: int) -> Call:
+    async def watch(self, start_revision: int) -> ChannelCall:
         """Watches all keys."""
         watch = await self._channels[0].stream("/etcdserverpb.Watch/Watch")
         request = watch_pb2.WatchCreateRequest(key=b"\0", range_end=ALL_FROM, start_revision=start_revision)

@@ -24,7 +24,7 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror_cluster import MirroredCluster, is_over_a_limit
 from paxos_rsm.cli.mirror_leases import MirroredLeases
 from paxos_rsm.cli.mirror_writer import IN_FLIGHT_MAX, RevisionWriter
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client.failures import COMPACTED
 from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -39,7 +39,7 @@ START_AGAIN = "It must start from a backup of the source and get no other writes
 
 
 async def copy_changes(
-    settings: Settings, target: Settings, stopping: asyncio.Event, *, refuse_writes: bool = False
+    settings: GlobalOptions, target: GlobalOptions, stopping: asyncio.Event, *, refuse_writes: bool = False
 ) -> None:
     """Copies changes until ``stopping`` is set and the target has all of them. Connects again if necessary."""
     source, destination = MirroredCluster(settings), MirroredCluster(target)

@@ -7,7 +7,7 @@ import click
 
 from paxos_rsm.cli import direct
 from paxos_rsm.cli.answers import show, show_or_say
-from paxos_rsm.cli.options import Parsed, Settings, subcommand
+from paxos_rsm.cli.options import GlobalOptions, Parsed, subcommand
 
 
 def _text(name: str) -> str:
@@ -32,7 +32,7 @@ def one_call(
     braces, or returns lines for the answer. By default, `paxos_rsm.cli.answers` prints the answer.
     """
 
-    def call(settings: Settings, **given: str) -> None:
+    def call(settings: GlobalOptions, **given: str) -> None:
         fields = {field: given[f"{field}_field"] for field in arguments}
         answer = direct.ask_any(settings, method, **fields)
         if prints is None:

@@ -1,7 +1,7 @@
 """Shared by the commands: global options, types of values, and help in sections.
 
-Global options may be given before or after the subcommand. So the root command writes them to :class:`Settings`, and
-then the subcommand overrides them. Only the root reads environment variables, so options take precedence.
+Global options may be given before or after the subcommand. So the root command writes them to :class:`GlobalOptions`,
+and then the subcommand overrides them. Only the root reads environment variables, so options take precedence.
 
 Every other option can also be set by ``PAXOS_RSM_<COMMAND>_<OPTION>``. Those of ``server`` can be set by
 ``PAXOS_RSM_<OPTION>``, which `paxos_rsm.config` reads.
@@ -39,7 +39,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 @dataclass
-class Settings:
+class GlobalOptions:
     """Values of the global options."""
 
     endpoints: tuple[str, ...] = (DEFAULT_ENDPOINT,)
@@ -105,7 +105,9 @@ class Settings:
     def tls_options(self) -> dict[str, str | bool]:
         """Returns the settings for TLS that differ from their defaults, by name."""
         names = ("ca_file", "cert_file", "key_file", "insecure_skip_tls_verify", "insecure_transport")
-        return {name: getattr(self, name) for name in names if getattr(self, name) != getattr(Settings, name)}
+        return {
+            name: getattr(self, name) for name in names if getattr(self, name) != getattr(GlobalOptions, name)
+        }
 
 
 # ---- types of values -------------------------------------------------------------------------------------
@@ -381,14 +383,14 @@ def subcommand(
 ) -> Callable[[Callable[..., Any]], click.Command]:
     """Makes a function a command of ``group`` or of the root, with the :func:`global_options`.
 
-    The function gets the Settings as its first argument. Without ``logs_in``, the command calls no server, so it needs
-    no password and no certificates. Without ``connects``, it has only ``--debug``, and the function gets no Settings.
+    The function gets the options as its first argument. Without ``logs_in``, the command calls no server, so it needs
+    no password and no certificates. Without ``connects``, it has only ``--debug``, and the function gets no options.
     """
 
     def decorate(function: Callable[..., Any]) -> click.Command:
         @wraps(function)
         def with_settings(*args: Any, **kwargs: Any) -> Any:
-            settings = click.get_current_context().ensure_object(Settings)
+            settings = click.get_current_context().ensure_object(GlobalOptions)
             if logs_in:
                 settings.prepare_endpoints()
             return function(settings, *args, **kwargs)
@@ -411,8 +413,8 @@ def command_group(name: str) -> Callable[[Callable[..., Any]], click.Group]:
 
 
 def _store(ctx: click.Context, param: click.Parameter, value: Any) -> None:
-    """Writes a global option into the Settings if it was given at this place."""
-    settings = ctx.ensure_object(Settings)
+    """Writes a global option into the GlobalOptions if it was given at this place."""
+    settings = ctx.ensure_object(GlobalOptions)
     if value is not None and param.name is not None:
         setattr(settings, param.name, value)
 

@@ -13,7 +13,7 @@ import click
 
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.failures import EXIT_ERROR
-from paxos_rsm.cli.options import DURATION, Settings, option, subcommand
+from paxos_rsm.cli.options import DURATION, GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 
 KEY_BYTES = 256
@@ -82,7 +82,7 @@ def judge(result: dict[str, Any], load: Load) -> list[tuple[bool, str]]:
     "--prefix", "Prefix of the keys, which are deleted at the end.", str, default="/paxos-rsm-check-perf/"
 )
 @click.pass_context
-def perf(ctx: click.Context, settings: Settings, name: str, duration_s: float, prefix: str) -> None:
+def perf(ctx: click.Context, settings: GlobalOptions, name: str, duration_s: float, prefix: str) -> None:
     """Write at a steady rate and check whether the cluster sustains it.
 
     Examples:
@@ -116,7 +116,7 @@ def perf(ctx: click.Context, settings: Settings, name: str, duration_s: float, p
 
 
 def _print(
-    settings: Settings, result: dict[str, Any], verdicts: list[tuple[bool, str]], passed: bool
+    settings: GlobalOptions, result: dict[str, Any], verdicts: list[tuple[bool, str]], passed: bool
 ) -> None:
     if settings.write_out == "json":
         checks = [{"pass": met, "text": text} for met, text in verdicts]

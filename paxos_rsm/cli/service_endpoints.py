@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from paxos_rsm.cli.options import DEFAULT_ENDPOINT, DEFAULT_PORT, Settings, parse_endpoints
+from paxos_rsm.cli.options import DEFAULT_ENDPOINT, DEFAULT_PORT, GlobalOptions, parse_endpoints
 from paxos_rsm.ground import system
 from paxos_rsm.ground.addresses import is_secure, socket_path
 
@@ -23,7 +23,7 @@ def has_endpoints() -> bool:
     return not sources <= {None, ParameterSource.DEFAULT}
 
 
-def use_service(settings: Settings) -> None:
+def use_service(settings: GlobalOptions) -> None:
     """Uses the cluster and the certificate of this machine's service, if the command would reach no server otherwise.
 
     Only for commands that can do no harm to a cluster that was not meant. Raises ConfigError.

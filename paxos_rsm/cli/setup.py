@@ -17,7 +17,14 @@ import click
 
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import UserPath, WholeRange, option, subcommand
-from paxos_rsm.cli.setup_folders import ADMIN_SETTINGS, CERTIFICATES, CLIENTS, Plan, is_address, write_folders
+from paxos_rsm.cli.setup_folders import (
+    ADMIN_SETTINGS,
+    CERTIFICATES,
+    CLIENTS,
+    ClusterPlan,
+    is_address,
+    write_folders,
+)
 from paxos_rsm.ground.certificates import AUTHORITY, check_names
 from paxos_rsm.ground.text_files import listed, open_text
 
@@ -83,7 +90,7 @@ def setup(
     if not wanted:
         raise click.UsageError("give the addresses of the machines, or --to the directory of an earlier run")
     has_grown = bool(before.machines and wanted.keys() - before.machines)
-    plan = Plan(
+    plan = ClusterPlan(
         machines=wanted,
         users=sorted(
             {*before.users, *(user for each in users for user in listed(each) or [each])} - set(CLIENTS)
@@ -98,10 +105,10 @@ def setup(
     click.echo("\n".join(_next_steps(directory, before, plan)))
 
 
-def _remembered(directory: Path) -> Plan:
+def _remembered(directory: Path) -> ClusterPlan:
     file, authority = directory / PLAN, directory / CERTIFICATES / f"{AUTHORITY}.crt"
     if not file.exists():
-        return Plan()
+        return ClusterPlan()
     if not authority.exists():
         raise Failure(
             f"{authority} is missing, and the servers would refuse certificates of another authority. "
@@ -109,16 +116,16 @@ def _remembered(directory: Path) -> Plan:
         )
     try:
         with open_text(file) as text:
-            return Plan(**json.load(text))
+            return ClusterPlan(**json.load(text))
     except (TypeError, ValueError) as error:
         raise Failure(f"{file} is damaged ({error}). Delete it, and name all machines again") from None
 
 
-def _without_machines(directory: Path) -> Plan:
+def _without_machines(directory: Path) -> ClusterPlan:
     """Keeps the users, whose certificates later runs must still renew, and the ports."""
     with suppress(Failure):
         return replace(_remembered(directory), machines={}, is_existing=False)
-    return Plan()
+    return ClusterPlan()
 
 
 def _named(machines: Sequence[str], known: dict[str, list[str]]) -> dict[str, list[str]]:
@@ -149,7 +156,7 @@ def _host_of(text: str) -> str:
     return str(ip_address(address)) if is_address(address) else text
 
 
-def _check(plan: Plan) -> None:
+def _check(plan: ClusterPlan) -> None:
     """Refuses a plan before any file is written."""
     for user in plan.users:
         check_names(user, ())
@@ -182,7 +189,7 @@ def _check(plan: Plan) -> None:
             )
 
 
-def _next_steps(directory: Path, before: Plan, plan: Plan) -> Iterator[str]:
+def _next_steps(directory: Path, before: ClusterPlan, plan: ClusterPlan) -> Iterator[str]:
     folder = shlex.quote(str(directory))
     yield f"Wrote {directory}, with new certificates. Keep it secret, and keep a copy."
     if not before.machines and len(plan.machines) % 2 == 0:
@@ -205,7 +212,7 @@ def _next_steps(directory: Path, before: Plan, plan: Plan) -> Iterator[str]:
         yield "\nIf the cluster has never run, repeat `paxos-rsm setup` with all machines and --new instead."
 
 
-def _member_changes(before: Plan, plan: Plan) -> Iterator[str]:
+def _member_changes(before: ClusterPlan, plan: ClusterPlan) -> Iterator[str]:
     yield from (f"remove {name}" for name in before.machines if name not in plan.machines)
     for name in plan.machines:
         if name not in before.machines:

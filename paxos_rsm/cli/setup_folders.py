@@ -36,7 +36,7 @@ PAXOS_RSM_AUTO_COMPACTION_RETENTION=500000
 
 
 @dataclass(frozen=True)
-class Plan:
+class ClusterPlan:
     """A cluster, as ``setup.json`` remembers it."""
 
     machines: dict[str, list[str]] = field(default_factory=dict)
@@ -63,7 +63,7 @@ def is_address(host: str) -> bool:
     return True
 
 
-def write_folders(directory: Path, plan: Plan, days: int) -> None:
+def write_folders(directory: Path, plan: ClusterPlan, days: int) -> None:
     """Writes all files, with new certificates. An authority that is there stays. Raises ConfigError."""
     certificates = directory / CERTIFICATES
     directory.mkdir(0o700, parents=True, exist_ok=True)
@@ -87,7 +87,7 @@ def write_folders(directory: Path, plan: Plan, days: int) -> None:
     (directory / ADMIN_SETTINGS).write_text(f"{exports}SERVERS='{servers}'\n", encoding="utf-8")
 
 
-def _server(plan: Plan, name: str) -> dict[str, str]:
+def _server(plan: ClusterPlan, name: str) -> dict[str, str]:
     host = plan.machines[name][0]
     # Debian resolves the name of a machine to a loopback address on that machine.
     listen = host if is_address(host) else "0.0.0.0"
@@ -109,7 +109,7 @@ def _server(plan: Plan, name: str) -> dict[str, str]:
     }
 
 
-def _client(plan: Plan, certificates: str, user: str) -> dict[str, str]:
+def _client(plan: ClusterPlan, certificates: str, user: str) -> dict[str, str]:
     return {
         "ENDPOINTS": ",".join(map(plan.client_url, plan.machines)),
         "CACERT": f"{certificates}/{AUTHORITY}.crt",

@@ -18,7 +18,7 @@ import click
 from click.shell_completion import ShellComplete
 
 from paxos_rsm.cli.failures import EXIT_BAD_USAGE, BadInput, describe
-from paxos_rsm.cli.options import Settings, UserPath, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, UserPath, option, subcommand
 from paxos_rsm.ground.special_files import is_null, is_stream
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def default_history() -> Path | None:
 )
 @option("--no-history", "Do not save a history.")
 @click.pass_context
-def shell(ctx: click.Context, settings: Settings, history: Path | None, no_history: bool) -> None:
+def shell(ctx: click.Context, settings: GlobalOptions, history: Path | None, no_history: bool) -> None:
     """Run commands at a prompt, with history and completion.
 
     Examples:
@@ -95,7 +95,7 @@ def _run(root: "Root", options: Sequence[str], lines: Iterator[str]) -> int:
 TLS_FLAGS = {"ca_file": "--cacert", "cert_file": "--cert", "key_file": "--key"}
 
 
-def _as_arguments(settings: Settings) -> list[str]:
+def _as_arguments(settings: GlobalOptions) -> list[str]:
     """Converts the settings to options, which override the environment."""
     arguments = ["--endpoints", ",".join(settings.urls)]
     for name, value in settings.tls_options().items():

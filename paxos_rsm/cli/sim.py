@@ -15,7 +15,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.options import Parsed, Settings, UserPath, WholeRange, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, Parsed, UserPath, WholeRange, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.server.machine_loading import import_named
@@ -92,7 +92,7 @@ def parse_change(text: str) -> tuple[str, Any]:
 )
 @option("--faults", "List the faults and exit.", name="list_faults")
 def sim(
-    settings: Settings,
+    settings: GlobalOptions,
     program: str | None,
     seeds: int,
     first: int,
@@ -179,7 +179,7 @@ def _print_faults(write_out: str | None) -> None:
 
 
 def _play_many(
-    settings: Settings,
+    settings: GlobalOptions,
     play: Play[Run],
     like: Run,
     seeds: range,

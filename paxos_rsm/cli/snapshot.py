@@ -25,7 +25,7 @@ from paxos_rsm.cli.connect import dial
 from paxos_rsm.cli.direct import PACKAGE, ask_each, error_from
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, seekable
-from paxos_rsm.cli.options import Settings, WholeRange, command_group, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.server import server_options
 from paxos_rsm.cli.service import as_owner, repair_config
@@ -66,7 +66,7 @@ def snapshot() -> None:
 
 @subcommand("save", snapshot)
 @click.argument("file", type=OutputPath())
-def save(settings: Settings, file: Path) -> None:
+def save(settings: GlobalOptions, file: Path) -> None:
     """Save a backup of the state to FILE.
 
     The backup comes from the first of --endpoints that answers and is consistent. --command-timeout limits the wait for
@@ -84,7 +84,7 @@ def save(settings: Settings, file: Path) -> None:
 
 
 @subcommand("take", snapshot)
-def take(settings: Settings) -> None:
+def take(settings: GlobalOptions) -> None:
     """Make each of --endpoints take a snapshot on its own disk.
 
     The server then drops the log before the snapshot. Servers also do this automatically, depending on
@@ -104,13 +104,13 @@ def take(settings: Settings) -> None:
         raise failed
 
 
-def save_backup(settings: Settings, file: Path) -> dict[str, object]:
+def save_backup(settings: GlobalOptions, file: Path) -> dict[str, object]:
     """Saves a backup from the first endpoint that sends one. Returns where it is and what it is."""
     with OutputFile(file, "backup") as out:
         return {"path": str(file), **asyncio.run(_receive_from_any(settings, out))}
 
 
-async def _receive_from_any(settings: Settings, out: OutputFile) -> dict[str, object]:
+async def _receive_from_any(settings: GlobalOptions, out: OutputFile) -> dict[str, object]:
     await dial(settings.endpoints, settings.dial_timeout_s)
     why: list[str] = []
     for endpoint in settings.endpoints:
@@ -216,7 +216,7 @@ def opened(path: Path) -> Iterator["File"]:
 
 @subcommand("status", snapshot, logs_in=False)
 @file_argument
-def status(settings: Settings, file: Path) -> None:
+def status(settings: GlobalOptions, file: Path) -> None:
     """Verify the backup FILE. Shows its hash, revision, number of keys and size.
 
     Only backups of the key-value store have keys and a revision. FILE may also be a backup of etcd. Then the figures
@@ -249,7 +249,7 @@ def status(settings: Settings, file: Path) -> None:
 
 
 def _show_status(
-    settings: Settings, digest: str, revision: int, keys: int | None, size: int, more: dict[str, object]
+    settings: GlobalOptions, digest: str, revision: int, keys: int | None, size: int, more: dict[str, object]
 ) -> None:
     """Prints the same figures as etcdctl. ``-w json`` and ``-w fields`` have ``more``."""
     number = int(digest, 16)
@@ -289,7 +289,7 @@ def _show_status(
     "Compact the store at the increased revision, so that old watches end. Needs --bump-revision.",
 )
 def restore(
-    settings: Settings,
+    settings: GlobalOptions,
     /,
     file: Path,
     config_file: Path | None,
@@ -398,7 +398,12 @@ def _store_writer(
 
 
 def _show_restored(
-    settings: Settings, config: ServerConfig, file: Path, cluster_id: int, member_id: int, initial: "Backup"
+    settings: GlobalOptions,
+    config: ServerConfig,
+    file: Path,
+    cluster_id: int,
+    member_id: int,
+    initial: "Backup",
 ) -> None:
     shown: dict[str, object] = {
         "path": str(file),

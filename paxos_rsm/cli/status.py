@@ -18,7 +18,7 @@ from paxos_rsm.cli.answers import as_asked, print_fields
 from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters, missing_quorum
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
-from paxos_rsm.cli.options import Settings, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.service_endpoints import use_service
 from paxos_rsm.errors import ClientError
@@ -68,7 +68,7 @@ def as_json(row: "MemberStatus", digest: str | None, with_digest: bool) -> dict[
     return shown
 
 
-async def _ask(settings: Settings, with_digest: bool) -> "tuple[list[MemberStatus], dict[str, str]]":
+async def _ask(settings: GlobalOptions, with_digest: bool) -> "tuple[list[MemberStatus], dict[str, str]]":
     """Returns a row for each member, and the digests in hexadecimal by endpoint."""
     from paxos_rsm.client import AsyncClient
 
@@ -127,7 +127,7 @@ def _print_simple(rows: "list[MemberStatus]", digests: dict[str, str]) -> None:
 @subcommand("status")
 @option("--digest", "Also print a hash of each state. Slow for large states.")
 @option("--watch", "Repeat it every second until Ctrl-C.")
-def status(settings: Settings, digest: bool, watch: bool) -> None:
+def status(settings: GlobalOptions, digest: bool, watch: bool) -> None:
     """Show all members, including unreachable ones: role, ballot, slots, sizes, version.
 
     Examples:
@@ -153,7 +153,7 @@ def status(settings: Settings, digest: bool, watch: bool) -> None:
             time.sleep(WATCH_S)
 
 
-def _show(settings: Settings, digest: bool, clear: Callable[[], None] = lambda: None) -> None:
+def _show(settings: GlobalOptions, digest: bool, clear: Callable[[], None] = lambda: None) -> None:
     """Prints the status of all members. Calls ``clear`` right before. Raises Failure if there is no quorum."""
     rows, digests = asyncio.run(_ask(settings, digest))
     clear()

@@ -21,7 +21,7 @@ from rich.live import Live
 from paxos_rsm.cli.answers import as_asked
 from paxos_rsm.cli.connect import connected, run
 from paxos_rsm.cli.failures import describe
-from paxos_rsm.cli.options import DURATION, Settings, option, subcommand
+from paxos_rsm.cli.options import DURATION, GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import TABLE_WIDTH_PIPED, print_json
 from paxos_rsm.cli.service_endpoints import use_service
 from paxos_rsm.cli.top_screen import draw
@@ -43,7 +43,7 @@ KEYS = "q: end, m: member"
     default=1.0,
     show_default=False,
 )
-def top(settings: Settings, once: bool, interval_s: float) -> None:
+def top(settings: GlobalOptions, once: bool, interval_s: float) -> None:
     """Show the problems of the cluster, its members with their load, and who waits for locks.
 
     Examples:
@@ -70,7 +70,7 @@ def top(settings: Settings, once: bool, interval_s: float) -> None:
         asyncio.run(_show(settings, console, interval_s))
 
 
-async def _overview(settings: Settings, client: "AsyncClient") -> "Overview":
+async def _overview(settings: GlobalOptions, client: "AsyncClient") -> "Overview":
     """Asks for the overview. A login needs a leader, so without one it returns what servers tell everybody."""
     try:
         return await client.overview()
@@ -98,7 +98,7 @@ def _plain(value: object) -> object:
 # ---- live ------------------------------------------------------------------------------------------------
 
 
-async def _show(settings: Settings, console: Console, interval_s: float) -> None:
+async def _show(settings: GlobalOptions, console: Console, interval_s: float) -> None:
     async with connected(settings) as client:
         screen = _Screen(console, await _overview(settings, client))
         with _pressed_keys(screen.press), Live(console=console, screen=True, auto_refresh=False) as live:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
         Overview,
         Place,
         Problem,
-        Queue,
+        QueueOverview,
         ServerOverview,
         SlowRequest,
     )
@@ -202,7 +202,7 @@ def _usage(overview: "Overview") -> list[Text]:
     return lines
 
 
-def _queues(queues: "Sequence[Queue]", more: int) -> list[Text]:
+def _queues(queues: "Sequence[QueueOverview]", more: int) -> list[Text]:
     if not queues:
         return []
     lines = [_line(("locks and elections", "bold"))]

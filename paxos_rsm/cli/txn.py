@@ -15,7 +15,7 @@ from paxos_rsm.cli.answers import show
 from paxos_rsm.cli.failures import BadInput
 from paxos_rsm.cli.go_strings import split_words, unquote
 from paxos_rsm.cli.kv_requests import ask_store
-from paxos_rsm.cli.options import Settings, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.stdin import invalid_line, text_lines
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ OPERATORS = {"=": "EQUAL", "==": "EQUAL", "!=": "NOT_EQUAL", "<": "LESS", ">": "
 
 @subcommand("txn")
 @option("-i --interactive", "Print the name of each section before reading it.")
-def txn(settings: Settings, interactive: bool) -> None:
+def txn(settings: GlobalOptions, interactive: bool) -> None:
     """Execute several requests atomically, depending on comparisons.
 
     Prints SUCCESS if all comparisons are true and FAILURE otherwise, then the result of each request.

@@ -10,9 +10,9 @@ from paxos_rsm.cli.connect import run
 from paxos_rsm.cli.failures import Failure, describe
 from paxos_rsm.cli.go_strings import go_size
 from paxos_rsm.cli.kv import complete_key
-from paxos_rsm.cli.options import Settings, WholeRange, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, WholeRange, option, subcommand
 from paxos_rsm.cli.output import escaped, print_json, text_of
-from paxos_rsm.cli.undeletion import Deletion, OldKey, Outcome, Undeletion
+from paxos_rsm.cli.undeletion import Deletion, KeyOutcome, OldKey, Undeletion
 from paxos_rsm.errors import ClientError, Compacted
 from paxos_rsm.ground.structs import frozen
 
@@ -25,14 +25,14 @@ DELETIONS_SHOWN = 20
 """Maximum numbers of lines for each outcome, and for deletions. ``-w json`` has all."""
 
 HEADINGS = {
-    Outcome.RESTORE: "to bring back",
-    Outcome.RESTORED: "brought back",
-    Outcome.UNCHANGED: "already there",
-    Outcome.WRITTEN_SINCE: "kept as written since (see --overwritten)",
-    Outcome.DELETED_SINCE: "left out, deleted by a later change (see --until)",
-    Outcome.LEASED: "left out, had a lease (see --leased)",
-    Outcome.LEASE_ENDED: "left out, the lease has ended",
-    Outcome.TOO_LARGE: "too large",
+    KeyOutcome.RESTORE: "to bring back",
+    KeyOutcome.RESTORED: "brought back",
+    KeyOutcome.UNCHANGED: "already there",
+    KeyOutcome.WRITTEN_SINCE: "kept as written since (see --overwritten)",
+    KeyOutcome.DELETED_SINCE: "left out, deleted by a later change (see --until)",
+    KeyOutcome.LEASED: "left out, had a lease (see --leased)",
+    KeyOutcome.LEASE_ENDED: "left out, the lease has ended",
+    KeyOutcome.TOO_LARGE: "too large",
 }
 ONLY_IN_A_BACKUP = (
     "Keys that were deleted before are only in a backup. Start a separate server on it (`paxos-rsm snapshot "
@@ -66,7 +66,7 @@ class _Request:
     "--leased", "Also bring back keys whose lease still exists, with that lease. Do not use it for locks."
 )
 @option("-y --yes", "Write the keys. Without it, the command only shows what it would do.")
-def undelete(settings: Settings, /, prefix: str, **flags: Any) -> None:
+def undelete(settings: GlobalOptions, /, prefix: str, **flags: Any) -> None:
     """Bring back deleted keys that start with PREFIX, and keep what was written since.
 
     The command finds the deletion in the history, which reaches back to the last compaction. If there are several,
@@ -90,7 +90,7 @@ def undelete(settings: Settings, /, prefix: str, **flags: Any) -> None:
     run(settings, lambda client: _undelete(client, settings, request))
 
 
-async def _undelete(client: "AsyncClient", settings: Settings, request: _Request) -> None:
+async def _undelete(client: "AsyncClient", settings: GlobalOptions, request: _Request) -> None:
     newest = (await client.range(prefix=request.prefix, count_only=True)).revision
     revision, until = request.revision, request.until
     if (until or revision or 0) > newest:
@@ -120,12 +120,14 @@ async def _undelete(client: "AsyncClient", settings: Settings, request: _Request
     _show_keys(settings, keys, revision, until)
     if problem:
         raise Failure(problem)
-    if settings.write_out != "json" and any(old.outcome is Outcome.RESTORE for old in keys):
+    if settings.write_out != "json" and any(old.outcome is KeyOutcome.RESTORE for old in keys):
         found = "" if request.revision else f"--rev {revision} --until {until} "
         click.echo(f"Nothing was changed. To do this, add: {found}--yes")
 
 
-def _only_deletion(deletions: Sequence[Deletion], oldest: int, settings: Settings, request: _Request) -> int:
+def _only_deletion(
+    deletions: Sequence[Deletion], oldest: int, settings: GlobalOptions, request: _Request
+) -> int:
     """Returns the revision of the deletion to undo. Raises Failure if there is none, or lists several."""
     compacted = f"The history before revision {oldest} is compacted. {ONLY_IN_A_BACKUP}" if oldest else ""
     if not deletions:
@@ -149,7 +151,7 @@ async def _lack_of_room(client: "AsyncClient", keys: Sequence[OldKey], revision:
     """Returns why the keys must not be written, or "". A store at its quota refuses the writes of all clients."""
     from paxos_rsm.machines.kv.records import RECORD_BYTES
 
-    wanted = [old.kv for old in keys if old.outcome is Outcome.RESTORE]
+    wanted = [old.kv for old in keys if old.outcome is KeyOutcome.RESTORE]
     needed = sum(len(kv.key) + len(kv.value) + RECORD_BYTES for kv in wanted)
     servers = (await client.overview()).servers if wanted else ()
     room = min((each.quota_bytes - each.state_bytes for each in servers if each.quota_bytes), default=None)
@@ -168,7 +170,7 @@ async def _restore(undeletion: Undeletion, keys: Sequence[OldKey]) -> str:
         await undeletion.restore(keys)
     except ClientError as error:
         return f"{describe(error).rstrip('.')}. Not all keys are back; the same command continues from here"
-    if any(old.outcome is Outcome.TOO_LARGE for old in keys):
+    if any(old.outcome is KeyOutcome.TOO_LARGE for old in keys):
         return (
             "some keys are too large for a transaction. Raise --max-request-bytes of the servers and repeat the "
             "command, or copy them with `get --rev` and `put`"
@@ -179,7 +181,7 @@ async def _restore(undeletion: Undeletion, keys: Sequence[OldKey]) -> str:
 # ---- output ----------------------------------------------------------------------------------------------
 
 
-def _show_deletions(settings: Settings, deletions: Sequence[Deletion]) -> None:
+def _show_deletions(settings: GlobalOptions, deletions: Sequence[Deletion]) -> None:
     if settings.write_out == "json":
         rows = [
             {"rev": each.revision - 1, "until": each.revision, "keys": list(map(_key_json, each.missing))}
@@ -196,8 +198,8 @@ def _show_deletions(settings: Settings, deletions: Sequence[Deletion]) -> None:
         click.echo(f"and {len(deletions) - len(largest):,} that are no larger; -w json lists all")
 
 
-def _show_keys(settings: Settings, keys: Sequence[OldKey], revision: int, until: int | None) -> None:
-    groups = {outcome: [old.kv.key for old in keys if old.outcome is outcome] for outcome in Outcome}
+def _show_keys(settings: GlobalOptions, keys: Sequence[OldKey], revision: int, until: int | None) -> None:
+    groups = {outcome: [old.kv.key for old in keys if old.outcome is outcome] for outcome in KeyOutcome}
     if settings.write_out == "json":
         lists = {outcome.name.lower(): list(map(_key_json, group)) for outcome, group in groups.items()}
         print_json({"rev": revision, "until": until, **lists})
@@ -206,14 +208,14 @@ def _show_keys(settings: Settings, keys: Sequence[OldKey], revision: int, until:
     for outcome, group in groups.items():
         if group:
             click.echo(f"{HEADINGS[outcome]}: {len(group):,}")
-        if outcome is not Outcome.UNCHANGED:
+        if outcome is not KeyOutcome.UNCHANGED:
             for key in group[:KEYS_SHOWN]:
                 click.echo(f"  {_key_text(settings, key)}")
             if len(group) > KEYS_SHOWN:
                 click.echo(f"  and {len(group) - KEYS_SHOWN:,} more; -w json lists all")
 
 
-def _key_text(settings: Settings, key: bytes) -> str:
+def _key_text(settings: GlobalOptions, key: bytes) -> str:
     return escaped(key) if settings.hex else text_of(key, 200)
 
 

@@ -32,7 +32,7 @@ SILENCE_S = 60.0
 """Maximum seconds without an answer from the watch, which may have to search a long history."""
 
 
-class Outcome(enum.Enum):
+class KeyOutcome(enum.Enum):
     """What becomes of a key that existed at the revision."""
 
     RESTORE = enum.auto()
@@ -50,7 +50,7 @@ class OldKey:
     """A key that existed at the revision, with the value to bring back."""
 
     kv: "KeyValue"
-    outcome: Outcome = Outcome.RESTORE
+    outcome: KeyOutcome = KeyOutcome.RESTORE
     present_revision: int = 0
     """Its ``mod_revision`` when the plan was made; 0 if it was missing."""
 
@@ -169,20 +169,20 @@ class Undeletion:
             if old := keys.get(kv.key):
                 old.present_revision = kv.mod_revision
                 if kv.value == old.kv.value:
-                    old.outcome = Outcome.UNCHANGED
+                    old.outcome = KeyOutcome.UNCHANGED
                 elif not overwritten or kv.mod_revision > (until or 0) or kv.lease not in (0, old.kv.lease):
-                    old.outcome = Outcome.WRITTEN_SINCE
+                    old.outcome = KeyOutcome.WRITTEN_SINCE
         leases = _Leases(self._client)
         for key, old in keys.items():
-            if old.outcome is not Outcome.RESTORE:
+            if old.outcome is not KeyOutcome.RESTORE:
                 continue
             deleted_at = [at for at in self._deleted_at.get(key, ()) if at > revision]
             if deleted_at and deleted_at[-1] > (until or deleted_at[0]):
-                old.outcome = Outcome.DELETED_SINCE
+                old.outcome = KeyOutcome.DELETED_SINCE
             elif old.kv.lease and not with_leases:
-                old.outcome = Outcome.LEASED
+                old.outcome = KeyOutcome.LEASED
             elif old.kv.lease and not await leases.is_alive(old.kv.lease):
-                old.outcome = Outcome.LEASE_ENDED
+                old.outcome = KeyOutcome.LEASE_ENDED
         return list(keys.values())
 
     async def _use_last_values(self, keys: dict[bytes, OldKey], revision: int, until: int | None) -> None:
@@ -203,13 +203,13 @@ class Undeletion:
         def is_deleted(old: OldKey, before: int) -> bool:
             return any(planned_at < at < before for at in self._deleted_at.get(old.kv.key, ()))
 
-        wanted = (old for old in keys if old.outcome is Outcome.RESTORE)
+        wanted = (old for old in keys if old.outcome is KeyOutcome.RESTORE)
         for batch in _batches(wanted, lambda old: 2 * len(old.kv.key) + len(old.kv.value)):
             for old in batch:
                 if is_deleted(old, self.revision + 1):
-                    old.outcome = Outcome.DELETED_SINCE
+                    old.outcome = KeyOutcome.DELETED_SINCE
             async for written, revision in self._put(
-                [old for old in batch if old.outcome is Outcome.RESTORE]
+                [old for old in batch if old.outcome is KeyOutcome.RESTORE]
             ):
                 await self._catch_up(revision)
                 for old in written:
@@ -241,14 +241,14 @@ class Undeletion:
                     yield done
             return
         for old, succeeded in zip(batch, result.responses, strict=True):
-            old.outcome = Outcome.RESTORED if succeeded else Outcome.WRITTEN_SINCE
-        yield [old for old in batch if old.outcome is Outcome.RESTORED], result.revision
+            old.outcome = KeyOutcome.RESTORED if succeeded else KeyOutcome.WRITTEN_SINCE
+        yield [old for old in batch if old.outcome is KeyOutcome.RESTORED], result.revision
 
     async def _take_back(self, old: OldKey, revision: int) -> None:
         from paxos_rsm.client import Compare, Op
 
         await self._client.txn([Compare.mod_revision(old.kv.key, "==", revision)], [Op.delete(old.kv.key)])
-        old.outcome = Outcome.DELETED_SINCE
+        old.outcome = KeyOutcome.DELETED_SINCE
 
 
 def _halves(batch: list[T]) -> tuple[list[T], list[T]]:
@@ -259,13 +259,13 @@ def _has_too_many_operations(error: ClientError) -> bool:
     return "too many operations" in str(error)
 
 
-def _outcome_of(error: ClientError) -> Outcome | None:
+def _outcome_of(error: ClientError) -> KeyOutcome | None:
     """Returns the outcome of a key whose transaction was refused, or None if other keys would fail, too."""
     if not isinstance(error, InvalidArgument):
         return None
     if "lease not found" in str(error):
-        return Outcome.LEASE_ENDED
-    return Outcome.TOO_LARGE if "--max-request-bytes" in str(error) else None
+        return KeyOutcome.LEASE_ENDED
+    return KeyOutcome.TOO_LARGE if "--max-request-bytes" in str(error) else None
 
 
 class _Leases:

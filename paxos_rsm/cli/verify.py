@@ -9,7 +9,7 @@ import click
 
 from paxos_rsm.cli.answers import print_fields
 from paxos_rsm.cli.failures import BadInput, describe
-from paxos_rsm.cli.options import Settings, UserPath, subcommand
+from paxos_rsm.cli.options import GlobalOptions, UserPath, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable
 
@@ -22,7 +22,7 @@ COLUMNS = ("file", "bytes", "content", "damage")
 @subcommand("verify", logs_in=False)
 @click.argument("directory", metavar="DIR", type=UserPath())
 @click.pass_context
-def verify(ctx: click.Context, settings: Settings, directory: Path) -> None:
+def verify(ctx: click.Context, settings: GlobalOptions, directory: Path) -> None:
     """Check the data directory DIR without a server. Changes nothing.
 
     Prints the content of every file, the place of the first damage, and what the damage means: nothing is lost, the
@@ -38,7 +38,7 @@ def verify(ctx: click.Context, settings: Settings, directory: Path) -> None:
     """
     from paxos_rsm.storage.dry_files import DryFiles
     from paxos_rsm.storage.owners import check_owners
-    from paxos_rsm.storage.verify import Verdict
+    from paxos_rsm.storage.verify import DirectoryVerdict
     from paxos_rsm.storage.verify import verify as verify_directory
 
     try:
@@ -52,7 +52,7 @@ def verify(ctx: click.Context, settings: Settings, directory: Path) -> None:
         print_fields({name: value for name, value in as_json(report).items() if name != "files"})
     else:
         show(report, as_table=settings.write_out == "table")
-    if report.verdict is not Verdict.SOUND:
+    if report.verdict is not DirectoryVerdict.SOUND:
         ctx.exit(1)
 
 

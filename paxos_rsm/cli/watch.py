@@ -19,7 +19,7 @@ from paxos_rsm.cli.failures import EXIT_BAD_INPUT, BadInput, Failure
 from paxos_rsm.cli.go_strings import split_words
 from paxos_rsm.cli.kv import bounds_of, bounds_options
 from paxos_rsm.cli.kv_requests import execute, key_value_to_pb
-from paxos_rsm.cli.options import SectionCommand, Settings, WholeRange, option, subcommand
+from paxos_rsm.cli.options import GlobalOptions, SectionCommand, WholeRange, option, subcommand
 from paxos_rsm.cli.stdin import arriving_lines, invalid_line
 from paxos_rsm.cli.user_programs import child_environment, run_command
 
@@ -33,7 +33,7 @@ PROGRESS_PAUSE_S = 0.05
 
 
 @dataclass(frozen=True)
-class Request:
+class WatchArguments:
     key: bytes
     range_end: bytes
     start_revision: int = 0
@@ -61,7 +61,7 @@ class WatchCommand(SectionCommand):
 @option("--progress-notify", "Also print from time to time which revision was reached.")
 @option("-i --interactive", "Read watch requests from standard input.")
 @click.pass_context
-def watch(ctx: click.Context, settings: Settings, /, **flags: Any) -> None:
+def watch(ctx: click.Context, settings: GlobalOptions, /, **flags: Any) -> None:
     """Watch KEY, or the keys from KEY up to RANGE_END (exclusive). Prints every change.
 
     Examples:
@@ -88,12 +88,14 @@ def watch(ctx: click.Context, settings: Settings, /, **flags: Any) -> None:
     asyncio.run(_watch_one(settings, _request(ctx)))
 
 
-def _request(ctx: click.Context) -> Request:
+def _request(ctx: click.Context) -> WatchArguments:
     flags, command = ctx.params, ctx.meta.get(COMMAND, ())
-    return Request(*bounds_of(flags), flags["rev"], flags["prev_kv"], flags["progress_notify"], command)
+    return WatchArguments(
+        *bounds_of(flags), flags["rev"], flags["prev_kv"], flags["progress_notify"], command
+    )
 
 
-def parse_line(line: str) -> Request | None:
+def parse_line(line: str) -> WatchArguments | None:
     """Parses a line of ``-i``. Returns None for ``progress``. Raises BadInput if it is invalid."""
     with invalid_line(line.strip()):
         words = split_words(line)
@@ -110,12 +112,12 @@ def parse_line(line: str) -> Request | None:
 # ---- one watch -------------------------------------------------------------------------------------------
 
 
-async def _watch_one(settings: Settings, request: Request) -> None:
+async def _watch_one(settings: GlobalOptions, request: WatchArguments) -> None:
     async with connected(settings) as client, _open(client, request) as watching:
         await _follow(settings, request, watching)
 
 
-def _open(client: "AsyncClient", request: Request) -> "AsyncWatch":
+def _open(client: "AsyncClient", request: WatchArguments) -> "AsyncWatch":
     return client.watch(
         request.key,
         request.range_end or None,
@@ -125,7 +127,7 @@ def _open(client: "AsyncClient", request: Request) -> "AsyncWatch":
     )
 
 
-async def _follow(settings: Settings, request: Request, watching: "AsyncWatch") -> None:
+async def _follow(settings: GlobalOptions, request: WatchArguments, watching: "AsyncWatch") -> None:
     from paxos_rsm._proto import kv_pb2 as pb
 
     told = pb.ResponseHeader()
@@ -141,7 +143,7 @@ async def _follow(settings: Settings, request: Request, watching: "AsyncWatch") 
 
 
 def _print(
-    settings: Settings, told: "pb.ResponseHeader", events: "Sequence[WatchEvent]", revision: int = 0
+    settings: GlobalOptions, told: "pb.ResponseHeader", events: "Sequence[WatchEvent]", revision: int = 0
 ) -> None:
     from paxos_rsm._proto import watch_pb2
 
@@ -169,7 +171,7 @@ async def _run_for(command: tuple[str, ...], event: "WatchEvent") -> None:
 # ---- interactive -----------------------------------------------------------------------------------------
 
 
-async def _interactive(settings: Settings) -> int:
+async def _interactive(settings: GlobalOptions) -> int:
     """Starts watches until standard input ends. Reports an invalid line, continues, and later returns its exit code."""
     code = 0
     async with connected(settings) as client, AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
@@ -195,7 +197,9 @@ async def _interactive(settings: Settings) -> int:
     return code
 
 
-async def _tell_progress(settings: Settings, client: "AsyncClient", watches: "Sequence[AsyncWatch]") -> None:
+async def _tell_progress(
+    settings: GlobalOptions, client: "AsyncClient", watches: "Sequence[AsyncWatch]"
+) -> None:
     """Prints a revision up to which all watches have printed everything, at least the current one. Waits for it."""
     answer = await execute(client, "range", {"key": b"\0", "count_only": True})
     told: pb.ResponseHeader = answer.header

@@ -35,7 +35,7 @@ from paxos_rsm.client.commands import (
     range_result,
     to_bytes,
 )
-from paxos_rsm.client.core import Core
+from paxos_rsm.client.core import ClientCore
 from paxos_rsm.client.credentials import credentials_from
 from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.client.namespace import ROOT, Namespace
@@ -130,7 +130,7 @@ class AsyncClient:
             session_timeout_ms=round((session_timeout_s or 0) * 1000),
             cluster_id=cluster_id or max(each.cluster_id for each in addresses),
         )
-        self._core = Core(addresses, self._session, refresh_endpoints_s)
+        self._core = ClientCore(addresses, self._session, refresh_endpoints_s)
         self._enter(ROOT)
 
     async def __aenter__(self) -> Self:

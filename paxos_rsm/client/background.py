@@ -22,7 +22,7 @@ LOOK_S = 5.0
 """Seconds after which a waiting caller checks whether the loop still exists."""
 
 
-class _Waiting(Generic[T]):
+class _ThreadCall(Generic[T]):
     """A call on the loop, and the thread that waits for it. All other methods run on the loop."""
 
     def __init__(self, make: Callable[[], Coroutine[Any, Any, T]], undo: Callable[[], object] | None) -> None:
@@ -108,7 +108,7 @@ class Background:
         A signal handler may also interrupt it with an exception. Then the coroutine is cancelled. If it has succeeded
         already, ``undo`` runs on the loop.
         """
-        waiting = _Waiting(make, undo)
+        waiting = _ThreadCall(make, undo)
         try:
             loop = self._running_loop()
             loop.call_soon_threadsafe(waiting.start)
@@ -125,7 +125,7 @@ class Background:
                 threading.Event().wait()  # Python is ending. It would print this error, and then end the thread.
             raise
 
-    def _run_here(self, loop: asyncio.AbstractEventLoop, waiting: _Waiting[T]) -> None:
+    def _run_here(self, loop: asyncio.AbstractEventLoop, waiting: _ThreadCall[T]) -> None:
         """Runs a loop that has no thread, until a call has ended."""
         with self._lock:
             waiting.on_end = loop.stop

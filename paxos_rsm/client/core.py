@@ -35,14 +35,14 @@ S = TypeVar("S", bound=ServerStream[Any])
 log = logging.getLogger(__name__)
 
 
-class Lease(Protocol):
+class RenewedLease(Protocol):
     """A lease that this client renews."""
 
     def closed(self) -> None:
         """The client is being closed."""
 
 
-class Core:
+class ClientCore:
     def __init__(
         self, endpoints: Sequence[str], session: SessionStream, refresh_endpoints_s: float | None = None
     ) -> None:
@@ -50,7 +50,7 @@ class Core:
         self.session = session
         self.session.when_needed = self._needed
         self._end: AsyncGenerator[None, None] | None = None
-        self.leases: set[Lease] = set()
+        self.leases: set[RenewedLease] = set()
         self.closed = False
         self._closing: asyncio.Task[None] | None = None
         self._refresh_s = refresh_endpoints_s or 0.0
@@ -98,7 +98,7 @@ class Core:
         self._check_open()
         return self._sharing(KeepAliveStream(self.endpoints, self.leases, self.session.of_another_cluster))
 
-    def forget(self, lease: "Lease") -> None:
+    def forget(self, lease: "RenewedLease") -> None:
         """Keeps no connection for the leases after the last one."""
         self.leases.discard(lease)
         if "keep_alives" in vars(self):

@@ -15,7 +15,7 @@ from google.protobuf.message import DecodeError
 
 from paxos_rsm.client.failures import MAY_SUCCEED_LATER
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.wire.channel import Call, Channel, ChannelOptions
+from paxos_rsm.wire.channel import Channel, ChannelCall, ChannelOptions
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.metadata import Metadata
 
@@ -120,7 +120,7 @@ class UserChannel(Channel):
         super().__init__(target, options)
         self._credentials = credentials
 
-    async def stream(self, method: str, *, metadata: Metadata = (), **options: Any) -> Call:
+    async def stream(self, method: str, *, metadata: Metadata = (), **options: Any) -> ChannelCall:
         try:
             token = await self._credentials.token(self)
         except RpcError as error:

@@ -14,7 +14,7 @@ from paxos_rsm.client.commands import (
     kv_command,
     open_result,
 )
-from paxos_rsm.client.core import Core
+from paxos_rsm.client.core import ClientCore
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.ground.clean_up import UNDO_S, result_of
 from paxos_rsm.ground.kept_alive import KeptAlive
@@ -76,7 +76,7 @@ class AsyncLease(KeptAlive):
     CONSEQUENCE = "Its keys are deleted or will be soon"
     ttl_s: int
 
-    def __init__(self, core: Core, ttl_s: int, lease_id: int, timeout_s: float) -> None:
+    def __init__(self, core: ClientCore, ttl_s: int, lease_id: int, timeout_s: float) -> None:
         super().__init__()
         if type(lease_id) is not int or not 0 <= lease_id < 2**63:
             raise InvalidArgument(f"id={lease_id!r} is not the number of a lease; use 0 for a random one")

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.client.core import Core
+from paxos_rsm.client.core import ClientCore
 from paxos_rsm.client.endpoints import endpoints_of_members
 from paxos_rsm.client.members import Member, MemberStatus, made_of, status_of
 from paxos_rsm.errors import Unavailable
@@ -193,7 +193,7 @@ class Place:
 
 
 @dataclass(frozen=True, slots=True)
-class Queue:
+class QueueOverview:
     """A lock or an election. The first place holds it."""
 
     name: bytes
@@ -213,13 +213,13 @@ class Overview:
     """One for each member, by name."""
     problems: tuple[Problem, ...] = ()
     """The worst first."""
-    queues: tuple[Queue, ...] = ()
+    queues: tuple[QueueOverview, ...] = ()
     """Locks and elections whose keys this client may read, those with most waiters first."""
     more_queues: int = 0
     """Number of queues that are left out."""
 
 
-async def _ask(core: Core, timeout_s: float) -> pb.OverviewResponse:
+async def _ask(core: ClientCore, timeout_s: float) -> pb.OverviewResponse:
     return await core.calls.ask(METHOD, pb.OverviewRequest(), pb.OverviewResponse, timeout_s)
 
 
@@ -227,7 +227,7 @@ def _answering(overview: pb.OverviewResponse) -> int:
     return sum(not server.error for server in overview.servers)
 
 
-async def ask_overview(core: Core, timeout_s: float) -> Overview:
+async def ask_overview(core: ClientCore, timeout_s: float) -> Overview:
     answer = await _ask(core, timeout_s)
     if len(core.calls.ring) > 1 and not any(server.status.leader for server in answer.servers):
         # The server may be cut off from the others, which then know more.

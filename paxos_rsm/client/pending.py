@@ -9,12 +9,12 @@ from typing import Any, Generic, TypeVar
 from paxos_rsm.errors import ClientError
 
 R = TypeVar("R")
-C = TypeVar("C", bound="Call[Any]")
+C = TypeVar("C", bound="PendingCall[Any]")
 
 SWEEP_MIN = 1024
 
 
-class Call(Generic[R]):
+class PendingCall(Generic[R]):
     __slots__ = ("data", "deadline", "future", "traceparent")
 
     def __init__(self, data: bytes, deadline: float, future: "Future[R]", traceparent: str = "") -> None:
@@ -29,7 +29,7 @@ class Call(Generic[R]):
             self.future.set_exception(error)
 
 
-class Queue(deque[C]):
+class UnsentCalls(deque[C]):
     """Calls that are not sent."""
 
     _sweep_at = SWEEP_MIN
@@ -47,7 +47,7 @@ class Queue(deque[C]):
         self.extend(waiting)
 
 
-def expire(calls: Iterable[Call[Any]], now: float, make_error: Callable[[], ClientError]) -> float:
+def expire(calls: Iterable[PendingCall[Any]], now: float, make_error: Callable[[], ClientError]) -> float:
     """Fails the calls whose deadline has passed. Returns the earliest deadline of the others, or infinity."""
     earliest = math.inf
     for call in calls:

@@ -11,7 +11,7 @@ from asyncio import Future
 from collections.abc import Callable, Iterable, Sequence
 from typing import NamedTuple
 
-from paxos_rsm.client.pending import Call, Queue, expire
+from paxos_rsm.client.pending import PendingCall, UnsentCalls, expire
 from paxos_rsm.client.wire import read_message
 from paxos_rsm.errors import ClientError, InvalidArgument
 
@@ -28,7 +28,7 @@ class Answer(NamedTuple):
     leader_age_ms: int
 
 
-class Query(Call[Answer]):
+class Query(PendingCall[Answer]):
     __slots__ = ("alone", "wait_ms")
 
     def __init__(
@@ -45,21 +45,21 @@ class Query(Call[Answer]):
         self.alone = wait_ms > 0
 
 
-class _Asked(NamedTuple):
+class _SentQueries(NamedTuple):
     serializable: bool
     queries: list[Query]
 
 
-class Reads:
+class PendingQueries:
     """Queries that are queued or sent. ``asked`` is ordered by id."""
 
     def __init__(self, *, in_flight_max: int) -> None:
         self.request_bytes_max = 1_572_864
-        self.asked: dict[int, _Asked] = {}
+        self.asked: dict[int, _SentQueries] = {}
         self._in_flight_max = in_flight_max
         self._in_flight = 0
         self._next_id = PROBE_ID + 1
-        self._queues = {False: Queue[Query](), True: Queue[Query]()}
+        self._queues = {False: UnsentCalls[Query](), True: UnsentCalls[Query]()}
         """Queries that are not sent, by whether they are serializable."""
         self._serializable_next = False
 
@@ -87,7 +87,7 @@ class Reads:
             queries = self._take(self._queues[serializable])
             if queries:
                 read_id, self._next_id = self._next_id, self._next_id + 1
-                self.asked[read_id] = _Asked(serializable, queries)
+                self.asked[read_id] = _SentQueries(serializable, queries)
                 self._in_flight += len(queries)
                 traceparents = [query.traceparent for query in queries if query.traceparent]
                 requests = [query.data for query in queries]
@@ -95,7 +95,7 @@ class Reads:
                 return read_message(read_id, serializable, cluster_id, requests, traceparents, wait_ms)
         return None
 
-    def _take(self, queue: Queue[Query]) -> list[Query]:
+    def _take(self, queue: UnsentCalls[Query]) -> list[Query]:
         """Takes the queries of the next message. One that is too large for a message fails with InvalidArgument."""
         queries: list[Query] = []
         count_max = min(MESSAGE_QUERIES_MAX, self._in_flight_max - self._in_flight)
@@ -155,13 +155,13 @@ class Reads:
         for read_id in sorted(self.asked, reverse=True):
             self.ask_again(read_id)
 
-    def _pop(self, read_id: int) -> _Asked:
+    def _pop(self, read_id: int) -> _SentQueries:
         """Returns a message that is no longer in flight, without queries if it was not."""
-        asked = self.asked.pop(read_id, _Asked(False, []))
+        asked = self.asked.pop(read_id, _SentQueries(False, []))
         self._in_flight -= len(asked.queries)
         return asked
 
-    def _queue_again(self, asked: _Asked) -> None:
+    def _queue_again(self, asked: _SentQueries) -> None:
         self._queues[asked.serializable].extendleft(
             query for query in reversed(asked.queries) if not query.future.done()
         )

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.commands import open_result
-from paxos_rsm.client.core import Core
+from paxos_rsm.client.core import ClientCore
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.namespace import Namespace
 from paxos_rsm.client.types import KeyValue, StrOrBytes
@@ -21,7 +21,7 @@ if TYPE_CHECKING:  # an AsyncClient imports these when it needs them
 class QueueClient(Protocol):
     """What locks and elections need from an AsyncClient."""
 
-    _core: Core
+    _core: ClientCore
     _namespace: Namespace
 
     def _timeout(self, timeout_s: float | None) -> float: ...

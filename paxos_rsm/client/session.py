@@ -31,7 +31,7 @@ from paxos_rsm.client.failures import (
     error_of,
 )
 from paxos_rsm.client.patience import Patience
-from paxos_rsm.client.reads import PROBE_ID, Answer, Query, Reads
+from paxos_rsm.client.reads import PROBE_ID, Answer, PendingQueries, Query
 from paxos_rsm.client.stream import WRONG_FOR_EVER, LostError, ServerStream
 from paxos_rsm.client.traces import traceparent
 from paxos_rsm.client.window import Command, Window
@@ -88,7 +88,7 @@ class SessionStream(ServerStream[pb.ServerMessage]):
     ) -> None:
         super().__init__(endpoints, patience)
         self._window = Window(in_flight_max=in_flight_max)
-        self._reads = Reads(in_flight_max=in_flight_max)
+        self._reads = PendingQueries(in_flight_max=in_flight_max)
         self._timeout_ms = session_timeout_ms
         self.cluster_id = cluster_id
         self._incarnation = 0

@@ -26,7 +26,7 @@ from paxos_rsm.client.credentials import LoginRefused
 from paxos_rsm.client.endpoints import EndpointRing, is_starting, may_repeat, open_channel
 from paxos_rsm.client.patience import Lookout, Patience
 from paxos_rsm.errors import ClientError, InvalidArgument
-from paxos_rsm.wire.channel import Call, Channel
+from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 WRONG_FOR_EVER = (StatusCode.FAILED_PRECONDITION, StatusCode.INVALID_ARGUMENT)
@@ -71,7 +71,7 @@ class ServerStream(abc.ABC, Generic[M]):
         self._lost: asyncio.Future[str | RpcError] | None = None
         """Gets the reason when the stream is lost. None while there is no stream."""
         self._channel: Channel | None = None
-        self._call: Call | None = None
+        self._call: ChannelCall | None = None
         """None until it is connected."""
         self._write_is_due = False
         self._is_writing = False

@@ -15,7 +15,7 @@ from paxos_rsm.client.distances import Distances
 from paxos_rsm.client.endpoints import may_repeat, open_channel
 from paxos_rsm.client.reads import PROBE_ID
 from paxos_rsm.client.wire import SESSION_METHOD, read_message
-from paxos_rsm.wire.channel import Call, Channel
+from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 HEALTH_METHOD = "/grpc.health.v1.Health/Check"
@@ -89,7 +89,7 @@ async def _is_ready(channel: Channel) -> bool:
     return health.status == health.SERVING
 
 
-async def _ping(call: Call, endpoint: str, distances: Distances) -> int:
+async def _ping(call: ChannelCall, endpoint: str, distances: Distances) -> int:
     """Measures one round trip. Returns the id of the server's cluster. Raises RpcError."""
     loop = asyncio.get_running_loop()
     sent_at = loop.time()

@@ -22,7 +22,7 @@ Pure: no clock, no socket. Times are seconds on the caller's clock.
 
 from collections.abc import Callable, Container, Iterable
 
-from paxos_rsm.client.pending import Call, Queue, expire
+from paxos_rsm.client.pending import PendingCall, UnsentCalls, expire
 from paxos_rsm.client.wire import COMMAND_OVERHEAD_BYTES, FRAME_HEAD_BYTES_MAX, submit_message
 from paxos_rsm.errors import ClientError, InvalidArgument, UnknownOutcome
 
@@ -32,7 +32,7 @@ IN_FLIGHT_BYTES_MAX = 16 * 1024 * 1024
 FRAME_COMMANDS_MAX = 256
 
 
-class Command(Call[bytes]):
+class Command(PendingCall[bytes]):
     __slots__ = ()
 
 
@@ -54,7 +54,7 @@ class Window:
         self.next_seq = 1
         self.received_below = 1
         self.frame_bytes_max = 0
-        self.pending = Queue[Command]()
+        self.pending = UnsentCalls[Command]()
         self.in_flight: dict[int, Command] = {}
         self._in_flight_max = in_flight_max
         self._in_flight_bytes_max = in_flight_bytes_max

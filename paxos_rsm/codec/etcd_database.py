@@ -32,7 +32,7 @@ from paxos_rsm.codec.kv import fill_kv, permission_to_pb
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.machines.kv.access import FIRST_REVISION, AccessControl, User
 from paxos_rsm.machines.kv.access_commands import Permission, Right
-from paxos_rsm.machines.kv.leases import LEASE_TTL_MAX_S, LEASE_TTL_MIN_S, Lease, Leases
+from paxos_rsm.machines.kv.leases import LEASE_TTL_MAX_S, LEASE_TTL_MIN_S, GrantedLease, Leases
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import KEY, LEASE, MOD, VERSION, Record, deletion, mod_of
 from paxos_rsm.machines.kv.store import MultiVersionStore
@@ -328,7 +328,7 @@ def _numbered(pieces: Iterable[bytes]) -> Iterator[list[Item]]:
         yield [(NUMBER.pack(number), piece)] if piece else []
 
 
-def _lease(lease: Lease) -> Item:
+def _lease(lease: GrantedLease) -> Item:
     message = database_pb2.StoredLease(ID=lease.id, TTL=lease.ttl_s)
     return lease.id.to_bytes(8, "big", signed=True), message.SerializeToString()
 

@@ -6,7 +6,7 @@ from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.machines.base import Caller, NewForm, Timeout
-from paxos_rsm.machines.frames import BadFrame, Expire, Frame, Register
+from paxos_rsm.machines.frames import BadFrame, Expire, Frame, RegisterSession
 
 CALLER_BYTES_MAX = 288
 """Maximum size of the field with the caller: its name has at most 256 bytes (machines/kv/access.py)."""
@@ -20,7 +20,7 @@ def decode_frame(data: bytes) -> Frame | BadFrame:
         return BadFrame(f"{len(data)} bytes are no frame")
     register = expire = caller = None
     if message.HasField("register"):
-        register = Register(message.register.nonce, message.register.timeout_ms)
+        register = RegisterSession(message.register.nonce, message.register.timeout_ms)
     if message.HasField("expire"):
         expire = Expire(message.expire.session, message.expire.last_seq)
     if message.HasField("caller"):
@@ -84,7 +84,7 @@ def caller_field(caller: Caller) -> bytes:
 
 def register_frame(nonce: int, timeout_ms: int, caller: Caller | None = None) -> bytes:
     """Encodes a frame that registers a session. It belongs to the caller."""
-    return encode_frame(Frame(register=Register(nonce, timeout_ms), caller=caller))
+    return encode_frame(Frame(register=RegisterSession(nonce, timeout_ms), caller=caller))
 
 
 def expire_frame(session: int, last_seq: int) -> bytes:

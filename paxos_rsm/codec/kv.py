@@ -20,15 +20,15 @@ from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.types import (
     Command,
     DeleteRangeResult,
-    KeyValue,
+    KeyVersion,
     KvError,
+    KvPutResult,
+    KvRangeResult,
+    KvTxnResult,
     Put,
-    PutResult,
     Range,
-    RangeResult,
     Result,
     Txn,
-    TxnResult,
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 
@@ -174,11 +174,11 @@ def _operation(m: pb.RequestOp, ops_max: int, parent: pb.TxnRequest) -> t.Operat
 _OPERAND_FIELDS = ("version", "create_revision", "mod_revision", "value", "lease")
 
 
-def _compare(m: pb.Compare) -> t.Compare:
+def _compare(m: pb.Compare) -> t.KvCompare:
     target: int = m.target
     # As in etcd, an operand for another target counts as absent, which means zero.
     operand = getattr(m, _OPERAND_FIELDS[target]) if 0 <= target < len(_OPERAND_FIELDS) else 0
-    return t.Compare(m.key, target, m.result, operand, m.range_end)
+    return t.KvCompare(m.key, target, m.result, operand, m.range_end)
 
 
 def _add_user(m: access_pb.AuthUserAddRequest) -> access.AddUser:
@@ -304,7 +304,7 @@ _OF_ACCESS: dict[type, Callable[[Any], Request]] = {
 }
 
 
-def _compare_to_pb(compare: t.Compare) -> pb.Compare:
+def _compare_to_pb(compare: t.KvCompare) -> pb.Compare:
     operand: dict[str, Any] = {_OPERAND_FIELDS[compare.target]: compare.operand}
     return pb.Compare(
         key=compare.key,
@@ -327,7 +327,7 @@ def _operation_to_pb(operation: t.Operation) -> pb.RequestOp:
 
 def encode_response(result: Any, header: bytes) -> bytes:
     """Encodes etcd's response to a put or a range. ``header`` is its encoded first field."""
-    if type(result) is RangeResult:
+    if type(result) is KvRangeResult:
         return header + _fill_kvs(pb.RangeResponse(), result).SerializeToString()
     if result.prev_kv is None:
         return header
@@ -338,18 +338,18 @@ def encode_response(result: Any, header: bytes) -> bytes:
 
 def encode_large(large: Large) -> Iterator[bytes]:
     """Encodes etcd's response without its header, in parts. Joined they are one message. An empty part ends a step."""
-    if isinstance(large, LargeTxn | TxnResult):
+    if isinstance(large, LargeTxn | KvTxnResult):
         yield from _filled(pb.TxnResponse(succeeded=large.succeeded))
         for response in large.responses:
             yield from _encode_operation(response)
             yield b""
-    elif isinstance(large, PutResult):
+    elif isinstance(large, KvPutResult):
         yield from _encode_kvs(_PREV_KV, [large.prev_kv] if large.prev_kv is not None else [])
     elif isinstance(large, DeleteRangeResult):
         yield from _filled(pb.DeleteRangeResponse(deleted=large.deleted))
         yield from _encode_kvs(_PREV_KVS, large.prev_kvs)
     else:
-        if isinstance(large, RangeResult):
+        if isinstance(large, KvRangeResult):
             yield from _encode_kvs(_KVS, large.kvs)
         else:
             for kvs in large:
@@ -363,7 +363,7 @@ def _filled(message: Message) -> Iterable[bytes]:
     return filter(None, [message.SerializeToString()])
 
 
-def _encode_kvs(field: int, kvs: Iterable[KeyValue]) -> Iterator[bytes]:
+def _encode_kvs(field: int, kvs: Iterable[KeyVersion]) -> Iterator[bytes]:
     """Encodes key-values as a repeated field. Yields an empty part after every LARGE_BYTES, for a pause."""
     holder, name = _HOLDERS[field]
     copied, room_bytes = holder(), LARGE_BYTES
@@ -386,7 +386,7 @@ def _encode_kvs(field: int, kvs: Iterable[KeyValue]) -> Iterator[bytes]:
     yield from _filled(copied)
 
 
-def kv_parts(field: int, kv: KeyValue | Record) -> list[bytes]:
+def kv_parts(field: int, kv: KeyVersion | Record) -> list[bytes]:
     """Encodes a key-value as a field, without copying its value."""
     key, create, mod, version, value, lease = kv
     before = pb.KeyValue(
@@ -399,7 +399,7 @@ def kv_parts(field: int, kv: KeyValue | Record) -> list[bytes]:
 
 def _encode_operation(result: Large) -> Iterator[bytes]:
     if is_large(result):
-        is_txn = isinstance(result, LargeTxn | TxnResult)
+        is_txn = isinstance(result, LargeTxn | KvTxnResult)
         header = _EMPTY_HEADER if is_txn else _header(result.revision)
         return _as_field(_RESPONSES, b"", _as_field(_field_of(result), header, encode_large(result)))
     operation = pb.ResponseOp()
@@ -430,7 +430,7 @@ def _field_of(large: Large) -> int:
     return _RESPONSE_OF[_READ_AS.get(kind, kind)][0]
 
 
-_READ_AS: dict[type, type] = {LargeRange: RangeResult, LargeTxn: TxnResult}
+_READ_AS: dict[type, type] = {LargeRange: KvRangeResult, LargeTxn: KvTxnResult}
 
 # Field numbers: in RangeResponse, PutResponse, DeleteRangeResponse, TxnResponse and KeyValue.
 _KVS, _PREV_KV, _PREV_KVS, _RESPONSES, _VALUE = 2, 2, 3, 3, 5
@@ -454,12 +454,12 @@ def _header(revision: int) -> bytes:
 
 def encode_result(result: Result) -> bytes:
     """Encodes a result as a KvResult."""
-    if isinstance(result, PutResult):
+    if isinstance(result, KvPutResult):
         if result.prev_kv is None:
             revision = varint(result.revision)
             return _PUT_RESULTS[len(revision)] + revision
         return length_delimited(2, encode_response(result, _header(result.revision)))
-    if isinstance(result, RangeResult):
+    if isinstance(result, KvRangeResult):
         return length_delimited(1, encode_response(result, _header(result.revision)))
     if isinstance(result, KvError):
         return pb.KvResult(error=pb.KvError(code=result.code, message=result.message)).SerializeToString()
@@ -468,10 +468,10 @@ def encode_result(result: Result) -> bytes:
 
 
 _RESPONSE_OF: dict[type, tuple[int, type[Any]]] = {
-    RangeResult: (1, pb.RangeResponse),
-    PutResult: (2, pb.PutResponse),
+    KvRangeResult: (1, pb.RangeResponse),
+    KvPutResult: (2, pb.PutResponse),
     DeleteRangeResult: (3, pb.DeleteRangeResponse),
-    TxnResult: (4, pb.TxnResponse),
+    KvTxnResult: (4, pb.TxnResponse),
     t.CompactResult: (5, pb.CompactionResponse),
     t.LeaseGrantResult: (6, pb.LeaseGrantResponse),
     t.LeaseRevokeResult: (7, pb.LeaseRevokeResponse),
@@ -507,7 +507,7 @@ def response_from_bytes(data: bytes) -> Response | KvError:
     return response
 
 
-def fill_kv(message: pb.KeyValue, kv: KeyValue | Record) -> None:
+def fill_kv(message: pb.KeyValue, kv: KeyVersion | Record) -> None:
     """Sets the fields of an empty message."""
     # Setting the lease only if there is one saves time.
     message.key, message.create_revision, message.mod_revision, message.version, message.value, lease = kv
@@ -515,7 +515,7 @@ def fill_kv(message: pb.KeyValue, kv: KeyValue | Record) -> None:
         message.lease = lease
 
 
-def _fill_kvs(message: pb.RangeResponse, result: RangeResult) -> pb.RangeResponse:
+def _fill_kvs(message: pb.RangeResponse, result: KvRangeResult) -> pb.RangeResponse:
     add = message.kvs.add
     for kv in result.kvs:  # fill_kv, inlined
         each = add()
@@ -530,12 +530,12 @@ def _fill_kvs(message: pb.RangeResponse, result: RangeResult) -> pb.RangeRespons
 
 def _fill(message: Any, result: Any) -> Any:
     message.header.revision = result.revision
-    if type(result) is RangeResult:
+    if type(result) is KvRangeResult:
         _fill_kvs(message, result)
-    elif type(result) is PutResult:
+    elif type(result) is KvPutResult:
         if result.prev_kv is not None:
             fill_kv(message.prev_kv, result.prev_kv)
-    elif isinstance(result, TxnResult):
+    elif isinstance(result, KvTxnResult):
         message.succeeded = result.succeeded
         for response in result.responses:
             _fill_operation(message.responses.add(), response)
@@ -551,16 +551,16 @@ def _fill(message: Any, result: Any) -> Any:
 
 
 _OPERATIONS: dict[type, str] = {
-    RangeResult: "response_range",
-    PutResult: "response_put",
+    KvRangeResult: "response_range",
+    KvPutResult: "response_put",
     DeleteRangeResult: "response_delete_range",
-    TxnResult: "response_txn",
+    KvTxnResult: "response_txn",
 }
 
 
 def _fill_operation(message: pb.ResponseOp, result: t.OperationResult) -> None:
     response = _fill(getattr(message, _OPERATIONS[type(result)]), result)
-    if isinstance(result, TxnResult):
+    if isinstance(result, KvTxnResult):
         # As in etcd, the header is present and empty.
         response.header.Clear()
         response.header.SetInParent()

@@ -133,7 +133,7 @@ class Tls:
 
     def _client_context(self) -> "_Context":
         context = _Context(ssl.PROTOCOL_TLS_CLIENT)
-        context.sslobject_class = _End
+        context.sslobject_class = _CheckingEnd
         if self.insecure_skip_verify:
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
@@ -265,7 +265,7 @@ class Revoked(ssl.SSLCertVerificationError):
         self.verify_code, self.verify_message = REVOKED, "revoked"
 
 
-class _End(ssl.SSLObject):
+class _CheckingEnd(ssl.SSLObject):
     """One end of a connection. Raises :class:`Revoked` after the handshake."""
 
     def do_handshake(self) -> None:
@@ -286,7 +286,7 @@ class _End(ssl.SSLObject):
         context.accepted.add(fingerprint)
 
 
-class _ServerEnd(_End):
+class _ServerEnd(_CheckingEnd):
     """The server's end of a connection. Tells the client why the handshake is refused.
 
     asyncio closes the connection when the handshake raises an error, without sending OpenSSL's alert. So this waits for

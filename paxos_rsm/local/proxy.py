@@ -189,7 +189,7 @@ class _Pipe:
             self.source.resume_reading()
 
 
-class _End(asyncio.Protocol):
+class _ProxySocket(asyncio.Protocol):
     """One socket of a connection. Its incoming data goes to the pipe ``says``, and the pipe ``hears`` writes to it."""
 
     def __init__(self, connection: "_Connection", says: _Pipe, hears: _Pipe) -> None:
@@ -237,8 +237,8 @@ class _Connection:
         self._link = link
         forward, reverse = (_Pipe(way, link.chance, self.settle) for way in link.ways)
         self.pipes = (forward, reverse)
-        self.near = _End(self, forward, reverse)
-        self.far = _End(self, reverse, forward)
+        self.near = _ProxySocket(self, forward, reverse)
+        self.far = _ProxySocket(self, reverse, forward)
         self._dialing: asyncio.Task[None] | None = None
 
     @property
@@ -321,7 +321,7 @@ class Link:
             "accepted": self.accepted,
         }
 
-    def _accept(self) -> _End:
+    def _accept(self) -> _ProxySocket:
         self.accepted += 1
         connection = _Connection(self)
         self.connections.add(connection)

@@ -11,7 +11,7 @@ from paxos_rsm.machines.base import Caller, Timeout
 
 
 @frozen
-class Register:
+class RegisterSession:
     """Registers a session. By ``nonce`` the server that proposed it recognises the result."""
 
     nonce: int
@@ -40,7 +40,7 @@ class Frame:
     received_below: int = 0
     """The client has every result below this sequence number."""
     commands: Sequence[bytes] = ()
-    register: Register | None = None
+    register: RegisterSession | None = None
     expire: Expire | None = None
     timeouts: Sequence[Timeout] = ()
     caller: Caller | None = None

@@ -33,7 +33,7 @@ GONE: Any = type("GONE", (), {})()
 MISSING: Any = type("MISSING", (), {})()
 
 
-class Shape(Protocol):
+class ValueShape(Protocol):
     """The declared type of values."""
 
     is_collection: bool
@@ -98,7 +98,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
 
     __slots__ = ("_again", "_gone", "_key", "_removed", "_value")
 
-    def __init__(self, journal: Journal, key: Shape, value: Shape) -> None:
+    def __init__(self, journal: Journal, key: ValueShape, value: ValueShape) -> None:
         super().__init__(journal, {})
         self._key = key
         self._value = value
@@ -279,7 +279,7 @@ class TrackedSet(MutableSet[Any]):
     __slots__ = ("elements",)
     __hash__ = None  # type: ignore[assignment]
 
-    def __init__(self, journal: Journal, element: Shape) -> None:
+    def __init__(self, journal: Journal, element: ValueShape) -> None:
         self.elements = TrackedDict(journal, element, ANYTHING)
 
     @classmethod
@@ -452,7 +452,7 @@ class TrackedSequence(Tracked, MutableSequence[Any]):
 
     __slots__ = ("_item",)
 
-    def __init__(self, journal: Journal, item: Shape) -> None:
+    def __init__(self, journal: Journal, item: ValueShape) -> None:
         super().__init__(journal, self._made())
         self._item = item
 

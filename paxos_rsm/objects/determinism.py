@@ -114,7 +114,7 @@ Names: TypeAlias = dict[str, Value]
 
 def differences(cls: type) -> Iterator[tuple[str, bool]]:
     """Yields a sentence for each place that may make servers differ, and whether that is certain."""
-    reader = _Reader(cls)
+    reader = _CommandReader(cls)
     for method in definition_of(cls).methods.values():
         if method.is_command:
             reader.store(reader.read(method.function, (THIS,)))
@@ -124,7 +124,7 @@ def differences(cls: type) -> Iterator[tuple[str, bool]]:
         yield told, False
 
 
-class _Reader:
+class _CommandReader:
     """Reads all functions that the commands of a class use."""
 
     def __init__(self, cls: type) -> None:
@@ -166,7 +166,7 @@ class _Reader:
 class _Function:
     """Reads one function."""
 
-    def __init__(self, reader: _Reader, function: FunctionType, node: Any) -> None:
+    def __init__(self, reader: _CommandReader, function: FunctionType, node: Any) -> None:
         self._reader = reader
         self._function = function
         self._node = node

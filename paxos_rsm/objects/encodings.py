@@ -91,7 +91,7 @@ class _Elements(Encoding):
         return cls.cls(map(decoded, _checked(content, list), cls._types(content)))
 
 
-class _Dict(Encoding):
+class _DictEncoding(Encoding):
     @classmethod
     def encode(cls, value: Any) -> Any:
         key, item = typing.get_args(cls.annotation)
@@ -231,7 +231,7 @@ def _kind_of(annotation: Any) -> type[Encoding] | None:
     if origin in (typing.Union, UnionType):
         return _Union
     if origin is dict:
-        return _Dict
+        return _DictEncoding
     if origin in ELEMENTS:
         return _Elements
     if not isinstance(annotation, type):

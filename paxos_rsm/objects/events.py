@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any, Generic, TypeVar
 
-from paxos_rsm.objects.containers import ANYTHING, ENCODE, Shape, TrackedDict
+from paxos_rsm.objects.containers import ANYTHING, ENCODE, TrackedDict, ValueShape
 from paxos_rsm.objects.journal import Journal
 
 E = TypeVar("E")
@@ -47,7 +47,7 @@ class Events(Generic[E]):
     def __set_name__(self, owner: type, name: str) -> None:
         self.name = name
 
-    def store_in(self, journal: Journal, position: Shape, event: Shape) -> None:
+    def store_in(self, journal: Journal, position: ValueShape, event: ValueShape) -> None:
         """Makes them part of the state of an object."""
         self.elements = TrackedDict(journal, position, event)
         """The last events by position."""

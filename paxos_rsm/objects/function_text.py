@@ -93,7 +93,7 @@ class FunctionTexts:
                 return name
             return self._described(name, found, order)
 
-        reader = _Reader(scope, self._state, self._dialect)
+        reader = _TextReader(scope, self._state, self._dialect)
         node = node_of(function)
 
         def read(told: Told) -> str:
@@ -242,7 +242,7 @@ class _Scope:
         return MISSING
 
 
-class _Reader:
+class _TextReader:
     """Reads the text of a function."""
 
     def __init__(self, scope: _Scope, state: Collection[str], dialect: Dialect) -> None:

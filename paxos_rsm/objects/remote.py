@@ -29,7 +29,7 @@ NEWER = {"lease", "methods", "read", "wait_for", "watch"}
 """Attributes added to :class:`AsyncObject` after its first release. Methods of users' classes override them."""
 
 
-class Calls(Protocol):
+class CallCarrier(Protocol):
     """Brings calls to the servers."""
 
     def submit(self, command: bytes, *, timeout_s: float | None = None) -> Awaitable[bytes]:
@@ -72,7 +72,7 @@ class AsyncObject(Generic[T]):
 
     def __init__(
         self,
-        calls: Calls,
+        calls: CallCarrier,
         cls: type[T],
         name: str = "",
         serializable: bool = False,

@@ -1,7 +1,7 @@
 """The acceptor: promises and votes (Lamport, *Paxos Made Simple*, section 2.2), sent once they are durable (rule 4)."""
 
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.log import entry_bytes
 from paxos_rsm.paxos.messages import Accept, CatchUpReply, Nack, Prepare, Promise
 from paxos_rsm.paxos.read_leases import Holds
@@ -15,7 +15,7 @@ SLOTS_AHEAD_MAX = 1 << 20
 class Acceptor:
     """Invariant: ``promised`` covers all slots, never goes down, and is at least the ballot of every vote (rule 3)."""
 
-    def __init__(self, core: Core, promised: Ballot, hold_owed_us: int = 0) -> None:
+    def __init__(self, core: NodeCore, promised: Ballot, hold_owed_us: int = 0) -> None:
         self._core = core
         self.promised = promised
         self.holds = Holds(core, hold_owed_us)

@@ -88,7 +88,7 @@ class Ticks:
         """Ticks since the server started."""
 
 
-class Core(Ticks):
+class NodeCore(Ticks):
     """The state that the parts of one node share, the clock included."""
 
     def __init__(self, me: NodeId, settings: Settings, random: "Random") -> None:

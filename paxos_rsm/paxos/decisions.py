@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.paxos.chunk_requests import ChunkRequests, SlotRange
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.messages import CatchUp, CatchUpReply
 from paxos_rsm.paxos.ready import WriteCompacted, WriteDecided, WriteDecidedThrough
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, ConfigChange, Entry, NodeId, Slot
@@ -21,7 +21,7 @@ from paxos_rsm.paxos.types import NO_BALLOT, Ballot, ConfigChange, Entry, NodeId
 class Decisions:
     """Invariant: the watermark on disk is at most the one in memory, unless a slot below it is unreadable."""
 
-    def __init__(self, core: Core, marked_through: Slot) -> None:
+    def __init__(self, core: NodeCore, marked_through: Slot) -> None:
         self._core = core
         core.log.marked_through = marked_through
         self._watermark_ballot = NO_BALLOT

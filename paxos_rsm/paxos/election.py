@@ -11,7 +11,7 @@ They cover the three cases of partial connectivity in the OmniPaxos paper (Ng, H
 """
 
 from paxos_rsm.ground.structs import mutable
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.messages import Heartbeat
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId, Slot
@@ -37,10 +37,10 @@ class Peer:
     reach: frozenset[NodeId] = frozenset()
 
 
-class Election:
+class LeaderElection:
     """Failure detection, and the decision to start an election. Safety never depends on it."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: NodeCore) -> None:
         self._core = core
         self.peers: dict[NodeId, Peer] = {}
         self.attempts = 0

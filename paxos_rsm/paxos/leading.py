@@ -13,7 +13,7 @@ from dataclasses import field
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.acceptor import Acceptor
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.decisions import Decisions
 from paxos_rsm.paxos.log import entry_bytes
 from paxos_rsm.paxos.messages import Accept, Accepted, Decide
@@ -37,7 +37,7 @@ class Proposal:
 class Leading:
     """The state of a leader in one ballot. Invariant: it proposes one entry in each slot (rule 2)."""
 
-    def __init__(self, core: Core, acceptor: Acceptor, decisions: Decisions, mandate: Mandate) -> None:
+    def __init__(self, core: NodeCore, acceptor: Acceptor, decisions: Decisions, mandate: Mandate) -> None:
         self._core = core
         self._acceptor = acceptor
         self._decisions = decisions

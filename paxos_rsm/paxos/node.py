@@ -55,9 +55,9 @@ from typing import TYPE_CHECKING, Any
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.paxos import messages as m
 from paxos_rsm.paxos.acceptor import Acceptor
-from paxos_rsm.paxos.core import Core, Ticks
+from paxos_rsm.paxos.core import NodeCore, Ticks
 from paxos_rsm.paxos.decisions import Decisions
-from paxos_rsm.paxos.election import Election
+from paxos_rsm.paxos.election import LeaderElection
 from paxos_rsm.paxos.leading import Leading
 from paxos_rsm.paxos.log import SlotState
 from paxos_rsm.paxos.membership import Base, Configuration
@@ -107,7 +107,7 @@ class Node:
         hold_owed_us: int = 0,
     ) -> None:
         settings.validate()
-        core = Core(me, settings, random)
+        core = NodeCore(me, settings, random)
         self._core = core
         self.ticks: Ticks = core
         self.me = me
@@ -129,7 +129,7 @@ class Node:
                 f"{core.log.decided_through + 1}"
             )
         self.proposer = Proposer(core, self.acceptor, self.decisions)
-        self.election = Election(core)
+        self.election = LeaderElection(core)
         self.election.note_round(promised)
         self.reads = Reads(core)
         self.reconfiguration = Reconfiguration(core, self.proposer, self.election, self.reads)
@@ -560,7 +560,7 @@ class Node:
     def resign(self, *, unless_held_up: bool = False) -> None:
         """Gives up the leadership for a reason that the protocol does not see, such as a failing disk.
 
-        ``unless_held_up``: only if another leader could decide more (:meth:`Election.is_held_up`).
+        ``unless_held_up``: only if another leader could decide more (:meth:`LeaderElection.is_held_up`).
         """
         configuration = self._core.configurations.newest
         if unless_held_up and configuration is not None and self.election.is_held_up(configuration):

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence, Set
 
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.ground.structs import frozen
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.decisions import Decisions
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.messages import Prepare, Promise
@@ -33,7 +33,7 @@ class Mandate:
 class Preparing:
     """The state of a candidate in one ballot."""
 
-    def __init__(self, core: Core, decisions: Decisions, ballot: Ballot) -> None:
+    def __init__(self, core: NodeCore, decisions: Decisions, ballot: Ballot) -> None:
         self._core = core
         self._decisions = decisions
         self._ballot = ballot

@@ -7,7 +7,7 @@ import enum
 
 from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.paxos.acceptor import Acceptor
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.decisions import Decisions
 from paxos_rsm.paxos.leading import Leading
 from paxos_rsm.paxos.membership import Configuration
@@ -27,7 +27,7 @@ class Phase(enum.Enum):
 class Proposer:
     """Invariant: it leads only after phase 1, and never in a ballot that it has given up (rule 2)."""
 
-    def __init__(self, core: Core, acceptor: Acceptor, decisions: Decisions) -> None:
+    def __init__(self, core: NodeCore, acceptor: Acceptor, decisions: Decisions) -> None:
         self._core = core
         self._acceptor = acceptor
         self._decisions = decisions

@@ -15,7 +15,7 @@ K, the configuration that governs its slot, had durably accepted it.
 """
 
 from paxos_rsm.ground.structs import mutable
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.messages import ReadReply, ReadRequest
 from paxos_rsm.paxos.types import NodeId, Slot
@@ -33,7 +33,7 @@ class _Question:
 class QuorumReads:
     """The questions of this server to the voters, and its answers to others."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: NodeCore) -> None:
         self._core = core
         self._questions: dict[int, _Question] = {}
         self._by_leader_until = 0

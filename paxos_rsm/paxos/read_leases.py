@@ -23,15 +23,15 @@ docs/adr/0013-leases-on-reads.md has restarts, hand-overs, and the consequences 
 """
 
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId
 
 
-class Lease:
+class LeaderLease:
     """The leader's side. A lease ends with the leadership, the configuration that gave it, or a hand-over."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: NodeCore) -> None:
         self._core = core
         self._until = 0
         self._begun = 0
@@ -78,7 +78,7 @@ class Lease:
 class Holds:
     """The acceptor's side: its promises to follow no other leader for a while."""
 
-    def __init__(self, core: Core, owed_us: int) -> None:
+    def __init__(self, core: NodeCore, owed_us: int) -> None:
         self._core = core
         self._owed_us = owed_us
         """The longest hold that an earlier process of this member may have given."""

@@ -19,11 +19,11 @@ the leader are a quorum, as in a cluster of three, the leader answers without a 
 from collections.abc import Callable, Sequence
 
 from paxos_rsm.ground.structs import frozen, mutable
-from paxos_rsm.paxos.core import Core
+from paxos_rsm.paxos.core import NodeCore
 from paxos_rsm.paxos.membership import Configuration
 from paxos_rsm.paxos.messages import HeartbeatReply, ReadReply, ReadRequest
 from paxos_rsm.paxos.quorum_reads import QuorumReads
-from paxos_rsm.paxos.read_leases import Lease
+from paxos_rsm.paxos.read_leases import LeaderLease
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, NodeId, Slot
 
 NOBODY: NodeId = 0
@@ -47,7 +47,7 @@ class _Poll:
 
 
 @frozen
-class _Asked:
+class _AskedRead:
     asker: NodeId
     read_id: int
     route: NodeId
@@ -57,7 +57,7 @@ class _Asked:
 class Reads:
     """Invariant: an index is granted only on a poll that started after its reads had arrived, or on a lease."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: NodeCore) -> None:
         self._core = core
         self.poll = 0
         """The number of the latest poll. It grows through all ballots of this process."""
@@ -74,11 +74,11 @@ class Reads:
         self._quickest_of: Configuration | None = None
         self._raced_at = 0
         """The tick at which the last race started."""
-        self._asked: dict[int, _Asked] = {}
+        self._asked: dict[int, _AskedRead] = {}
         self._confirming: dict[int, Callable[[bool], None]] = {}
         self._next_id = core.random.randint(1, 1 << 62)
         """Starts at random, so that an answer to the process before a restart is not taken for a later one."""
-        self.lease = Lease(core)
+        self.lease = LeaderLease(core)
         self.quorum = QuorumReads(core)
 
     @property
@@ -104,7 +104,7 @@ class Reads:
     def ask(self, route: NodeId, asker: NodeId, read_id: int, hops: int, promised: Ballot) -> None:
         """Sends a read to the leader, or to a member that reaches it. ``promised`` is this node's promise."""
         self._next_id += 1
-        self._asked[self._next_id] = _Asked(asker, read_id, route, self._core.now)
+        self._asked[self._next_id] = _AskedRead(asker, read_id, route, self._core.now)
         self._core.out.send(route, ReadRequest(self._next_id, hops, promised=promised))
 
     def ask_quorum(self, read_id: int) -> None:

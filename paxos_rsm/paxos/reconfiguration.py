@@ -20,8 +20,8 @@ from paxos_rsm.paxos.configuration_changes import (
     check_reach,
     check_silent,
 )
-from paxos_rsm.paxos.core import Core
-from paxos_rsm.paxos.election import Election
+from paxos_rsm.paxos.core import NodeCore
+from paxos_rsm.paxos.election import LeaderElection
 from paxos_rsm.paxos.leading import Leading
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import ChangeReply, ChangeRequest, Decide
@@ -40,7 +40,7 @@ NO_LEADER = "there is no known leader, or it has changed: repeat the request wit
 
 
 @frozen
-class _Asked:
+class _AskedChange:
     asker: NodeId
     request_id: int
     change: Change
@@ -49,13 +49,13 @@ class _Asked:
 class Reconfiguration:
     """Takes requests for changes, and gives them to the proposer one at a time."""
 
-    def __init__(self, core: Core, proposer: Proposer, election: Election, reads: Reads) -> None:
+    def __init__(self, core: NodeCore, proposer: Proposer, election: LeaderElection, reads: Reads) -> None:
         self._core = core
         self._proposer = proposer
         self._election = election
         self._reads = reads
-        self._waiting: deque[_Asked] = deque()
-        self._under_way: _Asked | None = None
+        self._waiting: deque[_AskedChange] = deque()
+        self._under_way: _AskedChange | None = None
         self._relayed: dict[int, tuple[NodeId, int]] = {}
         """By number of a relayed request: the node that asked, and the tick at which it was sent."""
         self._close: dict[NodeId, int] = {}
@@ -70,7 +70,7 @@ class Reconfiguration:
         It is done when ``request_id`` is among the ``changes`` of a decided configuration. ``Ready.change_replies`` has
         refusals.
         """
-        self._take(_Asked(self._core.me, request_id, change), 0)
+        self._take(_AskedChange(self._core.me, request_id, change), 0)
 
     def joined(self, member: Member) -> int:
         """Requests to bind a process to ``member``, unless another one was first. Returns the request's number."""
@@ -85,14 +85,14 @@ class Reconfiguration:
 
     def requested(self, sender: NodeId, message: ChangeRequest) -> None:
         """Handles a request from another server."""
-        self._take(_Asked(sender, message.request_id, message.change), message.hops)
+        self._take(_AskedChange(sender, message.request_id, message.change), message.hops)
 
     def replied(self, sender: NodeId, message: ChangeReply) -> None:
         """Passes on the answer to a request that was relayed."""
         asker, _ = self._relayed.pop(message.request_id, (NOBODY, 0))
         self._tell(asker, ChangeAnswer(message.request_id, message.refusal, message.reason))
 
-    def _take(self, asked: _Asked, hops: int) -> None:
+    def _take(self, asked: _AskedChange, hops: int) -> None:
         core = self._core
         if self._proposer.leading:
             self._queue(asked)
@@ -104,7 +104,7 @@ class Reconfiguration:
         self._relayed[asked.request_id] = asked.asker, core.now
         core.out.send(next_hop, ChangeRequest(asked.request_id, asked.change, int(asked.asker != core.me)))
 
-    def _refuse(self, asked: _Asked, reason: int, message: str) -> None:
+    def _refuse(self, asked: _AskedChange, reason: int, message: str) -> None:
         self._tell(asked.asker, ChangeAnswer(asked.request_id, message, int(reason)))
 
     def _tell(self, asker: NodeId, answer: ChangeAnswer) -> None:
@@ -179,9 +179,9 @@ class Reconfiguration:
     def _promote(self, configuration: Configuration) -> None:
         for member in configuration.members:
             if member.promote and self._close.get(member.incarnation, 0) >= CLOSE_HEARTBEATS:
-                self._queue(_Asked(NOBODY, self._number(), PromoteMember(member.member_id)))
+                self._queue(_AskedChange(NOBODY, self._number(), PromoteMember(member.member_id)))
 
-    def _queue(self, asked: _Asked) -> None:
+    def _queue(self, asked: _AskedChange) -> None:
         for other in self._unanswered():
             if other.request_id == asked.request_id or (
                 other.change == asked.change and asked.asker == NOBODY
@@ -194,13 +194,13 @@ class Reconfiguration:
             return
         self._waiting.append(asked)
 
-    def _unanswered(self) -> list[_Asked]:
+    def _unanswered(self) -> list[_AskedChange]:
         return [asked for asked in (self._under_way, *self._waiting) if asked is not None]
 
     def _number(self) -> int:
         return self._core.random.randint(1, (1 << 63) - 1)
 
-    def _propose(self, leading: Leading, configuration: Configuration, asked: _Asked) -> None:
+    def _propose(self, leading: Leading, configuration: Configuration, asked: _AskedChange) -> None:
         try:
             following = changed(configuration, asked.change, asked.request_id)
             if type(asked.change) is RemoveMember:
@@ -218,7 +218,7 @@ class Reconfiguration:
         self._under_way = asked
         leading.offer_change(ConfigChange(following))
 
-    def _say(self, asked: _Asked, answer: ChangeAnswer) -> None:
+    def _say(self, asked: _AskedChange, answer: ChangeAnswer) -> None:
         """Answers from this leader's state, once it is certain that it was still the leader."""
 
         def confirmed(has_led: bool) -> None:

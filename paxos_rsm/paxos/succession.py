@@ -1,17 +1,17 @@
 """Hands over the leadership (docs/PROTOCOL.md). Safety does not depend on this: the heir wins a usual election."""
 
-from paxos_rsm.paxos.core import Core
-from paxos_rsm.paxos.election import Election
+from paxos_rsm.paxos.core import NodeCore
+from paxos_rsm.paxos.election import LeaderElection
 from paxos_rsm.paxos.leading import Leading
 from paxos_rsm.paxos.messages import HandOver
-from paxos_rsm.paxos.read_leases import Lease
+from paxos_rsm.paxos.read_leases import LeaderLease
 from paxos_rsm.paxos.types import NodeId, Slot
 
 
 class Succession:
     """Hands over the leadership."""
 
-    def __init__(self, core: Core, election: Election, lease: Lease) -> None:
+    def __init__(self, core: NodeCore, election: LeaderElection, lease: LeaderLease) -> None:
         self._core = core
         self._lease = lease
         self._election = election

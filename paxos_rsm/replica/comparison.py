@@ -25,7 +25,7 @@ PATIENCE = 5
 """Comparisons in a row without a majority before the server logs that. The next message of a peer may bring one."""
 
 
-class Verdict(Enum):
+class StateVerdict(Enum):
     """Result of a comparison."""
 
     MINORITY = "minority"
@@ -40,7 +40,7 @@ class Verdict(Enum):
 class Difference(NamedTuple):
     """Which servers differ from this one, and since which slot."""
 
-    verdict: Verdict
+    verdict: StateVerdict
     others: tuple[NodeId, ...]
     """Servers that differ from this one, ascending; empty if all are equal."""
     first: Slot
@@ -49,7 +49,7 @@ class Difference(NamedTuple):
     """Last slot before ``first`` with equal digests; 0 if none is known."""
 
 
-EQUAL = Difference(Verdict.EQUAL, (), 0, 0)
+EQUAL = Difference(StateVerdict.EQUAL, (), 0, 0)
 
 
 class Comparison:
@@ -121,7 +121,7 @@ class Comparison:
         """Compares the digests of the voters. Returns the result if it has changed."""
         self._theirs = {node: said for node, said in self._theirs.items() if node in voters}
         found = self._find(voters)
-        if found.verdict is Verdict.UNDECIDED:
+        if found.verdict is StateVerdict.UNDECIDED:
             self._undecided += 1
             if self._undecided < PATIENCE:
                 return None
@@ -145,22 +145,22 @@ class Comparison:
             digest, count = votes.most_common(1)[0]
             if 2 * count > len(voters):
                 if digest != mine:
-                    return self._difference(Verdict.MINORITY, [n for n in said if said[n] == digest])
+                    return self._difference(StateVerdict.MINORITY, [n for n in said if said[n] == digest])
                 others = [node for node in said if said[node] != mine]
                 # Digests of newer slots count more: the member may have replaced its state since.
                 others = [node for node in others if not self._agrees_since(node, slot)]
                 if others:
-                    return self._difference(Verdict.MAJORITY, others)
+                    return self._difference(StateVerdict.MAJORITY, others)
                 break
             doubtful.update(n for n in said if said[n] != mine and not self._agrees_since(n, slot))
-        return self._difference(Verdict.UNDECIDED, doubtful) if doubtful else EQUAL
+        return self._difference(StateVerdict.UNDECIDED, doubtful) if doubtful else EQUAL
 
     def _agrees_since(self, node: NodeId, slot: Slot) -> bool:
         known = self._theirs[node]
         newest = max(each for each in known if each in self._own)
         return newest > slot and known[newest] == self._own[newest]
 
-    def _difference(self, verdict: Verdict, others: Iterable[NodeId]) -> Difference:
+    def _difference(self, verdict: StateVerdict, others: Iterable[NodeId]) -> Difference:
         nodes = sorted(others)
         said = [self._theirs[node] for node in nodes]
         differing, agreeing = [], [0]
@@ -183,21 +183,21 @@ def told(found: Difference, names: Mapping[NodeId, str]) -> str:  # not simulate
     )
     where = f"the first different digest is that of slot {found.first}, {before}"
     match found.verdict:
-        case Verdict.MINORITY:
+        case StateVerdict.MINORITY:
             return (
                 f"the state of this server differs from that of a majority, {others}: {where}. This server serves no "
                 "clients until it has copied the state of one of them. Its own snapshots are set aside"
             )
-        case Verdict.MAJORITY:
+        case StateVerdict.MAJORITY:
             return (
                 f"the state of {others} differs from that of this server and a majority: {where}. It is replaced "
                 "automatically by a correct one"
             )
-        case Verdict.UNDECIDED:
+        case StateVerdict.UNDECIDED:
             return (
                 f"the states of this server and {others} differ, and no majority shows which is right: {where}. "
                 "Compare them (`paxos-rsm endpoint hashkv`, `paxos-rsm status --digest`), remove the member with the "
                 "wrong state, and add it again with an empty data directory"
             )
-        case Verdict.EQUAL:
+        case StateVerdict.EQUAL:
             return "all compared servers have equal states again"

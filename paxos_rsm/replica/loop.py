@@ -30,7 +30,7 @@ from paxos_rsm.paxos.ready import Write
 from paxos_rsm.paxos.types import Ballot, NodeId, Route, Slot
 from paxos_rsm.replica.api import ReplicaStatus, SessionSink
 from paxos_rsm.replica.blueprint import Blueprint
-from paxos_rsm.replica.comparison import Difference, Verdict, told
+from paxos_rsm.replica.comparison import Difference, StateVerdict, told
 from paxos_rsm.replica.entry_times import EntryTimes
 from paxos_rsm.replica.file_watch import FileWatch
 from paxos_rsm.replica.local_sessions import Attachment
@@ -43,7 +43,7 @@ from paxos_rsm.replica.timer_requests import Told
 from paxos_rsm.storage.base import LogWriter
 from paxos_rsm.storage.files import SMALL_DISK
 from paxos_rsm.storage.snapshot_files import SnapshotInfo
-from paxos_rsm.transport.handshake import Reason, Refusal
+from paxos_rsm.transport.handshake import Refusal, RefusalReason
 from paxos_rsm.wire.after_read import call_after_read
 
 if TYPE_CHECKING:
@@ -301,7 +301,7 @@ class ReplicaLoop:
         configuration = self.replica.node.configuration
         members = configuration.members if configuration is not None else ()
         names = {member.incarnation: member.name for member in members}
-        is_over = difference.verdict is Verdict.EQUAL
+        is_over = difference.verdict is StateVerdict.EQUAL
         log.log(logging.INFO if is_over else logging.ERROR, "%s", told(difference, names))
 
     # ---- callbacks of the storage thread and the network -------------------------------------------------------
@@ -350,7 +350,7 @@ class ReplicaLoop:
         """Called by the network when a peer has refused this server."""
         if refusal.fatal:
             self.on_failed(RefusedByCluster(refusal.message))
-        if refusal.reason is Reason.ROLLED_BACK and self._marking is None:
+        if refusal.reason is RefusalReason.ROLLED_BACK and self._marking is None:
             self._marking = self._loop.create_task(self._mark_refused(refusal.message))
 
     async def _mark_refused(self, why: str) -> None:

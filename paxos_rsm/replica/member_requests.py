@@ -20,7 +20,7 @@ ChangeDone: TypeAlias = Callable[[Configuration | MembershipRefused], None]
 
 
 @mutable
-class _Waiting:
+class _WaitingChange:
     change: Change
     done: ChangeDone
     asked_at: int
@@ -34,12 +34,12 @@ class MemberRequests:
     def __init__(self, node: Node, patience_ticks: int) -> None:
         self._node = node
         self._patience = patience_ticks
-        self._waiting: dict[int, _Waiting] = {}
+        self._waiting: dict[int, _WaitingChange] = {}
         self._seen: Configuration | None = None
 
     def ask(self, request_id: int, change: Change, done: ChangeDone) -> None:
         """Requests a change, and repeats the request until it is finished or forgotten. Calls ``done`` once."""
-        self._waiting[request_id] = _Waiting(change, done, self._node.ticks.now)
+        self._waiting[request_id] = _WaitingChange(change, done, self._node.ticks.now)
         self._node.reconfiguration.ask(request_id, change)
 
     def forget(self, request_id: int) -> None:  # not simulated: only services use it
@@ -79,7 +79,7 @@ class MemberRequests:
             self._waiting.pop(request_id).done(configuration)
 
 
-def _is_in(configuration: Configuration, request_id: int, waiting: _Waiting) -> bool:
+def _is_in(configuration: Configuration, request_id: int, waiting: _WaitingChange) -> bool:
     """Whether the configuration includes a change, by this request or (according to the leader) an earlier one."""
     if request_id in configuration.changes:
         return True

@@ -39,7 +39,7 @@ from paxos_rsm.paxos.node import HELD_UP_TIMEOUTS_MAX, Node
 from paxos_rsm.paxos.ready import ReadGranted, Write, WriteCompacted, WriteDecidedThrough
 from paxos_rsm.paxos.types import Ballot, Batch, Entry, NodeId, Route, Slot, split_frames
 from paxos_rsm.replica.api import SessionSink
-from paxos_rsm.replica.comparison import Comparison, Difference, Verdict
+from paxos_rsm.replica.comparison import Comparison, Difference, StateVerdict
 from paxos_rsm.replica.expiry import Backlog, Expiry
 from paxos_rsm.replica.local_sessions import Attachment, LocalSessions, expired_sentence
 from paxos_rsm.replica.member_requests import MemberRequests
@@ -543,9 +543,9 @@ class Replica:
         """Incarnations whose state differs from a majority's; without a majority, all that differ."""
         found = self.comparison.standing
         match found.verdict:
-            case Verdict.MINORITY:
+            case StateVerdict.MINORITY:
                 return frozenset({self.node.me})
-            case Verdict.UNDECIDED:
+            case StateVerdict.UNDECIDED:
                 return frozenset({self.node.me, *found.others})
             case _:
                 return frozenset(found.others)
@@ -560,7 +560,7 @@ class Replica:
         if found is None:
             return
         self.differences.append(found)
-        if found.verdict is Verdict.MINORITY:
+        if found.verdict is StateVerdict.MINORITY:
             self._rebuild_from, self._rebuilder_seen_at = found.others, self.ticks.now
             self.node.wait_for_state(True)
             self.transfer.drop()

@@ -32,7 +32,7 @@ not restarted, so arm it in the log. None: the same for all timers, because no l
 
 
 @frozen
-class _Asked:
+class _AskedTimer:
     ballot: Ballot
     asked_at: int
     told: Told
@@ -44,7 +44,7 @@ class TimerRequests:
     def __init__(self, replica: "Replica", peers: Peers) -> None:
         self._replica = replica
         self._peers = peers
-        self._asked: dict[int, _Asked] = {}
+        self._asked: dict[int, _AskedTimer] = {}
         """Requests to the leader, by number."""
         self._next_id = 0
 
@@ -68,7 +68,7 @@ class TimerRequests:
         else:
             # Starts at random, so that an answer to the process before a restart is not taken for a later one.
             self._next_id = self._next_id + 1 if self._next_id else self._replica.node.draw_nonce()
-            self._asked[self._next_id] = _Asked(route.ballot, self._replica.node.ticks.now, told)
+            self._asked[self._next_id] = _AskedTimer(route.ballot, self._replica.node.ticks.now, told)
             message = TimerRequest(self._next_id, tuple(timers), restarts, hops)
             self._replica.send(Envelope(route.next_hop, message))
 

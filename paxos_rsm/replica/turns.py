@@ -11,7 +11,7 @@ from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Message
 from paxos_rsm.paxos.ready import Write
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.replica.comparison import Difference, Verdict
+from paxos_rsm.replica.comparison import Difference, StateVerdict
 from paxos_rsm.replica.forming import InitialCluster
 from paxos_rsm.replica.notices import Notices
 from paxos_rsm.replica.replica import TICKS_AT_ONCE_MAX, Effects, Replica
@@ -216,7 +216,7 @@ class Turns:
         found, self.replica.differences = self.replica.differences, []
         for each in found:
             self.host.differs(each)
-            self.rebuilds += each.verdict is Verdict.MINORITY
+            self.rebuilds += each.verdict is StateVerdict.MINORITY
             if self.rebuilds > REBUILDS_MAX:
                 raise MachineFailed(
                     f"the state of this server has gone wrong {self.rebuilds} times since the start. Its memory or "

@@ -55,11 +55,11 @@ from paxos_rsm.server.monitoring import Monitoring
 from paxos_rsm.server.origins import Origins
 from paxos_rsm.server.other_members import record_others
 from paxos_rsm.server.outputs import finish_outputs, spooled_streams
-from paxos_rsm.server.overview import Overview, over_http
+from paxos_rsm.server.overview import OverviewBuilder, over_http
 from paxos_rsm.server.preparation import prepared
 from paxos_rsm.server.reflection import ReflectionService
 from paxos_rsm.server.rpc import methods_of
-from paxos_rsm.server.samples import Samples
+from paxos_rsm.server.samples import Sampler
 from paxos_rsm.server.service_manager import ServiceManager
 from paxos_rsm.server.session_service import SessionService
 from paxos_rsm.server.signals import on_hang_up, show_on_signal
@@ -71,7 +71,7 @@ from paxos_rsm.storage.etcd_directory import keep_etcd_out
 from paxos_rsm.storage.files import FileSystem, RealFiles
 from paxos_rsm.storage.identity import Identity
 from paxos_rsm.wire.inner_channel import InnerChannel
-from paxos_rsm.wire.rpc_server import Server as ClientServer
+from paxos_rsm.wire.rpc_server import RpcServer
 
 if TYPE_CHECKING:
     from paxos_rsm.objects import Replicated
@@ -115,7 +115,7 @@ class Server:
         self._machine = machine
         self._directory: DataDirectory | None = None
         self._replica: ReplicaLoop | None = None
-        self._grpc: ClientServer | None = None
+        self._grpc: RpcServer | None = None
         self._audit: AuditLog | None = None
         reserve_standard_descriptors()
         self._tracing: Tracing | None = None
@@ -255,7 +255,7 @@ class Server:
 
     def _make_client_server(
         self, replica: ReplicaLoop, machine: StateMachine, identity: Identity
-    ) -> ClientServer:
+    ) -> RpcServer:
         config, tuning = self.config, self.config.tuning
         if config.audit_log:
             self._audit = AuditLog(config.audit_log, config.name)
@@ -276,8 +276,8 @@ class Server:
         described = [session_service.SERVICE, admin_service.SERVICE, health.SERVICE, *ours]
         admin = AdminService(replica, machine, config, identity, etcd.identities)
         account = client_account(tuning)
-        samples = self._samples = Samples(replica, config.directory, etcd.methods, account)
-        overview = Overview(
+        samples = self._samples = Sampler(replica, config.directory, etcd.methods, account)
+        overview = OverviewBuilder(
             admin,
             replica,
             etcd,
@@ -418,7 +418,7 @@ class Server:
             if self._served:
                 log.info("stopped", extra={"member": self.config.name})
 
-    async def _stop_serving(self, replica: ReplicaLoop, clients: ClientServer, grace_s: float) -> None:
+    async def _stop_serving(self, replica: ReplicaLoop, clients: RpcServer, grace_s: float) -> None:
         self._health.stop()
         if grace_s and self._served:
             await self._hand_over(replica)

@@ -38,7 +38,7 @@ ACTIONS: Mapping[type, str] = {
     kv.Range: "get",
     kv.Put: "put",
     kv.DeleteRange: "delete",
-    kv.Compare: "compare",
+    kv.KvCompare: "compare",
     kv.Txn: "txn",
     kv.Compact: "compact",
     kv.LeaseGrant: "lease grant",
@@ -157,13 +157,13 @@ class AuditLog:
             self._told = missing
 
 
-def described(command: kv.Command | kv.Operation | kv.Compare) -> dict[str, Any] | None:
+def described(command: kv.Command | kv.Operation | kv.KvCompare) -> dict[str, Any] | None:
     """Describes a command without values. Returns None if it has no line."""
     action = ACTIONS.get(type(command))
     if action is None:
         return None
     if isinstance(command, kv.Txn):
-        parts: Iterable[kv.Operation | kv.Compare] = (*command.compare, *command.success, *command.failure)
+        parts: Iterable[kv.Operation | kv.KvCompare] = (*command.compare, *command.success, *command.failure)
         return {"action": action, "operations": [what for what in map(described, parts) if what is not None]}
     if isinstance(command, access.SwitchAccessControl):
         return {"action": "auth enable" if command.enable else "auth disable"}

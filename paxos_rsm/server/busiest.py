@@ -18,7 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.codec.kv import decode_command
 from paxos_rsm.machines.kv.types import Txn
-from paxos_rsm.server.identity import Client, address_of
+from paxos_rsm.server.identity import CallOrigin, address_of
 from paxos_rsm.wire.server_call import ServerCall
 
 EVERY = 100
@@ -41,14 +41,14 @@ class _Sample(NamedTuple):
     at: float
     key: bytes
     """Empty: the request has no key."""
-    client: Client
+    client: CallOrigin
     is_write: bool
 
 
 class Busiest:
     def __init__(
         self,
-        client_of: Callable[[ServerCall], Client],
+        client_of: Callable[[ServerCall], CallOrigin],
         *,
         has_store: bool,
         clock: Callable[[], float] = time.monotonic,
@@ -87,7 +87,7 @@ class Busiest:
         return found
 
     def busy_clients(
-        self, watches: Mapping[Client, int], held: Mapping[str, Sequence[int]]
+        self, watches: Mapping[CallOrigin, int], held: Mapping[str, Sequence[int]]
     ) -> list[pb.BusyClient]:
         """Returns the clients with the most requests, then those in ``watches`` and ``held``.
 
@@ -96,7 +96,9 @@ class Busiest:
         busy = dict(self._largest(lambda sample: sample.client))
         known = {client.address: client for client in (*watches, *busy)}
         sizes = {
-            known.get(address := address_of(peer), Client(address, "")): dict(zip(HELD, each, strict=True))
+            known.get(address := address_of(peer), CallOrigin(address, "")): dict(
+                zip(HELD, each, strict=True)
+            )
             for peer, each in held.items()
         }
         return [

@@ -45,7 +45,7 @@ class _EmbeddedQuery(PendingQuery):
 
 
 class EmbeddedCalls:
-    """Implements ``paxos_rsm.objects.remote.Calls`` without a connection. Access control allows it everything."""
+    """Implements ``paxos_rsm.objects.remote.CallCarrier`` without a connection. Access control allows it everything."""
 
     def __init__(self, queries: Queries, tuning: Tuning) -> None:
         replica = self._replica = queries.replica

@@ -2,7 +2,7 @@
 
 A task handles the requests of a connection one after the other::
 
-    bytes --> h11 --> Request --> answer(request) --> Response --> h11 --> bytes
+    bytes --> h11 --> HttpRequest --> answer(request) --> Response --> h11 --> bytes
 
 Bodies count in the server's account (wire/account.py). The rest of a large request waits at its client for room.
 """
@@ -48,7 +48,7 @@ class BodyTooLarge(Exception):
 
 
 @frozen
-class Request:
+class HttpRequest:
     method: str
     path: str
     """Path as sent, without the query."""
@@ -106,7 +106,7 @@ class Request:
         return bytes(body)
 
 
-Answer: TypeAlias = Callable[[Request], Awaitable[Response]]
+Answer: TypeAlias = Callable[[HttpRequest], Awaitable[Response]]
 """Answers a request. Must not raise."""
 
 
@@ -235,7 +235,7 @@ class HttpConnection(asyncio.Protocol):
             text = NOT_TLS if received.startswith(TLS_HANDSHAKE) else words
             await self._send(Response(error.error_status_hint, f"{text}\n".encode()))
 
-    async def _next_request(self) -> Request | None:
+    async def _next_request(self) -> HttpRequest | None:
         """Returns None if the client sends no more."""
         self._has_body = True
         async with asyncio.timeout(REQUEST_S):
@@ -254,7 +254,7 @@ class HttpConnection(asyncio.Protocol):
         self._is_api = path.startswith("/v3")
         if self._is_api and self._is_at_end:
             return None
-        return Request(event.method.decode(), path, query, headers, self)
+        return HttpRequest(event.method.decode(), path, query, headers, self)
 
     async def more_of_body(self) -> bytes:
         """Returns the next part of the body; empty at its end. Raises StatusError if it is not what the headers say.

@@ -35,7 +35,7 @@ from paxos_rsm.wire.tls_listener import PortTls, TlsListener
 
 if TYPE_CHECKING:
     from paxos_rsm.server.etcd.gateway_http import JsonApi
-    from paxos_rsm.server.http_connection import HttpConnection, Request
+    from paxos_rsm.server.http_connection import HttpConnection, HttpRequest
 
 API_MODULE = "paxos_rsm.server.etcd.gateway_http"
 
@@ -74,7 +74,7 @@ class HttpServer:
             answer, self._open_channel, self.connections, self.descriptor_max, self._account
         )
 
-    async def _answer(self, has_api: bool, request: "Request") -> Response:
+    async def _answer(self, has_api: bool, request: "HttpRequest") -> Response:
         try:
             response = self._refusal(request, has_api) or await self._answer_allowed(request)
         except Exception as error:
@@ -83,7 +83,7 @@ class HttpServer:
             response, headers={**response.headers, **self._origins.headers(request.headers.get("origin"))}
         )
 
-    def _refusal(self, request: "Request", has_api: bool) -> Response | None:
+    def _refusal(self, request: "HttpRequest", has_api: bool) -> Response | None:
         path = request.path
         if not has_api and (path.startswith(("/v3", "/ui/")) or path in {"/", *PRIVATE_PATHS}):
             return ONLY_MONITORING
@@ -91,7 +91,7 @@ class HttpServer:
             return NO_GATEWAY
         return self._origins.refusal(path, request.headers, is_secure=request.is_secure)
 
-    async def _answer_allowed(self, request: "Request") -> Response:
+    async def _answer_allowed(self, request: "HttpRequest") -> Response:
         certificate = self._origins.certificate(request.headers, request.connection.transport)
         if not request.path.startswith("/v3"):
             authorization = request.headers.get("authorization", "")

@@ -104,7 +104,7 @@ class Login(NamedTuple):
         return f"Login({self.caller!r})"
 
 
-class Client(NamedTuple):
+class CallOrigin(NamedTuple):
     """Who makes a call, as operators see it."""
 
     address: str
@@ -168,18 +168,18 @@ class Identities:
         """Returns the caller of a unary call. None if access control is off. Raises StatusError for a bad token."""
         return self.login(call).caller
 
-    def client_of(self, call: ServerCall) -> Client:
+    def client_of(self, call: ServerCall) -> CallOrigin:
         """Returns who makes a call, without checking any rights. Does not raise."""
         address = address_of(call.peer())
         try:
             token, user = claim_of(call)
         except RpcError:  # invalid metadata
-            return Client(address, "")
+            return CallOrigin(address, "")
         if token is not None:
             found = self._tokens.get(token) if self.signed is None else None
             signed = self.signed.user(token) if self.signed is not None else None
             user = found.user if found is not None else signed.name if signed is not None else ""
-        return Client(address, user)
+        return CallOrigin(address, user)
 
     def login(self, call: ServerCall) -> Login:
         """Like :meth:`caller`, for a call that lasts."""

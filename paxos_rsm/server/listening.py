@@ -18,7 +18,7 @@ from paxos_rsm.server.rpc import Methods, status_of_error
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.bind import bind
 from paxos_rsm.wire.limits import SMALL_BYTES, Limits
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCalls
 from paxos_rsm.wire.socket_end import Fallback
 from paxos_rsm.wire.tls_listener import PortTls
@@ -55,7 +55,7 @@ def client_server(
     fallback: Fallback | None = None,
     tls: PortTls | None = None,
     account: Account | None = None,
-) -> Server:
+) -> RpcServer:
     """Returns a server that is bound to the client URLs. ``fallback`` serves connections that are not HTTP/2."""
     # Requests slightly above the limit are accepted, so that the service can refuse them with etcd's message.
     limits = Limits(
@@ -66,7 +66,7 @@ def client_server(
         ping_after_s=config.keepalive_interval_ms / 1000 if config.keepalive_timeout_ms else 0,
         ping_timeout_s=config.keepalive_timeout_ms / 1000,
     )
-    server = Server(ServerCalls(methods, RPCS_MAX, account, status_of_error), limits, fallback)
+    server = RpcServer(ServerCalls(methods, RPCS_MAX, account, status_of_error), limits, fallback)
     for port in ports_of(config.listen_client_urls):
         try:
             own = replace(tls, is_mixed=port.is_mixed) if port.is_secure and tls is not None else None

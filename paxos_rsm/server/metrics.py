@@ -24,8 +24,8 @@ from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION
 from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.slow_requests import WAITING, WITHOUT_RESULT
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.rpc_server import Server
-from paxos_rsm.wire.server_call import Method
+from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.wire.server_call import RpcMethod
 
 WRITES = ("KV/Put", "KV/DeleteRange", "KV/Txn", "KV/Compact", "Lease/LeaseGrant", "Lease/LeaseRevoke")
 
@@ -49,7 +49,7 @@ class Metrics(Collector):
         self,
         config: ServerConfig,
         replica: ReplicaLoop,
-        clients: Server,
+        clients: RpcServer,
         etcd: EtcdServices,
         certificate_ends: Mapping[str, float],
     ) -> None:
@@ -257,7 +257,7 @@ class Metrics(Collector):
         yield from (sent, received, failures, seconds)
 
 
-def _type_of(method: Method) -> str:
+def _type_of(method: RpcMethod) -> str:
     if method.takes_stream:
         return "bidi_stream" if method.gives_stream else "client_stream"
     return "server_stream" if method.gives_stream else "unary"

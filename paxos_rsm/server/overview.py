@@ -31,9 +31,9 @@ from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.http_responses import Response, json_response
 from paxos_rsm.server.problems import problems_of
 from paxos_rsm.server.rpc import parse
-from paxos_rsm.server.samples import Samples
+from paxos_rsm.server.samples import Sampler
 from paxos_rsm.settings.definitions import Tuning
-from paxos_rsm.transport.handshake import Reason
+from paxos_rsm.transport.handshake import RefusalReason
 from paxos_rsm.transport.transport import TurnedAway
 from paxos_rsm.wire.inner_channel import OpenChannel
 from paxos_rsm.wire.server_call import ServerCall
@@ -45,18 +45,18 @@ WATCHERS_SHOWN = 5
 HOLDERS_SHOWN = 5
 """Maximum number of clients that a server reports for the memory that they take."""
 CAUSES = {
-    Reason.ROLLED_BACK: pb.RefusedServer.CAUSE_COPY,
-    Reason.UNKNOWN_INCARNATION: pb.RefusedServer.CAUSE_UNKNOWN_DIRECTORY,
-    Reason.IN_USE: pb.RefusedServer.CAUSE_IN_USE,
+    RefusalReason.ROLLED_BACK: pb.RefusedServer.CAUSE_COPY,
+    RefusalReason.UNKNOWN_INCARNATION: pb.RefusedServer.CAUSE_UNKNOWN_DIRECTORY,
+    RefusalReason.IN_USE: pb.RefusedServer.CAUSE_IN_USE,
 }
 
 
 @mutable
-class Overview:
+class OverviewBuilder:
     _admin: AdminService
     _replica: ReplicaLoop
     _etcd: EtcdServices
-    _samples: Samples
+    _samples: Sampler
     _certificate_ends: Mapping[str, float]
     """The expiry time of each certificate, by its file."""
     slow_requests: Callable[[], Iterable[pb.SlowRequest]]
@@ -145,7 +145,7 @@ class Overview:
             if each.reason in CAUSES
         ]
 
-    async def Overview(self, request: pb.OverviewRequest, call: ServerCall) -> pb.OverviewResponse:
+    async def OverviewBuilder(self, request: pb.OverviewRequest, call: ServerCall) -> pb.OverviewResponse:
         caller = self._etcd.identities.caller(call)
         queues: list[pb.Queue] = []
         more_queues = 0

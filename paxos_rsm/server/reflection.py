@@ -17,7 +17,7 @@ from paxos_rsm._proto import health_pb2
 from paxos_rsm._proto import reflection_pb2 as pb
 from paxos_rsm.server.rpc import Methods, by_path, parse
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import Method, ServerCall
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
 NAMES = ("grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection")
 
@@ -43,7 +43,7 @@ class ReflectionService:
 
     def methods(self) -> Methods:
         return by_path(
-            NAMES, {"ServerReflectionInfo": Method(lambda call: call.run(self._serve), True, True)}
+            NAMES, {"ServerReflectionInfo": RpcMethod(lambda call: call.run(self._serve), True, True)}
         )
 
     async def _serve(self, call: ServerCall) -> None:

@@ -4,7 +4,7 @@ An invalid request gets INVALID_ARGUMENT, and every error becomes the status of 
 errors, so there the status is part of a ``Failure``.
 
 Most methods are coroutines (:func:`methods_of`). Those that clients call most often have no task: they answer by a
-callback (:class:`~paxos_rsm.wire.server_call.Method`).
+callback (:class:`~paxos_rsm.wire.server_call.RpcMethod`).
 """
 
 import logging
@@ -19,9 +19,9 @@ from paxos_rsm import errors
 from paxos_rsm._proto import session_pb2
 from paxos_rsm.codec.services import service_of
 from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.server_call import Method, ServerCall, check_memory
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall, check_memory
 
-Methods: TypeAlias = Mapping[str, Method]
+Methods: TypeAlias = Mapping[str, RpcMethod]
 """Methods by path, ``/package.Service/Method``."""
 
 Check: TypeAlias = Callable[[ServerCall], Awaitable[None]]
@@ -106,7 +106,7 @@ def failure_of(error: errors.PaxosRsmError | StatusError, first_seq: int = 0) ->
     )
 
 
-def methods_of(services: Sequence[str], servicer: object, check: Check | None = None) -> dict[str, Method]:
+def methods_of(services: Sequence[str], servicer: object, check: Check | None = None) -> dict[str, RpcMethod]:
     """Returns the methods of a service that ``servicer`` implements. ``services`` are the names of the service.
 
     Each is the coroutine with its name. It gets the request and the call, and returns the response. Streams are read by
@@ -124,7 +124,7 @@ def methods_of(services: Sequence[str], servicer: object, check: Check | None = 
 
 def _method(
     descriptor: Any, behaviour: Callable[[Any, ServerCall], Awaitable[Any]], check: Check | None
-) -> Method:
+) -> RpcMethod:
     request_type = GetMessageClass(descriptor.input_type)
     takes_stream, gives_stream = descriptor.client_streaming, descriptor.server_streaming
 
@@ -137,9 +137,9 @@ def _method(
         else:
             call.answer(response.SerializeToString())
 
-    return Method(lambda call: call.run(answer), takes_stream, gives_stream)
+    return RpcMethod(lambda call: call.run(answer), takes_stream, gives_stream)
 
 
-def by_path(services: Iterable[str], methods: Mapping[str, Method]) -> dict[str, Method]:
+def by_path(services: Iterable[str], methods: Mapping[str, RpcMethod]) -> dict[str, RpcMethod]:
     """Returns the methods of a service by their paths. It may have several names, with counters for each."""
     return {f"/{service}/{name}": replace(each) for service in services for name, each in methods.items()}

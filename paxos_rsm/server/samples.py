@@ -19,7 +19,7 @@ from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.threads import in_thread
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import Method
+from paxos_rsm.wire.server_call import RpcMethod
 
 EVERY_S = 5.0
 SAMPLES_MAX = 120
@@ -45,11 +45,11 @@ class _Totals(NamedTuple):
     leader_changes: int
 
 
-class Samples:
+class Sampler:
     """Takes samples while :meth:`run` runs."""
 
     def __init__(
-        self, replica: ReplicaLoop, directory: Path, methods: Mapping[str, Method], account: Account
+        self, replica: ReplicaLoop, directory: Path, methods: Mapping[str, RpcMethod], account: Account
     ) -> None:
         self.account = account
         self._released_bytes = self._returned_bytes = 0

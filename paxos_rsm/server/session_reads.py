@@ -37,7 +37,7 @@ Encoded: TypeAlias = bytes | list[bytes]
 log = logging.getLogger(__name__)
 
 
-class Pause(Enum):
+class ReadPause(Enum):
     """Why a Read has no answer yet."""
 
     NEXT_TURN = auto()
@@ -48,7 +48,7 @@ class Pause(Enum):
     """The Read leaves the queue, and calls ``enqueue`` again later."""
 
 
-NO_STEPS: Iterator[Pause] = iter(())
+NO_STEPS: Iterator[ReadPause] = iter(())
 """An empty iterator that replaces the finished steps of a Read. This breaks a reference cycle that holds results."""
 
 
@@ -109,7 +109,7 @@ class SessionReads:
 class SessionRead(PendingQuery):
     """A Read with at least one query."""
 
-    steps: Iterator[Encoded | Pause]
+    steps: Iterator[Encoded | ReadPause]
     """Executes the queries and yields the ServerMessage. Pauses may come before that."""
 
     def __init__(self, shared: SessionReads, sink: ReadSink, message: pb.Read, size_bytes: int) -> None:
@@ -135,7 +135,7 @@ class SessionRead(PendingQuery):
         self.steps = iter([self._shared.failure(self._message.id, error)])
         self._sink.enqueue(self)
 
-    def _answer(self) -> Iterator[Encoded | Pause]:
+    def _answer(self) -> Iterator[Encoded | ReadPause]:
         shared, message, begun_at = self._shared, self._message, self._queries.loop.time()
         try:
             answer = yield from self._execute()
@@ -146,11 +146,11 @@ class SessionRead(PendingQuery):
             log.warning("the state machine raised an exception in a query", exc_info=error)
             told = f"the state machine raised an exception in a query: {type(error).__name__}: {error}"
             answer = shared.failure(message.id, PaxosRsmError(told))
-        if answer is not Pause.POSTPONED and not message.wait_ms:
+        if answer is not ReadPause.POSTPONED and not message.wait_ms:
             shared.slow.read(self._sink.call.peer(), message, self._came_at, self._ready_at, begun_at)
         yield answer
 
-    def _execute(self) -> Generator[Pause, None, Encoded | Pause]:
+    def _execute(self) -> Generator[ReadPause, None, Encoded | ReadPause]:
         shared, requests = self._shared, self._message.requests
         answer = shared.head(self._message.id)
         results: list[Any] = []
@@ -160,7 +160,7 @@ class SessionRead(PendingQuery):
             is_expensive = size_bytes - paused_at_bytes > LARGE_BYTES and request not in shared.recent
             if is_expensive or (number and not number % QUERIES_PER_SLICE):
                 paused_at_bytes = size_bytes
-                yield Pause.NEXT_TURN
+                yield ReadPause.NEXT_TURN
             result, is_old = self._execute_one(request)
             while type(result) is not bytes and isinstance(result, Iterator):
                 is_large, result = True, self._collected(request, result)
@@ -174,11 +174,11 @@ class SessionRead(PendingQuery):
         if (is_empty or has_old_time) and self._postpone(
             requests[0], is_empty=is_empty, has_old_time=has_old_time
         ):
-            return Pause.POSTPONED
+            return ReadPause.POSTPONED
         if size_bytes > LARGE_BYTES:
             is_large = self.has_room = True
             while not self._sink.call.has_room(size_bytes, self._sink.write):
-                yield Pause.UNTIL_READY
+                yield ReadPause.UNTIL_READY
         if is_large:
             return _in_parts(answer.SerializeToString(), results)
         answer.results.extend(results)
@@ -205,7 +205,7 @@ class SessionRead(PendingQuery):
 
     def _collected(
         self, request: bytes, parts: Iterator[bytes]
-    ) -> Generator[Pause, None, list[bytes] | None]:
+    ) -> Generator[ReadPause, None, list[bytes] | None]:
         """Returns the encoded parts of a large result. None: the query must be repeated (``large_answers.py``)."""
         outcomes: list[list[bytes] | Exception | None] = []
 
@@ -218,7 +218,7 @@ class SessionRead(PendingQuery):
         self._queries.large.encode(parts, Recipient(self._sink.call, resume, resume), reading)
         del parts  # if another reader's parts are used, these must not keep a view of the store
         while not outcomes:
-            yield Pause.UNTIL_READY
+            yield ReadPause.UNTIL_READY
         self.has_room |= outcomes[0] is not None
         if isinstance(outcomes[0], Exception):
             raise outcomes[0]

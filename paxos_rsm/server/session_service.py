@@ -55,12 +55,12 @@ from paxos_rsm.server.identity import Claim, Login, claim_of, status_of
 from paxos_rsm.server.leadership import Leadership
 from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.rpc import Methods, StatusError, by_path, failure_of, parse, status_of_error
-from paxos_rsm.server.session_reads import NO_STEPS, Pause, SessionRead, SessionReads
+from paxos_rsm.server.session_reads import NO_STEPS, ReadPause, SessionRead, SessionReads
 from paxos_rsm.server.slow_requests import SlowRequests
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, Holding
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.limits import SMALL_BYTES
-from paxos_rsm.wire.server_call import Method, ServerCall
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
 SERVICE = "paxos_rsm.v1.Session"
 
@@ -141,7 +141,7 @@ class SessionService:
         )
 
     def methods(self) -> Methods:
-        return by_path([SERVICE], {"Stream": Method(self._begin, takes_stream=True, gives_stream=True)})
+        return by_path([SERVICE], {"Stream": RpcMethod(self._begin, takes_stream=True, gives_stream=True)})
 
     async def drain(self, grace_s: float) -> None:
         """Refuses new commands, waits up to ``grace_s`` for those in progress, then ends all streams."""
@@ -730,14 +730,14 @@ class SessionCall:
     def _continue(self, read: SessionRead) -> bool:
         """Takes the next step of the Read at the head of the queue. Returns whether it has left the queue."""
         step = next(read.steps)
-        if step is Pause.NEXT_TURN:
+        if step is ReadPause.NEXT_TURN:
             self._write_soon()
             return False
-        if step is Pause.UNTIL_READY:
+        if step is ReadPause.UNTIL_READY:
             return False
         self._queue.popleft()
         read.steps = NO_STEPS
-        if step is Pause.POSTPONED:
+        if step is ReadPause.POSTPONED:
             self._reads[read] = None
         else:
             self._leaving_bytes = read.size_bytes

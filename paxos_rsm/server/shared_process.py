@@ -29,7 +29,7 @@ from typing import Any
 from paxos_rsm.ground.interpreter import is_frozen
 from paxos_rsm.ground.printable import printable
 from paxos_rsm.settings.definitions import OPTIONS, ServerConfig, Tuning
-from paxos_rsm.storage.files import Lock, RealFiles, held_lock
+from paxos_rsm.storage.files import FileLock, RealFiles, held_lock
 
 SOCKET_NAME = "workers"
 UNSENT_BYTES_MAX = 1 << 20
@@ -262,7 +262,7 @@ class LockedFiles(RealFiles):
     def __init__(self, lock: int) -> None:
         self._lock = lock
 
-    def lock(self, path: str, note: bytes) -> Lock:
+    def lock(self, path: str, note: bytes) -> FileLock:
         if not (os.path.exists(path) and os.path.samestat(os.stat(path), os.fstat(self._lock))):
             return super().lock(path, note)  # another program has deleted the locked file
         return held_lock(os.dup(self._lock), note)  # the directory stays locked when this one is closed

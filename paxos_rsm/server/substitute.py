@@ -83,8 +83,10 @@ def _is_obsolete(files: FileSystem, path: str, identity: Identity, configuration
         return identity.incarnation not in configuration.everybody
     if identity.restored_from or configuration.by_member_id(identity.member_id) is not None:
         return False
-    from paxos_rsm.storage.verify import Verdict, verify  # other starts do not need it
+    from paxos_rsm.storage.verify import DirectoryVerdict, verify  # other starts do not need it
 
     # The configuration may be older than this member. That does no harm if it has never taken part.
     found = verify(files, path)
-    return found.verdict is Verdict.SOUND and found.promised == NO_BALLOT and not found.decided_through
+    return (
+        found.verdict is DirectoryVerdict.SOUND and found.promised == NO_BALLOT and not found.decided_through
+    )

@@ -17,7 +17,7 @@ PAUSE_SHARE = 4
 """Length of the pause after all queries were repeated, as a multiple of the time that this took."""
 
 
-class _Waiting(NamedTuple):
+class _WaitingQuery(NamedTuple):
     timer: asyncio.TimerHandle
     request: bytes
     part: object
@@ -34,7 +34,7 @@ class WaitingQueries:
         self.closed = False
         self.time = QueryTime(replica, machine)
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[Wake, _Waiting] = {}
+        self._waiting: dict[Wake, _WaitingQuery] = {}
         self._is_due = False
         """Whether the queries will be repeated, or are being repeated."""
         self._paused_until = 0.0
@@ -50,7 +50,7 @@ class WaitingQueries:
     def add(self, seconds: float, wake: Wake, request: bytes = b"") -> None:
         """Calls ``wake(True)`` after a change of what ``request`` reads, or ``wake(False)`` when the time is over."""
         timer = self._loop.call_later(0 if self.closed else seconds, self._end, wake)
-        self._waiting[wake] = _Waiting(timer, request, self._part_of(request))
+        self._waiting[wake] = _WaitingQuery(timer, request, self._part_of(request))
 
     def forget(self, wakes: Iterable[Wake]) -> None:
         """Removes queries whose callers have gone."""

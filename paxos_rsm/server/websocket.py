@@ -22,7 +22,7 @@ from wsproto.events import CloseConnection, Event, Message, Ping, TextMessage
 from wsproto.frame_protocol import CloseReason
 from wsproto.utilities import generate_accept_token
 
-from paxos_rsm.server.http_connection import HttpConnection, Request
+from paxos_rsm.server.http_connection import HttpConnection, HttpRequest
 from paxos_rsm.server.http_responses import Response, error_response
 from paxos_rsm.wire.codes import StatusCode
 
@@ -34,7 +34,7 @@ Conversation: TypeAlias = Callable[[AsyncIterator[bytes]], AsyncGenerator[bytes,
 """Reads what the client sends, and yields the messages for it, in parts of ASCII. A line feed ends a message."""
 
 
-def accept(request: Request, answer: Conversation, subprotocol: str = "") -> Response:
+def accept(request: HttpRequest, answer: Conversation, subprotocol: str = "") -> Response:
     """Returns the response to the opening handshake (RFC 6455, 4.2)."""
     headers = request.headers
     key = headers.get("sec-websocket-key", "")

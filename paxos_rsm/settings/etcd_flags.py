@@ -14,7 +14,7 @@ from paxos_rsm.settings.definitions import OPTIONS, Option
 VARIABLE_PREFIX = "ETCD_"
 
 
-class Refusal(Enum):
+class FlagRefusal(Enum):
     """When a flag without a meaning stops the server."""
 
     NEVER = "no effect"
@@ -34,7 +34,7 @@ class EtcdFlag:
     """Whether it may be given without a value."""
     reason: str = ""
     """Why it has no effect or is refused, or what to use instead."""
-    refusal: Refusal = Refusal.NEVER
+    refusal: FlagRefusal = FlagRefusal.NEVER
 
     @property
     def variable(self) -> str:
@@ -119,14 +119,14 @@ OBSOLETE = """
 
 REFUSED = {
     "discovery discovery-srv discovery-endpoints": (
-        Refusal.WITHOUT_MEMBERS,
+        FlagRefusal.WITHOUT_MEMBERS,
         "members are not discovered, and each would found a separate cluster; name them in --initial-cluster",
     ),
     "proxy": (
-        Refusal.UNLESS_OFF,
+        FlagRefusal.UNLESS_OFF,
         "a server is no proxy and would store the writes; let clients connect to the members",
     ),
-    "config?": (Refusal.UNLESS_OFF, "the settings in that file would not count; use --config-file"),
+    "config?": (FlagRefusal.UNLESS_OFF, "the settings in that file would not count; use --config-file"),
 }
 """Flags that may stop the server, with the condition and the reason."""
 
@@ -168,7 +168,7 @@ ZERO_IS_DEFAULT = frozenset(
 """Settings for which etcd reads 0 as the default."""
 
 
-def _without_meaning(names: str, reason: str, refusal: Refusal = Refusal.NEVER) -> Iterator[EtcdFlag]:
+def _without_meaning(names: str, reason: str, refusal: FlagRefusal = FlagRefusal.NEVER) -> Iterator[EtcdFlag]:
     for name in names.split():
         yield EtcdFlag(name.removesuffix("?"), None, name.endswith("?"), reason, refusal)
 

@@ -53,7 +53,7 @@ ETCD_VARIABLES = frozenset([*_BY_ETCD_VARIABLE, ETCD_FILE_VARIABLE])
 """The variables of etcd's server. Others with its prefix belong to clients, or to services in Kubernetes."""
 
 
-class Given(NamedTuple):
+class GivenValue(NamedTuple):
     """A value as a source has it."""
 
     setting: Option | EtcdFlag
@@ -69,13 +69,13 @@ class Given(NamedTuple):
 class Sources:
     """Everything that is given for a server."""
 
-    given: list[Given] = field(default_factory=list)
+    given: list[GivenValue] = field(default_factory=list)
     """All values except those of etcd's variables. The first value of a setting wins."""
     etcd_variables: dict[str, tuple[str, str]] = field(default_factory=dict)
     """Value and source of each variable of etcd that is set."""
     warnings: list[str] = field(default_factory=list)
 
-    def from_etcd_variables(self) -> list[Given]:
+    def from_etcd_variables(self) -> list[GivenValue]:
         """Returns the values of etcd's variables, after those of the file that they name. Raises ConfigError."""
         variables, named = dict(self.etcd_variables), Sources(warnings=self.warnings)
         if file := variables.pop(ETCD_FILE_VARIABLE, None):
@@ -87,7 +87,7 @@ class Sources:
     def read_flags(self, flags: Mapping[str, Any]) -> None:
         for name, value in sorted(flags.items(), key=lambda each: each[0] not in _BY_FIELD):  # ours first
             if name in _BY_FIELD:
-                given = Given(_BY_FIELD[name], value, f"--{_BY_FIELD[name].flag}")
+                given = GivenValue(_BY_FIELD[name], value, f"--{_BY_FIELD[name].flag}")
             elif name.startswith("--") and name[2:] in ETCD_FLAGS:
                 given = _of_etcd(ETCD_FLAGS[name[2:]], value, name)
             else:
@@ -98,7 +98,7 @@ class Sources:
     def read_variables(self, variables: Mapping[str, str], where: str = "") -> None:
         for option in OPTIONS:
             if not is_unset(value := variables.get(option.env)):
-                self.given.append(Given(option, value, f"environment variable {option.env}{where}"))
+                self.given.append(GivenValue(option, value, f"environment variable {option.env}{where}"))
         for name in sorted(ETCD_VARIABLES.intersection(variables)):
             if not is_unset(variables[name]):
                 self.etcd_variables.setdefault(name, (variables[name], f"environment variable {name}{where}"))
@@ -135,14 +135,14 @@ class Sources:
         else:
             self.given += _from_toml(file, text)
 
-    def _from_yaml(self, file: Path, text: str) -> Iterator[Given]:
+    def _from_yaml(self, file: Path, text: str) -> Iterator[GivenValue]:
         """Yields the values of etcd's file. Like etcd, it accepts unknown keys."""
         for key, name, value in _flattened(file, _parse_yaml(file, text)):
             source = f"{key!r} in {file}"
             if name in ETCD_FLAGS:
                 given = _of_etcd(ETCD_FLAGS[name], _yaml_value(ETCD_FLAGS[name], value), source)
             elif name in _BY_KEY:
-                given = Given(_BY_KEY[name], value, source)
+                given = GivenValue(_BY_KEY[name], value, source)
             else:
                 hint = f"; did you mean {right!r}?" if (right := nearest(name, ETCD_FLAGS)) else ""
                 self.warnings.append(f"{source} has no effect: there is no such setting{hint}")
@@ -194,7 +194,7 @@ def _toml_keys(text: str) -> set[str]:
         return set()
 
 
-def _from_toml(file: Path, text: str) -> Iterator[Given]:
+def _from_toml(file: Path, text: str) -> Iterator[GivenValue]:
     try:
         table = tomllib.loads(text)
     except (ValueError, RecursionError) as error:  # bad TOML, a number with thousands of digits
@@ -206,7 +206,7 @@ def _from_toml(file: Path, text: str) -> Iterator[Given]:
             f"{key!r} in {file}",
         )
         if name in _BY_KEY:
-            given = Given(_BY_KEY[name], value, source)
+            given = GivenValue(_BY_KEY[name], value, source)
         elif name in ETCD_FLAGS:
             given = _of_etcd(ETCD_FLAGS[name], value, source)
         else:
@@ -225,13 +225,13 @@ def _from_toml(file: Path, text: str) -> Iterator[Given]:
 # ---- values for etcd ---------------------------------------------------------------------------------------
 
 
-def _of_etcd(flag: EtcdFlag, value: Any, source: str) -> Given:
+def _of_etcd(flag: EtcdFlag, value: Any, source: str) -> GivenValue:
     if flag.option is not None and flag.option.field in ZERO_IS_DEFAULT and str(value) in ("0", "0s"):
         value = flag.option.default
-    return Given(flag.option or flag, value, source, is_etcds=True)
+    return GivenValue(flag.option or flag, value, source, is_etcds=True)
 
 
-def _without_unstarted(given: list[Given]) -> list[Given]:
+def _without_unstarted(given: list[GivenValue]) -> list[GivenValue]:
     """Drops the members without a name that ``etcdctl member add`` prints if they have not started yet."""
     state, cluster = _BY_FIELD["initial_cluster_state"], _BY_FIELD["initial_cluster"]
     if not any(each.setting is state and unquoted(str(each.value)) == "existing" for each in given):

@@ -14,18 +14,18 @@ from paxos_rsm.machines.kv.types import (
     Compact,
     DeleteRange,
     DeleteRangeResult,
-    KeyValue,
+    KeyVersion,
     KvError,
+    KvPutResult,
+    KvRangeResult,
+    KvTxnResult,
     LeaseGrant,
     LeaseKeepAlive,
     LeaseRevoke,
     Put,
-    PutResult,
     Range,
-    RangeResult,
     SetRules,
     Txn,
-    TxnResult,
 )
 from paxos_rsm.sim.executions import Executions
 from paxos_rsm.sim.failure import Broken
@@ -119,23 +119,23 @@ def _result(asked: Asked) -> Any:
     response: Any = response_from_bytes(asked.result)
     if isinstance(response, KvError):
         raise Broken("linearizable", f"a query was answered with an error: {response}")
-    return RangeResult(response.header.revision, tuple(response.kvs), response.more, response.count)
+    return KvRangeResult(response.header.revision, tuple(response.kvs), response.more, response.count)
 
 
 def _output(op: str, result: Any) -> dict[str, Any]:
-    if isinstance(result, PutResult):
+    if isinstance(result, KvPutResult):
         prev = {} if result.prev_kv is None else {"prev_kv": _kv(result.prev_kv)}
         return {"revision": result.revision, **prev}
     if isinstance(result, DeleteRangeResult):
         return {"revision": result.revision, "deleted": result.deleted}
-    if isinstance(result, TxnResult):
+    if isinstance(result, KvTxnResult):
         return {
             "revision": result.revision,
             "succeeded": result.succeeded,
             # A transaction only reads single keys (KvWorkload).
             "responses": [_output("get", each) for each in result.responses],
         }
-    if isinstance(result, RangeResult):
+    if isinstance(result, KvRangeResult):
         kvs = [_kv(kv) for kv in result.kvs]
         if op == "get":
             return {"revision": result.revision, "kv": kvs[0] if kvs else None}
@@ -143,6 +143,6 @@ def _output(op: str, result: Any) -> dict[str, Any]:
     raise Broken("linearizable", f"{result!r} is not a result of the store")
 
 
-def _kv(kv: KeyValue) -> dict[str, Any]:
+def _kv(kv: KeyVersion) -> dict[str, Any]:
     fields = ("key", "value", "create_revision", "mod_revision", "version")
     return {field: getattr(kv, field) for field in fields}

@@ -9,7 +9,7 @@ from paxos_rsm.paxos.messages import Envelope
 from paxos_rsm.paxos.ready import Write, WriteCompacted
 from paxos_rsm.paxos.types import Slot
 from paxos_rsm.replica.blueprint import Blueprint
-from paxos_rsm.replica.comparison import Difference, Verdict
+from paxos_rsm.replica.comparison import Difference, StateVerdict
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.replica import Effects
 from paxos_rsm.replica.snapshot_keeper import Done, Work, sound_snapshot
@@ -20,7 +20,7 @@ from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.host import INITIAL, SNAPSHOTS, Host
 from paxos_rsm.sim.oracle import DiskModel, Oracle
 from paxos_rsm.sim.read_lease_checks import ReadLeaseChecks
-from paxos_rsm.sim.stage import Event
+from paxos_rsm.sim.stage import EventKind
 from paxos_rsm.storage.memory import CrashMode
 from paxos_rsm.storage.segments import SegmentLog
 from paxos_rsm.storage.snapshot_files import SnapshotInfo, SnapshotStore
@@ -129,7 +129,7 @@ class CheckedLoop(ReplicaLoop):
         self._has_acted = False
         super()._wake()
         if self._has_acted:
-            self._stage.event(Event.TICK, self._host.number, self.replica.node.decided_through)
+            self._stage.event(EventKind.TICK, self._host.number, self.replica.node.decided_through)
 
     def write(self, batch: int, writes: Sequence[Write], sync: bool) -> None:
         host, self._has_acted = self._host, True
@@ -143,7 +143,7 @@ class CheckedLoop(ReplicaLoop):
 
     def _durable(self, batch: int) -> None:
         host = self._host
-        self._stage.event(Event.WRITTEN, host.number)
+        self._stage.event(EventKind.WRITTEN, host.number)
         if self._stage.trace is not None:
             self._stage.tell(f"n{host.number} has written batch {batch}")
         super()._durable(batch)
@@ -182,7 +182,7 @@ class CheckedLoop(ReplicaLoop):
         self._oracle.flaws.judged(
             self._node, difference, configuration.nodes if configuration is not None else ()
         )
-        self._host.wrong |= difference.verdict is Verdict.MINORITY
+        self._host.wrong |= difference.verdict is StateVerdict.MINORITY
 
     # ---- the state -------------------------------------------------------------------------------------------
 
@@ -241,7 +241,7 @@ class CheckedLoop(ReplicaLoop):
 
     def _work_on_files(self, work: Work, done: Done) -> None:
         def counted() -> Any:
-            self._stage.event(Event.FILED, self._host.number)
+            self._stage.event(EventKind.FILED, self._host.number)
             result = work()
             self._host.effect()
             return result

@@ -49,9 +49,9 @@ class KvReference:
         self.quota = 0
         self.rules: t.SetRules | None = None
         self.reserve_left = 0
-        self.events: list[t.KeyValue] = []
+        self.events: list[t.KeyVersion] = []
         """All changes, in order. Version 0 is a deletion."""
-        self._versions: dict[bytes, list[t.KeyValue]] = {}
+        self._versions: dict[bytes, list[t.KeyVersion]] = {}
         self.leases: dict[int, ArmedLease] = {}
         self.ended: list[EndedLease] = []
         """All ended leases, in order."""
@@ -59,12 +59,12 @@ class KvReference:
 
     # ---- state -----------------------------------------------------------------------------------------------
 
-    def at(self, key: bytes, revision: int) -> t.KeyValue | None:
+    def at(self, key: bytes, revision: int) -> t.KeyVersion | None:
         """Returns the version of a key that a read at ``revision`` sees."""
         seen = next((kv for kv in reversed(self._versions.get(key, ())) if kv.mod_revision <= revision), None)
         return seen if seen is not None and seen.version else None
 
-    def within(self, key: bytes, range_end: bytes, revision: int) -> list[t.KeyValue]:
+    def within(self, key: bytes, range_end: bytes, revision: int) -> list[t.KeyVersion]:
         """Returns the content of a range at ``revision``, sorted by key."""
         found = [self.at(each, revision) for each in sorted(self._versions) if in_range(each, key, range_end)]
         return [kv for kv in found if kv is not None]
@@ -73,7 +73,7 @@ class KvReference:
         """Returns the keys of a lease, sorted."""
         return [kv.key for kv in self.within(b"\0", b"\0", self.revision) if kv.lease == lease]
 
-    def replaced(self, event: t.KeyValue) -> t.KeyValue | None:
+    def replaced(self, event: t.KeyVersion) -> t.KeyVersion | None:
         """Returns the version before the transaction of ``event``, or None if the key was created."""
         return None if event.version == 1 else self.at(event.key, event.mod_revision - 1)
 
@@ -242,18 +242,18 @@ class KvReference:
             return t.DeleteRangeResult(self.revision, len(gone), tuple(gone) if operation.prev_kv else ())
         return self._range(operation)
 
-    def _put(self, put: t.Put, revision: int) -> t.PutResult:
+    def _put(self, put: t.Put, revision: int) -> t.KvPutResult:
         old = self.at(put.key, revision)
         value = old.value if put.ignore_value and old else put.value
         lease = old.lease if put.ignore_lease and old else put.lease
         create, version = (old.create_revision, old.version + 1) if old else (revision, 1)
-        self._write(t.KeyValue(put.key, create, revision, version, value, lease))
-        return t.PutResult(revision, old if put.prev_kv else None)
+        self._write(t.KeyVersion(put.key, create, revision, version, value, lease))
+        return t.KvPutResult(revision, old if put.prev_kv else None)
 
     def _delete(self, key: bytes, revision: int) -> None:
-        self._write(t.KeyValue(key, 0, revision, 0, b""))
+        self._write(t.KeyVersion(key, 0, revision, 0, b""))
 
-    def _write(self, kv: t.KeyValue) -> None:
+    def _write(self, kv: t.KeyVersion) -> None:
         self.revision = kv.mod_revision
         self._versions.setdefault(kv.key, []).append(kv)
         self.events.append(kv)
@@ -268,13 +268,13 @@ class KvReference:
         if revision < self.compacted:
             raise _Refused(OUT_OF_RANGE, "mvcc: required revision has been compacted")
 
-    def _range(self, r: t.Range) -> t.RangeResult:
+    def _range(self, r: t.Range) -> t.KvRangeResult:
         if r.revision > 0:
             self._expect_readable(r.revision)
         kvs = self.within(r.key, r.range_end, r.revision if r.revision > 0 else self.revision)
         count = len(kvs)
         if r.count_only:
-            return t.RangeResult(self.revision, (), False, count)
+            return t.KvRangeResult(self.revision, (), False, count)
         kvs = [
             kv
             for kv in kvs
@@ -292,17 +292,17 @@ class KvReference:
         kvs = kvs[: r.limit] if more else kvs
         if r.keys_only:
             kvs = [kv._replace(value=b"") for kv in kvs]
-        return t.RangeResult(self.revision, tuple(kvs), more, count)
+        return t.KvRangeResult(self.revision, tuple(kvs), more, count)
 
     # ---- transactions ----------------------------------------------------------------------------------------
 
-    def _holds(self, c: t.Compare) -> bool:
+    def _holds(self, c: t.KvCompare) -> bool:
         """Whether a condition holds. A missing key has only zeros as numbers, and no value that could be compared."""
         kvs = self.within(c.key, c.range_end, self.revision)
         if not kvs and c.target == t.CompareTarget.VALUE:
             return False
         field = ("version", "create_revision", "mod_revision", "value", "lease")[c.target]
-        values: list[Any] = [getattr(kv, field) for kv in kvs or [t.KeyValue(c.key, 0, 0, 0, b"")]]
+        values: list[Any] = [getattr(kv, field) for kv in kvs or [t.KeyVersion(c.key, 0, 0, 0, b"")]]
         theirs: Any = c.operand
         return all((v == theirs, v > theirs, v < theirs, v != theirs)[c.result] for v in values)
 
@@ -328,13 +328,13 @@ class KvReference:
                 # Only in transactions, a negative revision is not the newest one.
                 self._expect_readable(each.revision)
 
-    def _run_plan(self, plan: Plan, revision: int) -> t.TxnResult:
+    def _run_plan(self, plan: Plan, revision: int) -> t.KvTxnResult:
         succeeded, steps = plan
         responses = [
             self._run_plan(each, revision) if type(each) is tuple else self._run(each, revision)
             for each in steps
         ]
-        return t.TxnResult(self.revision, succeeded, tuple(responses))
+        return t.KvTxnResult(self.revision, succeeded, tuple(responses))
 
 
 # ---- rules that do not depend on the state -------------------------------------------------------------------

@@ -11,7 +11,7 @@ from struct import Struct
 
 from paxos_rsm.machines.slices import Slices
 from paxos_rsm.paxos.types import NodeId
-from paxos_rsm.replica.comparison import Difference, Verdict
+from paxos_rsm.replica.comparison import Difference, StateVerdict
 from paxos_rsm.sim.failure import Broken
 
 _PACKED = Struct(">II")
@@ -72,11 +72,11 @@ class Flaws:
 
     def judged(self, me: NodeId, found: Difference, voters: Collection[NodeId]) -> None:
         """Checks the verdict of a server that has compared its state with others. Raises Broken if it is wrong."""
-        if found.verdict is Verdict.EQUAL or self.have_spread(voters):
+        if found.verdict is StateVerdict.EQUAL or self.have_spread(voters):
             return
         if not self.ever:
             raise Broken("7", f"{me:x} finds different states, but none was ever corrupted: {found}")
-        if found.verdict is Verdict.MINORITY and me not in self.now:
+        if found.verdict is StateVerdict.MINORITY and me not in self.now:
             raise Broken("7", f"{me:x} considers its state wrong, but it is right: {found}")
-        if found.verdict is Verdict.MAJORITY and not self.ever.issuperset(found.others):
+        if found.verdict is StateVerdict.MAJORITY and not self.ever.issuperset(found.others):
             raise Broken("7", f"{me:x} considers states wrong that are right: {found}")

@@ -16,7 +16,15 @@ from paxos_rsm.sim.geography import Geography
 from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, Scenario
 from paxos_rsm.sim.server import SimServer, entries_of, number_of
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.transport.handshake import LEVEL, LEVEL_OF, Hello, Reason, Refusal, check_hello, check_own_log
+from paxos_rsm.transport.handshake import (
+    LEVEL,
+    LEVEL_OF,
+    Hello,
+    Refusal,
+    RefusalReason,
+    check_hello,
+    check_own_log,
+)
 
 RETRY_TICKS = 2
 GRACE_TICKS = 20
@@ -135,7 +143,7 @@ class MessageNetwork:
             self.stage.tell(f"n{one.number} refuses n{other.number}: {refusal.message}")
             if refusal.fatal:
                 other.refused(refusal)
-            elif refusal.reason is Reason.IN_USE:
+            elif refusal.reason is RefusalReason.IN_USE:
                 self._lose(one, one.life, other.number, other.node)  # the old stream times out
                 self._connect_later(a, b, self._random.randint(1, TICK_UNITS))
             else:

@@ -32,14 +32,14 @@ from paxos_rsm.sim.host import Host
 from paxos_rsm.sim.marks import Marks
 from paxos_rsm.sim.oracle import DiskModel
 from paxos_rsm.sim.scenario import TICK_UNITS, UNIT_S, Scenario
-from paxos_rsm.sim.stage import Event, Stage
+from paxos_rsm.sim.stage import EventKind, Stage
 from paxos_rsm.sim.workload import LEASES, KvWorkload
 from paxos_rsm.storage.backup_format import BackupHead, write_backup
 from paxos_rsm.storage.base import Recovered
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.memory import MemoryFiles, PowerLost
 from paxos_rsm.storage.restore import restore_directory
-from paxos_rsm.transport.handshake import LEVEL_OF, Hello, PeerBook, Reason, Refusal
+from paxos_rsm.transport.handshake import LEVEL_OF, Hello, PeerBook, Refusal, RefusalReason
 
 CLUSTER_ID = 7
 # These modules log damaged snapshots, lost files and full disks for operators. Here such logs are expected.
@@ -169,7 +169,7 @@ class SimServer(Host):
             confirm_delay=self._random.randint(1, TICK_UNITS // 8) * UNIT_S,
         )
         self.up = True
-        self.stage.event(Event.BOOTED, self.number, self.boot_count)
+        self.stage.event(EventKind.BOOTED, self.number, self.boot_count)
         self.stage.tell(f"n{self.number} starts, boot {self.boot_count}, incarnation {self.node:x}")
         self.process = Process(self.stage.loop, self.machine.name, self.machine)
         self.process.draw_job_s = self.disk.draw_delay_s
@@ -304,7 +304,7 @@ class SimServer(Host):
         if self.up:
             self.up = False
             self.process.kill()
-            self.stage.event(Event.DIED, self.number)
+            self.stage.event(EventKind.DIED, self.number)
             self._network.went_down(self)
         self.life += 1
         self.armed = self.exposure = None
@@ -331,7 +331,7 @@ class SimServer(Host):
     def refused(self, refusal: Refusal) -> None:
         named = self._oracle.configuration
         is_removed = named is not None and self.node in named.removed
-        if not self.spoilt and not (is_removed and refusal.reason is Reason.REMOVED):
+        if not self.spoilt and not (is_removed and refusal.reason is RefusalReason.REMOVED):
             raise Broken(
                 "9", f"n{self.number} is refused although it has its own directory: {refusal.message}"
             )
@@ -423,7 +423,7 @@ class SimServer(Host):
 
     def call(self, action: Callable[..., object], *args: Any) -> None:
         """Executes a client's call."""
-        self.stage.event(Event.CALLED, self.number)
+        self.stage.event(EventKind.CALLED, self.number)
         self._enter(action, *args)
 
     def receive(self, sender: NodeId, message: Message) -> None:

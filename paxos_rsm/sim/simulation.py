@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Any
 
 from paxos_rsm.errors import InvariantViolation, MachineFailed
-from paxos_rsm.replica.comparison import Verdict
+from paxos_rsm.replica.comparison import StateVerdict
 from paxos_rsm.sim.answer_checks import judge
 from paxos_rsm.sim.checked_loop import Judges
 from paxos_rsm.sim.client import SimClient
@@ -267,7 +267,7 @@ class Simulation:
         named = self.oracle.configuration
         if named is None or self.oracle.flaws.have_spread(named.nodes):
             return False
-        return server.suspect or server.replica.comparison.standing.verdict is not Verdict.EQUAL
+        return server.suspect or server.replica.comparison.standing.verdict is not StateVerdict.EQUAL
 
     def _is_whole(self, probes: list[SimClient]) -> bool:
         members = self._members()

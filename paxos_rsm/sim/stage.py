@@ -19,7 +19,7 @@ from paxos_rsm.sim.scenario import TICK_UNITS, UNIT_S
 _RECORD = Struct("<qHHqq").pack
 
 
-class Event(IntEnum):
+class EventKind(IntEnum):
     """Kinds of events for the record. Messages have further numbers."""
 
     TICK = auto()

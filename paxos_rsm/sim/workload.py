@@ -11,9 +11,9 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
     Compact,
-    Compare,
     CompareTarget,
     DeleteRange,
+    KvCompare,
     KvError,
     LeaseGrant,
     LeaseKeepAlive,
@@ -112,7 +112,7 @@ class KvWorkload:
         if draw < 0.75:
             return encode_command(DeleteRange(key, ALL_FROM if draw < 0.66 else b"", prev_kv=True))
         if draw < 0.95:
-            compare = Compare(key, CompareTarget.VERSION, operand=rnd.randint(0, 3))
+            compare = KvCompare(key, CompareTarget.VERSION, operand=rnd.randint(0, 3))
             return encode_command(
                 Txn(
                     (compare,),

@@ -31,7 +31,7 @@ from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.ready import WriteCompacted
 from paxos_rsm.paxos.types import NO_BALLOT
 from paxos_rsm.storage.base import REPLACE_MEMBER, DrawBits, Recovered
-from paxos_rsm.storage.files import FileSystem, Lock, is_lost, is_no_space, storage_error
+from paxos_rsm.storage.files import FileLock, FileSystem, is_lost, is_no_space, storage_error
 from paxos_rsm.storage.identity import (
     IDENTITY_NAME,
     Identity,
@@ -60,7 +60,7 @@ class DataDirectory:
     hold_owed_us: int
     """``identity.hold_us`` of earlier processes. The last one may have been killed just now."""
     _files: FileSystem
-    _lock: Lock
+    _lock: FileLock
     on_lost: Callable[[Sequence[str]], None] = lambda paths: None
     """Called by :meth:`look` with the files that it finds lost."""
     on_repaired: Callable[[], None] = lambda: None
@@ -221,7 +221,7 @@ class DataDirectory:
         sync_above(files, directory)
 
 
-def make_and_lock(files: FileSystem, directory: str) -> Lock:
+def make_and_lock(files: FileSystem, directory: str) -> FileLock:
     """Creates the directory if necessary, and locks it. Raises the errors of :func:`lock_directory`."""
     try:
         _make_directories(files, directory)
@@ -230,7 +230,7 @@ def make_and_lock(files: FileSystem, directory: str) -> Lock:
     return lock_directory(files, directory)
 
 
-def lock_directory(files: FileSystem, directory: str) -> Lock:
+def lock_directory(files: FileSystem, directory: str) -> FileLock:
     """Locks an existing directory. Raises DirectoryLocked, DirectoryUnusable, DiskFull."""
     try:
         return _take_lock(files, directory)
@@ -238,7 +238,7 @@ def lock_directory(files: FileSystem, directory: str) -> Lock:
         raise _unusable(directory, error) from error
 
 
-def _take_lock(files: FileSystem, directory: str) -> Lock:
+def _take_lock(files: FileSystem, directory: str) -> FileLock:
     path = f"{directory}/{_LOCK_NAME}"
     try:
         return files.lock(path, f"{os.getpid()}\n".encode())

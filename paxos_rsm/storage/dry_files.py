@@ -3,7 +3,7 @@
 import os
 from typing import Any
 
-from paxos_rsm.storage.files import File, Lock, RealFiles, open_read_only, shared_lock
+from paxos_rsm.storage.files import File, FileLock, RealFiles, open_read_only, shared_lock
 
 
 class _DryFile:
@@ -50,7 +50,7 @@ class DryFiles(RealFiles):
     def sync_directory(self, path: str) -> None:
         pass
 
-    def lock(self, path: str, note: bytes) -> Lock:
+    def lock(self, path: str, note: bytes) -> FileLock:
         try:
             return shared_lock(path)
         except FileNotFoundError:

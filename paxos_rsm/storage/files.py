@@ -52,7 +52,7 @@ class File(Protocol):
         """Closes the file without syncing it. May be called twice."""
 
 
-class Lock(Protocol):
+class FileLock(Protocol):
     """A lock that is held until it is closed or the process ends."""
 
     def is_at(self, path: str) -> bool:
@@ -92,7 +92,7 @@ class FileSystem(Protocol):
     def sync_directory(self, path: str) -> None:
         """Makes the names in a directory durable."""
 
-    def lock(self, path: str, note: bytes) -> Lock:
+    def lock(self, path: str, note: bytes) -> FileLock:
         """Locks a file, and writes ``note`` into it for other processes. Raises BlockingIOError if it is locked."""
 
 
@@ -244,7 +244,7 @@ class RealFiles:
         finally:
             os.close(fd)
 
-    def lock(self, path: str, note: bytes) -> Lock:
+    def lock(self, path: str, note: bytes) -> FileLock:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             system.lock_file(fd)
@@ -254,7 +254,7 @@ class RealFiles:
         return held_lock(fd, note)
 
 
-def held_lock(fd: int, note: bytes) -> Lock:
+def held_lock(fd: int, note: bytes) -> FileLock:
     """Returns the lock of an open file that is locked already, and writes ``note`` into the file."""
     # The note is only for information; a full disk must not prevent the lock.
     with contextlib.suppress(OSError):
@@ -263,7 +263,7 @@ def held_lock(fd: int, note: bytes) -> Lock:
     return _RealFile(fd)  # the kernel releases the lock when the file is closed or the process ends
 
 
-def shared_lock(path: str) -> Lock:
+def shared_lock(path: str) -> FileLock:
     """Locks an existing file without changing it. Raises BlockingIOError if :meth:`FileSystem.lock` has locked it."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:

@@ -21,7 +21,7 @@ from enum import Enum
 from functools import lru_cache
 from random import Random
 
-from paxos_rsm.storage.files import SECTOR_BYTES, File, Lock
+from paxos_rsm.storage.files import SECTOR_BYTES, File, FileLock
 
 
 class CrashMode(Enum):
@@ -141,7 +141,7 @@ class MemoryFiles:
         if not self.lies:
             self._apply(self._changes.pop(path, []))
 
-    def lock(self, path: str, note: bytes) -> Lock:
+    def lock(self, path: str, note: bytes) -> FileLock:
         self.step("lock")
         if self._names.get(path) in self._locked:
             raise BlockingIOError(errno.EWOULDBLOCK, os.strerror(errno.EWOULDBLOCK), path)

@@ -116,7 +116,7 @@ def read_log(
             raise _damaged(path, 0, None, f"the segment is missing, although {segment_name(sequence)} exists")
     headers = [_read_header(files, directory, sequence, owner) for sequence in sequences]
     left_over = [sequence for sequence in everything if sequence < first]
-    replay = _Replay(start or WHOLE, headers[0], repair)
+    replay = _SegmentReplay(start or WHOLE, headers[0], repair)
     for header, following in zip_longest(headers, headers[1:]):
         path = f"{directory}/{segment_name(header.sequence)}"
         try:
@@ -126,7 +126,7 @@ def read_log(
     return replay.recovered, replay.tail(walk, headers[-1], left_over)
 
 
-class _Replay:
+class _SegmentReplay:
     """Applies the records of all segments, in order."""
 
     def __init__(self, start: LogStart, first: SegmentHeader, repair: bool) -> None:

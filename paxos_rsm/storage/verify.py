@@ -30,7 +30,7 @@ from paxos_rsm.storage.snapshot_format import SnapshotScan
 from paxos_rsm.storage.start import START_NAME, WHOLE, LogStart, decode_start
 
 
-class Verdict(Enum):
+class DirectoryVerdict(Enum):
     """Whether a server would start on the directory."""
 
     SOUND = "sound"
@@ -57,7 +57,7 @@ class Report:
     """Result for the whole directory. ``meaning`` are sentences, the most important one first."""
 
     path: str
-    verdict: Verdict
+    verdict: DirectoryVerdict
     meaning: tuple[str, ...]
     files: tuple[FileReport, ...]
     identity: Identity | None = None
@@ -161,11 +161,15 @@ class _Verifier:
             coming = read_identity(self._files, self._directory, NEXT_IDENTITY_NAME)
         except (LogDamaged, IdentityMismatch) as error:
             self._note(NEXT_IDENTITY_NAME, size, "", "it cannot be read", 0)
-            return Report(self._directory, Verdict.REFUSED, (str(error),), tuple(self._reports), identity)
+            return Report(
+                self._directory, DirectoryVerdict.REFUSED, (str(error),), tuple(self._reports), identity
+            )
         cluster = f"{coming.cluster_id:x}" if coming is not None else "?"
         self._note(NEXT_IDENTITY_NAME, size, f"the same member, in the new cluster {cluster}")
         meaning = f"this directory becomes that of the new cluster {cluster}: the next start of a server finishes it"
-        return Report(self._directory, Verdict.REPAIRABLE, (meaning,), tuple(self._reports), identity)
+        return Report(
+            self._directory, DirectoryVerdict.REPAIRABLE, (meaning,), tuple(self._reports), identity
+        )
 
     def _initial(self, identity: Identity | None, start: LogStart) -> None:
         if identity is None or not identity.restored_from or start.compacted_through:
@@ -262,9 +266,9 @@ class _Verifier:
             return None
         return Recovered()
 
-    def _judge(self, recovered: Recovered | None) -> tuple[Verdict, tuple[str, ...]]:
+    def _judge(self, recovered: Recovered | None) -> tuple[DirectoryVerdict, tuple[str, ...]]:
         if recovered is None or self._refusals:
-            return Verdict.REFUSED, tuple(self._refusals)
+            return DirectoryVerdict.REFUSED, tuple(self._refusals)
         meaning: list[str] = []
         if recovered.unreadable:
             some = ", ".join(map(str, sorted(recovered.unreadable)[:10]))
@@ -280,7 +284,9 @@ class _Verifier:
             )
         elif self._initial_problem is not None:
             if not self._snapshot and recovered.is_empty:
-                return Verdict.REFUSED, ("the initial state of this member is missing: restore it again",)
+                return DirectoryVerdict.REFUSED, (
+                    "the initial state of this member is missing: restore it again",
+                )
             has_it = (
                 f"the snapshot of slot {self._snapshot} has a"
                 if self._snapshot
@@ -296,11 +302,11 @@ class _Verifier:
             meaning.append(f"snapshots are damaged: {self._damaged_snapshots}; {what} has the state")
         if meaning:
             meaning.append("No promise and no vote is in doubt: a server can start on this directory")
-            return Verdict.REPAIRABLE, tuple(meaning)
+            return DirectoryVerdict.REPAIRABLE, tuple(meaning)
         meaning.append("everything that this server has acknowledged is there")
         if any(file.problem is not None for file in self._reports):
             meaning.append("the damaged entries do no harm: the log has a second copy of them")
-        return Verdict.SOUND, tuple(meaning)
+        return DirectoryVerdict.SOUND, tuple(meaning)
 
 
 def _segment_report(

@@ -101,7 +101,7 @@ class Hello:
     """The level that a peer needs to execute this server's log. It is not sent."""
 
 
-class Reason(IntEnum):
+class RefusalReason(IntEnum):
     """Why a server refuses another one. The numbers are part of the protocol."""
 
     UNSPECIFIED = 0
@@ -118,7 +118,7 @@ class Reason(IntEnum):
 class Refusal:
     """The answer to a Hello that is refused. ``message`` is for the operator of the refused server."""
 
-    reason: Reason
+    reason: RefusalReason
     message: str
     fatal: bool
 
@@ -278,10 +278,10 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
                 f". To join the cluster that runs: {how_to_add(member)}. If `paxos-rsm member list` has a member at "
                 "that address whose directory is lost, remove that one first"
             )
-        return Refusal(Reason.WRONG_CLUSTER, text, outsider)
+        return Refusal(RefusalReason.WRONG_CLUSTER, text, outsider)
     if not set(theirs.versions) & set(mine.versions):
         return Refusal(
-            Reason.VERSION,
+            RefusalReason.VERSION,
             f"{who} speaks versions {_listed(theirs.versions)} of the protocol between servers, "
             f"{mine.member.name!r} speaks {_listed(mine.versions)}: upgrade the older of the two, first to a "
             "release that speaks both",
@@ -289,28 +289,28 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
         )
     if theirs.level < mine.level_min:
         return Refusal(
-            Reason.VERSION,
+            RefusalReason.VERSION,
             f"{who} runs an earlier release (protocol level {theirs.level}) than the cluster's log needs (level "
             f"{mine.level_min}), so its state would differ: upgrade paxos-rsm there, and start it again",
             True,
         )
     if member.member_id == mine.member.member_id:
         return Refusal(
-            Reason.NOT_A_MEMBER,
+            RefusalReason.NOT_A_MEMBER,
             f"{who} has the same member id as the server that it has reached, {mine.member.name!r} at "
             f"{mine.member.peer_url}: two servers have the same --name, or a server has its own address for a peer",
             False,
         )
     if known.is_removed(member.incarnation):
         return Refusal(
-            Reason.REMOVED,
+            RefusalReason.REMOVED,
             f"{who} was removed from the cluster and takes no part in it any more. After `paxos-rsm member replace`, "
             f"just start the server again. Otherwise, to bring it back as a new member: {how_to_add(member)}",
             True,
         )
     if not known.is_member(member.member_id) and not known.takes_stranger(theirs):
         return Refusal(
-            Reason.NOT_A_MEMBER,
+            RefusalReason.NOT_A_MEMBER,
             f"{who} is not a member of cluster {mine.cluster_id:x}. Add it: {how_to_add(member)}. Or correct its "
             "--name, --initial-advertise-peer-urls and --initial-cluster",
             # A member that was just added may connect before we know of it.
@@ -319,7 +319,7 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
     named = known.named(member.member_id)
     if named is not None and named != theirs.member.incarnation:
         return Refusal(
-            Reason.UNKNOWN_INCARNATION,
+            RefusalReason.UNKNOWN_INCARNATION,
             f"{who} has a data directory that this cluster does not know; it knows this member by incarnation "
             f"{named:x}. The directory was wiped or replaced, and the votes that were in it are gone, so it cannot "
             "come back under the old identity. Start it with its own old directory if that still exists. "
@@ -331,7 +331,7 @@ def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bo
         return _refuse_copy(member, how)
     if is_connected and known.is_new_process(theirs):
         return Refusal(
-            Reason.IN_USE,
+            RefusalReason.IN_USE,
             f"{who} is still connected from another process. If that has just ended, this one is accepted within "
             "seconds. Otherwise two servers run on copies of one data directory: stop the one on the copy",
             False,
@@ -353,7 +353,7 @@ def _lacks_records(last: int, reported: int) -> str:
 
 def _refuse_copy(member: Member, how: str) -> Refusal:
     return Refusal(
-        Reason.ROLLED_BACK,
+        RefusalReason.ROLLED_BACK,
         f"{_who(member)} runs on an old copy of its data directory, or a second server runs on a copy of it: {how}. "
         "This copy may lack acknowledged writes, so it never votes again. If the latest directory still exists, run "
         f"the member on that. {how_to_replace(member)}",
@@ -467,7 +467,7 @@ def refusal_to_pb(refusal: Refusal) -> pb.Refusal:
 def refusal_from_pb(message: pb.Refusal) -> Refusal:
     """Converts a Refusal from protobuf. An unknown reason becomes UNSPECIFIED; the message is kept."""
     try:
-        reason = Reason(message.reason)
+        reason = RefusalReason(message.reason)
     except ValueError:
-        reason = Reason.UNSPECIFIED
+        reason = RefusalReason.UNSPECIFIED
     return Refusal(reason, message.message[:TEXT_CHARS_MAX], message.fatal)

@@ -32,7 +32,7 @@ class _LaneQueue:
     size_bytes: int = 0
 
 
-class Outbox:
+class PeerOutbox:
     """Invariant: each lane is within its limit, or has one message."""
 
     def __init__(self, options: TransportOptions) -> None:

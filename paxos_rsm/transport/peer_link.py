@@ -19,14 +19,14 @@ from paxos_rsm.ground.histogram import Histogram
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.types import NodeId
 from paxos_rsm.settings.checks import url_address
-from paxos_rsm.transport.handshake import Hello, Reason, Refusal
+from paxos_rsm.transport.handshake import Hello, Refusal, RefusalReason
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.options import TransportOptions, wire_limits
-from paxos_rsm.transport.outbox import Outbox
+from paxos_rsm.transport.outbox import PeerOutbox
 from paxos_rsm.transport.peer_frames import decode_reply, encode_durable_record, encode_hello
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.transport.round_trips import RoundTrips
-from paxos_rsm.wire.channel import Call, Channel
+from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
 
 STREAM_METHOD = "/paxos_rsm.v1.Paxos/Stream"
@@ -81,7 +81,7 @@ class PeerLink:
     on_failed: Callable[[Exception], None]
     """Gets an exception raised by a callback, after which the link is dead."""
     log: RepeatLog
-    outbox: Outbox = field(init=False)
+    outbox: PeerOutbox = field(init=False)
     """Takes the messages for the next :meth:`flush`, while ``node`` is set."""
     node: NodeId | None = None
     traffic: PeerTraffic = field(default_factory=PeerTraffic)
@@ -89,7 +89,7 @@ class PeerLink:
     """The peer's last answer, if it refuses to work with us."""
     _random: Random = field(default_factory=Random)
     _channel: Channel | None = None
-    _call: Call | None = None
+    _call: ChannelCall | None = None
     _is_writing: bool = False
     _measuring: asyncio.TimerHandle | None = None
     _task: asyncio.Task[None] | None = None
@@ -98,7 +98,7 @@ class PeerLink:
 
     def __post_init__(self) -> None:
         url_address(self.url)
-        self.outbox = Outbox(self.options)
+        self.outbox = PeerOutbox(self.options)
 
     def start(self) -> None:
         """Begins to connect. Needs a running event loop."""
@@ -118,7 +118,7 @@ class PeerLink:
             call.write_nowait(frame)
         self._is_writing = False
 
-    def _measure(self, call: Call) -> None:
+    def _measure(self, call: ChannelCall) -> None:
         """Measures the time of a round trip now and regularly."""
         loop, connection = asyncio.get_running_loop(), call.connection
         sent_at = loop.time()
@@ -249,7 +249,7 @@ class PeerLink:
                 attempt.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
                 channel.abandon()
 
-    async def _shake_hands(self, call: Call) -> Hello | None:
+    async def _shake_hands(self, call: ChannelCall) -> Hello | None:
         await call.write(encode_hello(self.own_hello()))
         data = await call.read()
         if data is None:
@@ -274,20 +274,20 @@ class PeerLink:
         self.refusal = None
         return reply
 
-    def _check_identity(self, theirs: Hello, call: Call) -> Refusal | None:
+    def _check_identity(self, theirs: Hello, call: ChannelCall) -> Refusal | None:
         why = self.tls.refusal(call.connection.certificate, [host_of(self.peer_url)])
         if why:
-            return Refusal(Reason.UNSPECIFIED, why, False)
+            return Refusal(RefusalReason.UNSPECIFIED, why, False)
         if theirs.member.member_id == self.member_id:
             return None
         return Refusal(
-            Reason.NOT_A_MEMBER,
+            RefusalReason.NOT_A_MEMBER,
             f"it is member {theirs.member.name!r} (id {theirs.member.member_id:x}), where member id "
             f"{self.member_id:x} should be: check the addresses in --initial-cluster",
             False,
         )
 
-    async def _speak(self, call: Call, theirs: Hello, ended: "asyncio.Future[str]") -> None:
+    async def _speak(self, call: ChannelCall, theirs: Hello, ended: "asyncio.Future[str]") -> None:
         node = theirs.member.incarnation
         self.outbox.clear()
         self.node = node
@@ -318,7 +318,7 @@ class PeerLink:
 
 def _level_of(refusal: Refusal) -> int:
     """Returns the log level of a refusal. IN_USE also follows a restart, until the old streams have timed out."""
-    return logging.WARNING if refusal.reason is Reason.IN_USE else logging.ERROR
+    return logging.WARNING if refusal.reason is RefusalReason.IN_USE else logging.ERROR
 
 
 def _set(ended: "asyncio.Future[str]", error: RpcError | None) -> None:

@@ -14,8 +14,8 @@ from paxos_rsm.transport.peer_frames import decode_hello
 from paxos_rsm.transport.peer_service import SERVICE
 from paxos_rsm.transport.peer_tls import PeerTls
 from paxos_rsm.wire.codes import PEER_PORT, StatusCode
-from paxos_rsm.wire.rpc_server import Server
-from paxos_rsm.wire.server_call import Method, ServerCall, ServerCalls
+from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall, ServerCalls
 from paxos_rsm.wire.tls_listener import PortTls
 
 STREAMS_MAX = 1_024
@@ -25,12 +25,12 @@ logger = logging.getLogger(__name__)
 
 
 def peer_server(
-    methods: Mapping[str, Method],
+    methods: Mapping[str, RpcMethod],
     urls: Sequence[str],
     tls: PeerTls,
     options: TransportOptions,
     log: RepeatLog,
-) -> Server:
+) -> RpcServer:
     """Returns a server for the peer URLs, not started yet. Raises ConfigError if an address cannot be used."""
 
     def refused(host: str, why: str) -> None:
@@ -41,7 +41,7 @@ def peer_server(
             raise ConfigError(f"{port.url} needs a certificate for TLS")
         return PortTls(tls.incoming, port.is_mixed, on_refused=refused)
 
-    server = Server(ServerCalls(methods, STREAMS_MAX, no_method=PEER_PORT), wire_limits(options))
+    server = RpcServer(ServerCalls(methods, STREAMS_MAX, no_method=PEER_PORT), wire_limits(options))
     for port in ports_of(urls):
         try:
             server.add_port(port.address, tls_of(port) if port.is_secure else None)
@@ -69,7 +69,7 @@ async def is_called(cluster_id: int, urls: Sequence[str], tls: PeerTls, timeout_
 
         call.on_message = take_hello
 
-    methods = {f"/{SERVICE}/Stream": Method(begin, True, True)}
+    methods = {f"/{SERVICE}/Stream": RpcMethod(begin, True, True)}
     server = peer_server(methods, urls, tls, TransportOptions(), RepeatLog(logger))
     try:
         await server.start()

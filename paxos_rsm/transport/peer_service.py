@@ -28,7 +28,7 @@ from paxos_rsm.transport.peer_frames import (
 )
 from paxos_rsm.transport.signs_of_life import decode_alive
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import Method, ServerCall
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
 SERVICE = "paxos_rsm.v1.Paxos"
 
@@ -59,13 +59,13 @@ class PeerService:
     received_bytes: Counter[int] = field(default_factory=Counter)
     """Size of the received frames, by member id."""
 
-    def methods(self) -> Mapping[str, Method]:
+    def methods(self) -> Mapping[str, RpcMethod]:
         """The methods by path, for the gRPC server."""
         return {
-            f"/{SERVICE}/Stream": Method(lambda call: _Incoming(self, call).begin(), True, True),
-            f"/{SERVICE}/Describe": Method(self._describe),
-            f"/{SERVICE}/Alive": Method(self._alive),
-            f"/{SERVICE}/Report": Method(self._report),
+            f"/{SERVICE}/Stream": RpcMethod(lambda call: _Incoming(self, call).begin(), True, True),
+            f"/{SERVICE}/Describe": RpcMethod(self._describe),
+            f"/{SERVICE}/Alive": RpcMethod(self._alive),
+            f"/{SERVICE}/Report": RpcMethod(self._report),
         }
 
     def _describe(self, call: ServerCall) -> None:

@@ -39,8 +39,8 @@ from paxos_rsm.transport.handshake import (
     LEVEL_OF,
     Hello,
     PeerBook,
-    Reason,
     Refusal,
+    RefusalReason,
     check_hello,
     check_own_log,
     shown,
@@ -61,7 +61,7 @@ from paxos_rsm.transport.peer_service import SERVICE, PeerService
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.transport.signs_of_life import SignsOfLife
 from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 
 REMOVED_GRACE_S = 5.0
 """Seconds until the streams with a removed member are closed."""
@@ -75,7 +75,7 @@ logger = logging.getLogger(__name__)
 class TurnedAway:
     """The last server that was refused as a member."""
 
-    reason: Reason
+    reason: RefusalReason
     boot_count: int
     at: float
     """Time of the event loop."""
@@ -138,7 +138,7 @@ class Transport:
     _distances_ms: dict[NodeId, int] = field(default_factory=dict)
     _service: PeerService = field(init=False)
     _signs_of_life: SignsOfLife | None = None
-    _server: Server | None = None
+    _server: RpcServer | None = None
     _started: bool = False
     _closed: bool = False
     _ending: set[asyncio.Task[None]] = field(default_factory=set)
@@ -496,7 +496,7 @@ class Transport:
         own = check_own_log(mine, theirs)
         if own is not None:
             self._refused(own)
-            return Refusal(Reason.UNSPECIFIED, own.message, False)  # the peer itself may go on
+            return Refusal(RefusalReason.UNSPECIFIED, own.message, False)  # the peer itself may go on
         self._book.hear(theirs)
         return None
 
@@ -504,7 +504,9 @@ class Transport:
         why = self.tls.refusal(certificate, [self._host_of(theirs.member)])
         if why:
             name = shown(theirs.member.name)
-            return Refusal(Reason.UNSPECIFIED, f"it has not proved that it is member {name!r}: {why}", False)
+            return Refusal(
+                RefusalReason.UNSPECIFIED, f"it has not proved that it is member {name!r}: {why}", False
+            )
         return self._check(theirs)
 
     def _why_not_proved(self, certificate: Mapping[str, Any] | None, node: NodeId) -> str:
@@ -582,10 +584,12 @@ class Transport:
             return
         reasons = [link.refusal and link.refusal.reason for link in self._links.values()]
         # A single peer may not have learned of us yet.
-        if self.hello().joining and all(reason is Reason.NOT_A_MEMBER for reason in reasons):
+        if self.hello().joining and all(reason is RefusalReason.NOT_A_MEMBER for reason in reasons):
             refusal = replace(refusal, fatal=True)
         # Until most peers say that we were removed, they may still need our vote.
-        if refusal.reason is Reason.REMOVED and 2 * reasons.count(Reason.REMOVED) <= len(reasons):
+        if refusal.reason is RefusalReason.REMOVED and 2 * reasons.count(RefusalReason.REMOVED) <= len(
+            reasons
+        ):
             refusal = replace(refusal, fatal=False)
         self.on_refused(refusal)
 

@@ -70,7 +70,7 @@ class ChannelOptions:
 _default_options = cache(ChannelOptions)
 
 
-class Call(RpcStream):
+class ChannelCall(RpcStream):
     """A call at the client. ``error`` has its status, unless that is OK."""
 
     __slots__ = ("initial", "is_over", "on_end", "trailing")
@@ -189,7 +189,7 @@ class Call(RpcStream):
         return decode_metadata(self.initial.fields) if self.initial is not None else ()
 
 
-class _UnframedCall(Call):
+class _UnframedCall(ChannelCall):
     __slots__ = ()
 
     def data_received(self, data: bytes, ended: bool) -> None:
@@ -239,7 +239,7 @@ class Channel:
     ) -> bytes:
         """Returns the response to one request. Raises RpcError."""
         head = self._head(method, metadata)
-        call: Call | None = None
+        call: ChannelCall | None = None
         try:
             async with asyncio.timeout(timeout_s):
                 if timeout_s is not None:
@@ -270,8 +270,8 @@ class Channel:
         timeout_s: float | None = None,
         on_message: Callable[[bytes], None] | None = None,
         on_end: Callable[[RpcError | None], None] | None = None,
-    ) -> Call:
-        """Opens a call. Without ``on_message``, :meth:`Call.read` returns the responses. Raises RpcError."""
+    ) -> ChannelCall:
+        """Opens a call. Without ``on_message``, :meth:`ChannelCall.read` returns the responses. Raises RpcError."""
         head = self._head(method, metadata)
         if timeout_s is not None:
             head += encode_field(b"grpc-timeout", encode_timeout(timeout_s))
@@ -282,7 +282,7 @@ class Channel:
 
     async def unframed(
         self, method: str, request: bytes | None, *, timeout_s: float | None = None, metadata: Metadata = ()
-    ) -> Call:
+    ) -> ChannelCall:
         """Opens a call whose ``read`` returns bytes as they arrive, with the prefixes of the messages.
 
         ``request`` is the only one. None: the caller writes a stream of them.
@@ -320,7 +320,7 @@ class Channel:
     async def connect(self) -> None:
         await self._connection()
 
-    async def _open(self, kind: type[Call] = Call) -> Call:
+    async def _open(self, kind: type[ChannelCall] = ChannelCall) -> ChannelCall:
         while True:
             end = await self._connection()
             core = end.core
@@ -467,7 +467,7 @@ class Channel:
             self._connecting.cancel()
         for end in list(self._ends):
             for stream in list(end.core.streams.values()):
-                if isinstance(stream, Call):
+                if isinstance(stream, ChannelCall):
                     stream.cancel()
             end.close()
         self._room.set()

@@ -12,7 +12,7 @@ from typing import Any, Self, TypeAlias
 
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.limits import SMALL_BYTES
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.rpc_stream import PREFIX_BYTES
 from paxos_rsm.wire.socket_end import SocketEnd, peer_name
 
@@ -22,7 +22,7 @@ _LIMITS = replace(ChannelOptions().limits, stream_window_bytes=2 * SMALL_BYTES)
 
 class InnerChannel(Channel):
     def __init__(
-        self, server: Server, peer: object = None, certificate: Mapping[str, Any] | None = None
+        self, server: RpcServer, peer: object = None, certificate: Mapping[str, Any] | None = None
     ) -> None:
         """``peer`` is the client's address, as a socket returns it."""
         super().__init__("localhost:0", ChannelOptions(_LIMITS))
@@ -47,7 +47,7 @@ class InnerChannel(Channel):
         limits = self._server.limits
         window = limits.message_bytes_max + PREFIX_BYTES
         limits = replace(limits, first_window_bytes=window, stream_window_bytes=window)
-        ours, theirs = _Pipe(end), _Pipe(self._server.connect(limits), self._client)
+        ours, theirs = _InnerEnd(end), _InnerEnd(self._server.connect(limits), self._client)
         ours.other, theirs.other = theirs, ours
         theirs.protocol.connection_made(theirs)
         end.connection_made(ours)
@@ -57,10 +57,10 @@ OpenChannel: TypeAlias = Callable[[object, Mapping[str, Any] | None], InnerChann
 """Opens a channel for a client with this address and certificate."""
 
 
-class _Pipe(asyncio.Transport):
+class _InnerEnd(asyncio.Transport):
     """One end of a connection. It keeps nothing back: the windows of HTTP/2 limit what is on the way."""
 
-    other: "_Pipe"
+    other: "_InnerEnd"
 
     def __init__(self, protocol: SocketEnd, extra: Mapping[str, Any] | None = None) -> None:
         super().__init__(extra)

@@ -21,7 +21,7 @@ CLOSE_S = 1.0
 """Seconds for connections and cancelled calls to end after the grace period of a stop."""
 
 
-class Server:
+class RpcServer:
     def __init__(
         self, calls: ServerCalls, limits: Limits | None = None, fallback: Fallback | None = None
     ) -> None:

@@ -1,7 +1,7 @@
 """A call at the server, and what all calls of a server share.
 
-A :class:`Method` begins its calls by a function, which returns at once. It answers by callbacks, or does the rest in
-the call's task (:meth:`ServerCall.run`). Calls of all kinds, with and without streams, have the same class.
+An :class:`RpcMethod` begins its calls by a function, which returns at once. It answers by callbacks, or does the rest
+in the call's task (:meth:`ServerCall.run`). Calls of all kinds, with and without streams, have the same class.
 
 With an account (account.py), a large request waits at its client, by HTTP/2's flow control::
 
@@ -57,7 +57,7 @@ ACCEPTED_ENCODINGS = (b"grpc-accept-encoding", b"identity,deflate,gzip")
 
 
 @mutable
-class Method:
+class RpcMethod:
     """A method of a service, with counters of its calls."""
 
     begin: "Callable[[ServerCall], None]"
@@ -120,7 +120,7 @@ def status_of_error(error: Exception) -> tuple[StatusCode, str]:
 class ServerCalls:
     """The methods of a server, and what all its calls share."""
 
-    methods: Mapping[str, Method]
+    methods: Mapping[str, RpcMethod]
     """By path, ``/package.Service/Method``."""
     count_max: int = 65_536
     account: Account | None = None
@@ -171,7 +171,7 @@ class ServerCall(RpcStream):
     def __init__(self, calls: ServerCalls, connection: Connection, stream_id: int) -> None:
         super().__init__(connection, stream_id)
         self.calls = calls
-        self.method: Method | None = None
+        self.method: RpcMethod | None = None
         self.head: Head | None = None
         self.request = b""
         """The request. Empty if the method takes a stream, or if the client has left before it was complete."""
@@ -406,7 +406,7 @@ class ServerCall(RpcStream):
     def request_bytes(self) -> int:
         return self.head_bytes + len(self.request)
 
-    def _begin(self, method: Method) -> None:
+    def _begin(self, method: RpcMethod) -> None:
         try:
             method.begin(self)
         except Exception as error:

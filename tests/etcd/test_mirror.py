@@ -9,7 +9,7 @@ from pathlib import Path
 
 from paxos_rsm.cli.mirror_cluster import MirroredCluster, is_over_a_limit
 from paxos_rsm.cli.mirror_writer import OPERATIONS_MAX, nested
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.local.cluster import LocalCluster
 from paxos_rsm.wire.codes import RpcError
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
@@ -87,7 +87,7 @@ def change_many(endpoints: Sequence[str]) -> None:
     rest = [{"request_delete_range": {"key": b"large/", "range_end": b"large0"}}]
 
     async def change() -> None:
-        cluster = MirroredCluster(Settings(endpoints=tuple(endpoints), command_timeout_s=60))
+        cluster = MirroredCluster(GlobalOptions(endpoints=tuple(endpoints), command_timeout_s=60))
         for operations in (puts, twice, twice, deletions, rest):
             await cluster.call("KV/Txn", success=nested(operations, OPERATIONS_MAX))
         await cluster.close()
@@ -117,7 +117,7 @@ def test_our_largest_requests_at_an_etcd_that_allows_fewer_operations(tmp_path: 
 
 async def reach_limits(endpoints: Sequence[str], operations_max: int) -> None:
     """Writes the largest put and the longest transaction that the cluster accepts."""
-    cluster = MirroredCluster(Settings(endpoints=tuple(endpoints), command_timeout_s=60))
+    cluster = MirroredCluster(GlobalOptions(endpoints=tuple(endpoints), command_timeout_s=60))
     for size_bytes in range(1_572_864, 0, -1):
         try:
             await cluster.call("KV/Put", key=b"largest", value=bytes(size_bytes))

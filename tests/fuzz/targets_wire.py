@@ -12,7 +12,7 @@ from hpack import Decoder, Encoder, HPACKError
 
 from paxos_rsm.paxos.types import join_frames, split_frames
 from paxos_rsm.wire.account import Account
-from paxos_rsm.wire.channel import Call
+from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError
 from paxos_rsm.wire.header_blocks import HeaderDecoder, HeaderError, _field
 from paxos_rsm.wire.http2 import Connection
@@ -187,7 +187,7 @@ def _calls(send):
     core, heard = Connection(LIMITS, send), []
     core.start()
     for number in range(CALLS):
-        call = core.open(Call)
+        call = core.open(ChannelCall)
         heard.append([])
         call.on_message, call.on_end = heard[-1].append, heard[-1].append
         call.send_whole(b"\x83", prefixed(b"%d" % number)) if number else call.send_head(b"\x83")

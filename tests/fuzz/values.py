@@ -10,7 +10,7 @@ from paxos_rsm._proto import kv_pb2
 from paxos_rsm.codec.kv import decode_command
 from paxos_rsm.codec.lives import Life
 from paxos_rsm.machines.base import Position, Timeout
-from paxos_rsm.machines.frames import Expire, Frame, Register
+from paxos_rsm.machines.frames import Expire, Frame, RegisterSession
 from paxos_rsm.machines.kv import types as kv
 from paxos_rsm.paxos import messages as m
 from paxos_rsm.paxos.configuration_changes import (
@@ -25,7 +25,7 @@ from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.paxos.ready import WriteAccepted, WriteDecided, WriteDecidedThrough, WritePromise
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch, ConfigChange, Noop, join_frames
-from paxos_rsm.transport.handshake import Hello, Reason, Refusal
+from paxos_rsm.transport.handshake import Hello, Refusal, RefusalReason
 from tests.fuzz.mutate import INTERESTING
 
 NUMBER_MAX = 2**63 - 1
@@ -282,7 +282,7 @@ def hello(rng):
 
 
 def refusal(rng):
-    return Refusal(rng.choice(tuple(Reason)), text(rng, 60), rng.random() < 0.5)
+    return Refusal(rng.choice(tuple(RefusalReason)), text(rng, 60), rng.random() < 0.5)
 
 
 # ---- clients -------------------------------------------------------------------------------------------------
@@ -291,7 +291,7 @@ def refusal(rng):
 def frame(rng):
     match rng.randrange(6):
         case 0:
-            return Frame(counter(rng), commands=[], register=Register(counter(rng), hops(rng)))
+            return Frame(counter(rng), commands=[], register=RegisterSession(counter(rng), hops(rng)))
         case 1:
             return Frame(counter(rng), commands=[], expire=Expire(counter(rng), counter(rng)))
         case 2:

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import pytest
 import pytest_asyncio
 
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from tests.certificates import Authority
 from tests.conftest import MEASURED
 from tests.interop.our_server import calls_of
@@ -100,7 +100,7 @@ async def run_client(client: str, *arguments: str) -> Ended:
 async def ours(authority: Authority) -> AsyncIterator[Ours]:
     """Our server, with one port without TLS and one with TLS. As in the product, the latter also offers HTTP/1.1."""
     service = TestService()
-    server = Server(calls_of(service), fallback=asyncio.Protocol)
+    server = RpcServer(calls_of(service), fallback=asyncio.Protocol)
     port = server.add_port("127.0.0.1:0")
     tls, files = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH), authority.server()
     tls.load_cert_chain(str(files.cert_file), str(files.key_file))

@@ -6,7 +6,7 @@ from typing import Any, NoReturn
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.header_blocks import encode_fields
 from paxos_rsm.wire.metadata import encode_metadata
-from paxos_rsm.wire.server_call import Method, ServerCall, ServerCalls
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall, ServerCalls
 from tests.interop.service import TestService, add_to_server
 
 __all__ = ["calls_of"]
@@ -23,7 +23,7 @@ class _Handlers:
     """Collects the methods from generated code."""
 
     def __init__(self) -> None:
-        self.methods: dict[str, Method] = {}
+        self.methods: dict[str, RpcMethod] = {}
 
     def add_generic_rpc_handlers(self, _handlers: Any) -> None:
         """Does nothing: the methods are also registered by name."""
@@ -54,7 +54,7 @@ class _Context:
         raise _Aborted
 
 
-def _method(handler: Any) -> Method:
+def _method(handler: Any) -> RpcMethod:
     takes_stream, gives_stream = handler.request_streaming, handler.response_streaming
     kinds = (handler.unary_unary, handler.unary_stream, handler.stream_unary, handler.stream_stream)
     behaviour = next(filter(None, kinds))
@@ -81,4 +81,4 @@ def _method(handler: Any) -> Method:
             pass
         call._finish(*context.status, encode_metadata(context.trailing))
 
-    return Method(lambda call: call.run(answer), takes_stream, gives_stream)
+    return RpcMethod(lambda call: call.run(answer), takes_stream, gives_stream)

@@ -10,7 +10,7 @@ import pytest
 
 from paxos_rsm.local.ports import PortHolder
 from paxos_rsm.local.proxy import Link
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from tests.interop.cases import calls_while_servers_change
 from tests.interop.conftest import CLIENTS, run_client
 from tests.interop.our_server import calls_of
@@ -21,9 +21,9 @@ CALLS_A_SERVER = 500
 GRACE_S = 20.0
 
 
-async def start(service: TestService) -> tuple[Server, int]:
+async def start(service: TestService) -> tuple[RpcServer, int]:
     """Starts one of our servers. Returns it with its port."""
-    server = Server(calls_of(service))
+    server = RpcServer(calls_of(service))
     port = server.add_port("127.0.0.1:0")
     await server.start()
     return server, port

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Self
 
-from paxos_rsm.wire.channel import Call, Channel, ChannelOptions
+from paxos_rsm.wire.channel import Channel, ChannelCall, ChannelOptions
 from paxos_rsm.wire.codes import RpcError
 from tests.interop.cases import CallEnded, Metadata
 
@@ -22,7 +22,7 @@ def _translated() -> Iterator[None]:
 
 
 class _Call:
-    def __init__(self, call: Call) -> None:
+    def __init__(self, call: ChannelCall) -> None:
         self._call = call
 
     async def send(self, message: bytes) -> None:

@@ -15,9 +15,9 @@ from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
     Compact,
-    Compare,
     CompareTarget,
     DeleteRange,
+    KvCompare,
     LeaseGrant,
     LeaseKeepAlive,
     LeaseRevoke,
@@ -88,7 +88,7 @@ def range_(random):
 def compare(random):
     target = random.choice(list(CompareTarget))
     operand = random.choice(VALUES) if target == CompareTarget.VALUE else random.randrange(9)
-    return Compare(random.choice(KEYS), target, random.randrange(4), operand, random.choice(ENDS))
+    return KvCompare(random.choice(KEYS), target, random.randrange(4), operand, random.choice(ENDS))
 
 
 def leaf(random):
@@ -161,7 +161,7 @@ def rules(random):
 
 def compactor(random):
     """Returns the transaction with which Kubernetes begins a compaction."""
-    is_mine = Compare(COMPACTOR_KEY, operand=random.randrange(3))
+    is_mine = KvCompare(COMPACTOR_KEY, operand=random.randrange(3))
     return Txn((is_mine,), (Put(COMPACTOR_KEY, b"7"),), (Range(COMPACTOR_KEY),))
 
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.cli.answers.ids import with_hex_ids
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import Style, print_json, print_lines
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 __all__ = ["as_asked", "print_fields", "print_values", "show"]
 
 
-def show(settings: Settings, answer: "Message", style: Style | None = None, **more: object) -> None:
+def show(settings: GlobalOptions, answer: "Message", style: Style | None = None, **more: object) -> None:
     """Prints ``answer`` in the format of ``-w``. ``more`` is added to the JSON members and the fields."""
     style = style or Style(hex=settings.hex)
     if settings.write_out == "json":
@@ -38,7 +38,7 @@ def show(settings: Settings, answer: "Message", style: Style | None = None, **mo
         print_lines(simple.lines(answer, style))
 
 
-def show_or_say(settings: Settings, answer: "Message", *lines: str) -> None:
+def show_or_say(settings: GlobalOptions, answer: "Message", *lines: str) -> None:
     """Prints ``lines``, or the answer with ``-w json`` and ``-w fields``."""
     if settings.write_out in ("json", "fields"):
         show(settings, answer)
@@ -46,7 +46,7 @@ def show_or_say(settings: Settings, answer: "Message", *lines: str) -> None:
         print_lines(map(os.fsencode, lines))
 
 
-def as_asked(settings: Settings, values: Any) -> Any:
+def as_asked(settings: GlobalOptions, values: Any) -> Any:
     """Returns values for ``-w json`` or ``-w fields``, with their IDs in hexadecimal if ``--hex`` is given."""
     return with_hex_ids(values) if settings.hex else values
 
@@ -58,7 +58,7 @@ def print_fields(values: Mapping[str, Any]) -> None:
     print_lines(mapping_lines(values))
 
 
-def print_values(settings: Settings, values: Mapping[str, Any]) -> bool:
+def print_values(settings: GlobalOptions, values: Mapping[str, Any]) -> bool:
     """Prints values for ``-w json`` or ``-w fields``. Returns False for the other formats, and prints nothing."""
     if settings.write_out == "json":
         print_json(values)

@@ -13,13 +13,13 @@ from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.kv.selection import filtered, first_keys, is_in_order, sort_key_of
 from paxos_rsm.machines.kv.types import (
     DeleteRangeResult,
-    KeyValue,
+    KeyVersion,
+    KvPutResult,
+    KvRangeResult,
+    KvTxnResult,
     OperationResult,
-    PutResult,
     Range,
-    RangeResult,
     SortOrder,
-    TxnResult,
 )
 
 LARGE_KEYS = 2_000
@@ -41,19 +41,19 @@ class LargeRange:
     revision: int
     """The store's revision when the range was requested."""
     count: int
-    batches: Iterator[list[KeyValue]]
+    batches: Iterator[list[KeyVersion]]
     """All key-values of the range, in key order."""
     view: AbstractContextManager[object]
     """Closed at the end of the iteration, also after an error."""
     more: bool = False
     """Whether ``limit`` has left something out. Valid at the end of the iteration."""
 
-    def __iter__(self) -> Iterator[list[KeyValue]]:
+    def __iter__(self) -> Iterator[list[KeyVersion]]:
         with self.view:
             for kvs in self._limited() if is_in_order(self.command) else self._sorted():
                 yield [kv._replace(value=b"") for kv in kvs] if self.command.keys_only else kvs
 
-    def _limited(self) -> Iterator[list[KeyValue]]:
+    def _limited(self) -> Iterator[list[KeyVersion]]:
         limit = self.command.limit
         self.more = 0 < limit < self.count
         left = limit if limit > 0 else self.count
@@ -64,7 +64,7 @@ class LargeRange:
             if not left:
                 return
 
-    def _sorted(self) -> Iterator[list[KeyValue]]:
+    def _sorted(self) -> Iterator[list[KeyVersion]]:
         command = self.command
         order, is_descending = sort_key_of(command), command.sort_order == SortOrder.DESCEND
         left, runs, passed = first_keys(command) or self.count, [], 0
@@ -99,7 +99,7 @@ Large: TypeAlias = OperationResult | LargeRange | LargeTxn
 
 def is_large(result: Any) -> TypeGuard[Large]:
     """Whether a result has so many keys or bytes that it must be encoded in steps."""
-    if type(result) is RangeResult and result.count == 1 and result.kvs:  # nearly all reads
+    if type(result) is KvRangeResult and result.count == 1 and result.kvs:  # nearly all reads
         return len(result.kvs[0].value) > LARGE_BYTES
     return _room_after(result, LARGE_BYTES) < 0
 
@@ -107,14 +107,14 @@ def is_large(result: Any) -> TypeGuard[Large]:
 def _room_after(result: Any, room_bytes: int) -> int:
     """Subtracts the counted size of a result. Stops early below 0."""
     kind = type(result)
-    kvs: tuple[KeyValue, ...] = ()
-    if kind is RangeResult:
+    kvs: tuple[KeyVersion, ...] = ()
+    if kind is KvRangeResult:
         kvs = result.kvs
     elif kind is DeleteRangeResult:
         kvs = result.prev_kvs
-    elif kind is PutResult and result.prev_kv is not None:
+    elif kind is KvPutResult and result.prev_kv is not None:
         kvs = (result.prev_kv,)
-    elif kind is TxnResult:
+    elif kind is KvTxnResult:
         for response in result.responses:
             if room_bytes >= 0:
                 room_bytes = _room_after(response, room_bytes - KEY_BYTES)

@@ -19,7 +19,7 @@ LEASE_TTL_MAX_S = 9_000_000_000
 
 
 @mutable
-class Lease:
+class GrantedLease:
     """A lease and its keys."""
 
     id: int
@@ -45,7 +45,7 @@ class Leases:
     __slots__ = ("_armed", "_leases", "_rows", "armings")
 
     def __init__(self) -> None:
-        self._leases: dict[int, Lease] = {}
+        self._leases: dict[int, GrantedLease] = {}
         # By id: (id, ttl_s, armed). These tuples never change, so a view can keep them.
         self._rows: dict[int, tuple[int, int, int]] = {}
         self._armed: dict[int, None] = {}
@@ -59,11 +59,11 @@ class Leases:
     def __contains__(self, lease: int) -> bool:
         return lease in self._leases
 
-    def get(self, lease: int) -> Lease | None:
+    def get(self, lease: int) -> GrantedLease | None:
         """Returns the lease with this id, or None."""
         return self._leases.get(lease)
 
-    def all(self) -> list[Lease]:
+    def all(self) -> list[GrantedLease]:
         """Returns all leases, unordered."""
         return list(self._leases.values())
 
@@ -71,17 +71,17 @@ class Leases:
         """Returns the ids of all leases, in order."""
         return sorted(self._leases)
 
-    def grant(self, lease: int, ttl_s: int) -> Lease | KvError:
+    def grant(self, lease: int, ttl_s: int) -> GrantedLease | KvError:
         """Creates a lease, or returns the error that refuses it."""
         if ttl_s > LEASE_TTL_MAX_S:
             return LEASE_TTL_TOO_LARGE
         if lease in self._leases:
             return LEASE_EXISTS
-        made = self._leases[lease] = Lease(lease, max(ttl_s, LEASE_TTL_MIN_S), 0)
+        made = self._leases[lease] = GrantedLease(lease, max(ttl_s, LEASE_TTL_MIN_S), 0)
         self._arm(made)
         return made
 
-    def renew(self, lease: int) -> Lease | None:
+    def renew(self, lease: int) -> GrantedLease | None:
         """Restarts the time of a lease. Returns it, or None if it does not exist."""
         found = self._leases.get(lease)
         if found is not None:
@@ -128,12 +128,12 @@ class Leases:
                     f"lease {lease} has an invalid time to live, {ttl_s} s, or an invalid arming, {armed}"
                 )
             last = lease
-            table._leases[lease] = Lease(lease, ttl_s, armed)
+            table._leases[lease] = GrantedLease(lease, ttl_s, armed)
             table._rows[lease] = (lease, ttl_s, armed)
             table._armed[lease] = None
         return table
 
-    def _arm(self, lease: Lease) -> None:
+    def _arm(self, lease: GrantedLease) -> None:
         self.armings += 1
         lease.armed = self.armings
         self._rows[lease.id] = (lease.id, lease.ttl_s, lease.armed)

@@ -16,7 +16,7 @@ from paxos_rsm.machines.kv.access import AccessControl
 from paxos_rsm.machines.kv.access_commands import AccessCommand
 from paxos_rsm.machines.kv.access_snapshot import packed_access
 from paxos_rsm.machines.kv.large_range import Large, LargeRange, LargeTxn, is_large
-from paxos_rsm.machines.kv.leases import Lease
+from paxos_rsm.machines.kv.leases import GrantedLease
 from paxos_rsm.machines.kv.permission_checks import lease_refusal, refusal
 from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.reserve import bytes_from_reserve
@@ -28,12 +28,12 @@ from paxos_rsm.machines.kv.types import (
     Command,
     DeleteRange,
     KvError,
+    KvRangeResult,
+    KvTxnResult,
     Put,
     Range,
-    RangeResult,
     Result,
     Txn,
-    TxnResult,
 )
 from paxos_rsm.machines.kv.validation import LOCK_OPS, TXN_OPS_MAX, check, is_read_only, needs_room
 from paxos_rsm.machines.kv.view import StoreView
@@ -156,7 +156,7 @@ class KeyValueMachine:
         """Returns the version before a record: see :meth:`MultiVersionStore.previous`."""
         return self._store.previous(record)
 
-    def lease(self, lease: int) -> Lease | None:
+    def lease(self, lease: int) -> GrantedLease | None:
         """Returns the lease with this id, or None. Callers must not change it."""
         return self._store.lease(lease)
 
@@ -165,7 +165,7 @@ class KeyValueMachine:
         """The number of leases."""
         return len(self._store.leases)
 
-    def leases(self) -> list[Lease]:
+    def leases(self) -> list[GrantedLease]:
         """Returns all leases, unordered. Callers must not change them."""
         return self._store.leases.all()
 
@@ -395,24 +395,26 @@ class KeyValueMachine:
             return self._codec.encode_large_result(result)
         return self._codec.encode_result(result)
 
-    def begin_read(self, command: Range | Txn) -> RangeResult | LargeRange | TxnResult | LargeTxn | KvError:
+    def begin_read(
+        self, command: Range | Txn
+    ) -> KvRangeResult | LargeRange | KvTxnResult | LargeTxn | KvError:
         """Like :meth:`read`, but returns ranges with many keys unread, to be read in batches."""
         if isinstance(command, Txn):
             return begin_txn(self._store, command)
         return self.begin_range(command)
 
-    def begin_range(self, command: Range) -> RangeResult | LargeRange | KvError:
+    def begin_range(self, command: Range) -> KvRangeResult | LargeRange | KvError:
         """Like :meth:`begin_read`, for a range."""
         return self._store.large_range(command) or self._store.range(command)
 
-    def execute_query(self, command: Command) -> RangeResult | TxnResult | KvError:
+    def execute_query(self, command: Command) -> KvRangeResult | KvTxnResult | KvError:
         """Answers a Range, or a Txn of Ranges, from the present state. Any other command gets a KvError."""
         error = check(command, self._ops_max)
         if error is not None:
             return error
         return self.read(command) if is_read_only(command) else t.NOT_A_QUERY
 
-    def read(self, command: Range | Txn) -> RangeResult | TxnResult | KvError:
+    def read(self, command: Range | Txn) -> KvRangeResult | KvTxnResult | KvError:
         """Like :meth:`execute_query`, for a read-only command that `check` has passed."""
         if isinstance(command, Range):
             return self._store.range(command)

@@ -5,7 +5,7 @@ from operator import itemgetter
 from typing import Any
 
 from paxos_rsm.machines.kv.records import CREATE, KEY, MOD, VALUE, VERSION, Record
-from paxos_rsm.machines.kv.types import KeyValue, Range, RangeResult, SortOrder, SortTarget
+from paxos_rsm.machines.kv.types import KeyVersion, KvRangeResult, Range, SortOrder, SortTarget
 
 SORT_FIELDS: dict[int, int] = {
     SortTarget.KEY: KEY,
@@ -39,12 +39,12 @@ def is_reversed(command: Range) -> bool:
     return command.sort_target == _BY_KEY and command.sort_order == _DESCEND and command[9:] == _UNFILTERED
 
 
-def selected(command: Range, revision: int, found: list[Record]) -> RangeResult:
+def selected(command: Range, revision: int, found: list[Record]) -> KvRangeResult:
     """Returns the answer to a range that has found these records."""
     count = len(found)
     if command.count_only:
-        return RangeResult(revision, (), False, count)
-    kvs = list(map(KeyValue._make, found))
+        return KvRangeResult(revision, (), False, count)
+    kvs = list(map(KeyVersion._make, found))
     kvs = filtered(command, kvs)
     if not _is_by_key(command):
         del kvs[first_keys(command) or count :]
@@ -55,7 +55,7 @@ def selected(command: Range, revision: int, found: list[Record]) -> RangeResult:
         del kvs[command.limit :]
     if command.keys_only:
         kvs = [kv._replace(value=b"") for kv in kvs]
-    return RangeResult(revision, tuple(kvs), more, count)
+    return KvRangeResult(revision, tuple(kvs), more, count)
 
 
 def first_keys(command: Range) -> int:
@@ -67,7 +67,7 @@ def first_keys(command: Range) -> int:
     return command.limit + 1 if is_cut and command[9:] == _UNFILTERED else 0
 
 
-def sort_key_of(command: Range) -> Callable[[KeyValue], Any]:
+def sort_key_of(command: Range) -> Callable[[KeyVersion], Any]:
     """Returns the function that gives the field to sort by."""
     return itemgetter(SORT_FIELDS[command.sort_target])
 
@@ -76,7 +76,7 @@ def _is_by_key(command: Range) -> bool:
     return command.sort_target == _BY_KEY and command.sort_order != _DESCEND
 
 
-def filtered(command: Range, kvs: list[KeyValue]) -> list[KeyValue]:
+def filtered(command: Range, kvs: list[KeyVersion]) -> list[KeyVersion]:
     """Returns the key-values that pass the filters on revisions. A filter of 0 is off."""
     if command[9:] == _UNFILTERED:
         return kvs

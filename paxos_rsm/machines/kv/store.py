@@ -35,7 +35,7 @@ from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.kv.change_log import ChangeLog
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS, LargeRange
-from paxos_rsm.machines.kv.leases import Lease, Leases
+from paxos_rsm.machines.kv.leases import GrantedLease, Leases
 from paxos_rsm.machines.kv.records import (
     CREATE,
     KEY,
@@ -62,12 +62,12 @@ from paxos_rsm.machines.kv.types import (
     CompactResult,
     DeleteRange,
     DeleteRangeResult,
-    KeyValue,
+    KeyVersion,
     KvError,
+    KvPutResult,
+    KvRangeResult,
     Put,
-    PutResult,
     Range,
-    RangeResult,
     SetRules,
 )
 from paxos_rsm.machines.kv.view import StoreView
@@ -179,7 +179,7 @@ class MultiVersionStore:
 
     # ---- writing -----------------------------------------------------------------------------------------
 
-    def put(self, command: Put, revision: int = 0) -> PutResult | KvError:
+    def put(self, command: Put, revision: int = 0) -> KvPutResult | KvError:
         """Writes a key."""
         key, value, lease, wants_prev, ignore_value, ignore_lease = command
         log = self.log
@@ -218,8 +218,8 @@ class MultiVersionStore:
         self.room -= len(key) + len(value) + RECORD_BYTES
         log.records.append(record)
         self.counts.puts += 1
-        prev_kv = KeyValue._make(old) if wants_prev and old is not None else None
-        return _new(PutResult, (revision, prev_kv))  # type: ignore[return-value]
+        prev_kv = KeyVersion._make(old) if wants_prev and old is not None else None
+        return _new(KvPutResult, (revision, prev_kv))  # type: ignore[return-value]
 
     def put_error(self, command: Put, *, in_txn: bool = False) -> KvError | None:
         """Returns the error with which :meth:`put` would refuse the command. etcd checks in another order in a Txn."""
@@ -235,9 +235,9 @@ class MultiVersionStore:
         keys = list(self._keys(command.key, command.range_end))
         if not keys:
             return DeleteRangeResult(self.revision, 0)
-        prev_kvs: tuple[KeyValue, ...] = ()
+        prev_kvs: tuple[KeyVersion, ...] = ()
         if command.prev_kv:
-            prev_kvs = tuple(KeyValue._make(self._newest[key]) for key in keys)
+            prev_kvs = tuple(KeyVersion._make(self._newest[key]) for key in keys)
         revision = revision or self.revision + 1
         self._delete(keys, revision)
         return DeleteRangeResult(revision, len(keys), prev_kvs)
@@ -304,7 +304,7 @@ class MultiVersionStore:
         self.room += LEASE_BYTES
         return True
 
-    def lease(self, lease: int) -> Lease | None:
+    def lease(self, lease: int) -> GrantedLease | None:
         """Returns the lease with this id, or None. Callers must not change it."""
         found = self.leases.get(lease)
         if found is not None and self.log.deletion is not None:
@@ -312,10 +312,10 @@ class MultiVersionStore:
                 self._settle(key)
         return found
 
-    def grant(self, lease: int, ttl_s: int) -> Lease | KvError:
+    def grant(self, lease: int, ttl_s: int) -> GrantedLease | KvError:
         """Creates a lease, or returns the error that refuses it."""
         granted = self.leases.grant(lease, ttl_s)
-        if isinstance(granted, Lease):
+        if isinstance(granted, GrantedLease):
             self.room -= LEASE_BYTES
         return granted
 
@@ -385,7 +385,7 @@ class MultiVersionStore:
             return COMPACTED
         return None
 
-    def range(self, command: Range) -> RangeResult | KvError:
+    def range(self, command: Range) -> KvRangeResult | KvError:
         """Reads a range at the latest or an older revision."""
         self.counts.ranges += 1
         key, range_end, _, at = command[:4]
@@ -393,8 +393,8 @@ class MultiVersionStore:
             self._settle(key)
         if not range_end and at <= 0 and command[7:] == _PLAIN:  # one key without options: nearly all reads
             record = self._newest.get(key)
-            kvs = () if record is None else (_new(KeyValue, record),)
-            return _new(RangeResult, (self.revision, kvs, False, len(kvs)))  # type: ignore[return-value]
+            kvs = () if record is None else (_new(KeyVersion, record),)
+            return _new(KvRangeResult, (self.revision, kvs, False, len(kvs)))  # type: ignore[return-value]
         if at > 0:
             error = self.revision_error(at)
             if error is not None:
@@ -406,7 +406,7 @@ class MultiVersionStore:
                 return self._page(command, self._scan_at(command.key, command.range_end, at), at)
             return selected(command, self.revision, list(self._scan_at(command.key, command.range_end, at)))
         if command.count_only:
-            return RangeResult(self.revision, (), False, self._count(command.key, command.range_end))
+            return KvRangeResult(self.revision, (), False, self._count(command.key, command.range_end))
         if is_page:
             return self._page(command, self.scan(command.key, command.range_end), self.revision)
         if limit > 0 and is_reversed(command):
@@ -432,18 +432,18 @@ class MultiVersionStore:
         at = at if at > 0 else self.revision
         count, view = self._count_at(key, range_end, at), self.view()
         batches = view.range(key, None if range_end == ALL_FROM else range_end, at)
-        kvs = (list(map(KeyValue._make, records)) for records in batches)
+        kvs = (list(map(KeyVersion._make, records)) for records in batches)
         return LargeRange(command, self.revision, count, kvs, closing(view))
 
-    def _page(self, command: Range, records: Iterator[Record], at: int) -> RangeResult:
+    def _page(self, command: Range, records: Iterator[Record], at: int) -> KvRangeResult:
         """Answers a range with a limit and without filters. Keys beyond the limit are counted, not read."""
         limit = command.limit
         found = list(islice(records, limit))
         count = len(found) if len(found) < limit else self._count_at(command.key, command.range_end, at)
-        kvs = tuple(map(KeyValue._make, found))
+        kvs = tuple(map(KeyVersion._make, found))
         if command.keys_only:
             kvs = tuple(kv._replace(value=b"") for kv in kvs)
-        return RangeResult(self.revision, kvs, count > limit, count)
+        return KvRangeResult(self.revision, kvs, count > limit, count)
 
     def _sorted_range(self, command: Range) -> SortedRange | None:
         """Returns the sorted keys for a range at the latest revision, if that saves work."""
@@ -452,13 +452,13 @@ class MultiVersionStore:
         count = self._count(command.key, command.range_end)
         return self._sorted.find(command, count, self.log, self.scan, self.get)
 
-    def _first(self, command: Range, sorted_range: SortedRange) -> RangeResult:
+    def _first(self, command: Range, sorted_range: SortedRange) -> KvRangeResult:
         """Answers a range whose keys are sorted."""
         keys, more = sorted_range.first(command)
-        kvs = tuple([KeyValue._make(self._newest[key]) for key in keys])
+        kvs = tuple([KeyVersion._make(self._newest[key]) for key in keys])
         if command.keys_only:
             kvs = tuple([kv._replace(value=b"") for kv in kvs])
-        return RangeResult(self.revision, kvs, more, self._count(command.key, command.range_end))
+        return KvRangeResult(self.revision, kvs, more, self._count(command.key, command.range_end))
 
     def _keys(
         self, key: bytes, range_end: bytes, keys: SortedList | None = None, *, is_reversed: bool = False

@@ -16,17 +16,17 @@ from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import (
     COMPACTED,
     KEY_NOT_FOUND,
-    Compare,
     CompareResult,
     CompareTarget,
     DeleteRange,
+    KvCompare,
     KvError,
+    KvRangeResult,
+    KvTxnResult,
     OperationResult,
     Put,
     Range,
-    RangeResult,
     Txn,
-    TxnResult,
 )
 
 Step: TypeAlias = Union[Range, Put, DeleteRange, "_Plan"]
@@ -57,7 +57,7 @@ _RELATIONS: dict[int, Callable[[int | bytes, int | bytes], bool]] = {
 _MISSING: Record = (b"", 0, 0, 0, b"", 0)
 
 
-def execute_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | KvError:
+def execute_txn(store: MultiVersionStore, txn: Txn) -> KvTxnResult | KvError:
     """Executes a transaction that `check` has passed, or refuses it and changes nothing."""
     store.counts.txns += 1
     plan = _plan(store, txn)
@@ -67,7 +67,7 @@ def execute_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | KvError:
     return _run(store, plan, store.revision + 1)
 
 
-def begin_txn(store: MultiVersionStore, txn: Txn) -> TxnResult | LargeTxn | KvError:
+def begin_txn(store: MultiVersionStore, txn: Txn) -> KvTxnResult | LargeTxn | KvError:
     """Like :func:`execute_txn` for a read-only transaction, but leaves ranges unread once it has many keys."""
     store.counts.txns += 1
     plan = _plan(store, txn)
@@ -79,7 +79,7 @@ def planned_puts(store: MultiVersionStore, txn: Txn) -> list[Put]:
     return [step for step in _leaves(_plan(store, txn)) if isinstance(step, Put)]
 
 
-def _begin(store: MultiVersionStore, plan: _Plan, keys_left: int) -> tuple[TxnResult | LargeTxn, int]:
+def _begin(store: MultiVersionStore, plan: _Plan, keys_left: int) -> tuple[KvTxnResult | LargeTxn, int]:
     """Reads about ``keys_left`` keys at once. Also returns how many of them are left."""
     responses: list[Any] = []
     for step in plan.steps:
@@ -88,13 +88,15 @@ def _begin(store: MultiVersionStore, plan: _Plan, keys_left: int) -> tuple[TxnRe
             response, keys_left = _begin(store, step, keys_left)
         elif isinstance(step, Range):
             response = store.large_range(step, keys_left) or store.range(step)
-            if step.range_end and type(response) is RangeResult:
+            if step.range_end and type(response) is KvRangeResult:
                 keys_left = max(0, keys_left - len(response.kvs))
         else:
             raise InvariantViolation("a transaction that writes was executed as a query: a bug in paxos_rsm")
         responses.append(response)
     is_large = any(isinstance(each, LargeRange | LargeTxn) for each in responses)
-    return (LargeTxn if is_large else TxnResult)(store.revision, plan.succeeded, tuple(responses)), keys_left
+    return (LargeTxn if is_large else KvTxnResult)(
+        store.revision, plan.succeeded, tuple(responses)
+    ), keys_left
 
 
 def _plan(store: MultiVersionStore, txn: Txn) -> _Plan:
@@ -117,7 +119,7 @@ def conditions_hold(store: MultiVersionStore, txn: Txn) -> bool:
     return all(_holds(store, compare) for compare in txn.compare)
 
 
-def _holds(store: MultiVersionStore, compare: Compare) -> bool:
+def _holds(store: MultiVersionStore, compare: KvCompare) -> bool:
     """Whether a condition holds for every key of its range. An empty range counts as one key with all fields 0.
 
     A condition on the value never holds for an empty range, because no operand could stand for a missing value.
@@ -178,7 +180,7 @@ def _leaves(plan: _Plan) -> Iterator[Range | Put | DeleteRange]:
             yield step
 
 
-def _run(store: MultiVersionStore, plan: _Plan, revision: int) -> TxnResult:
+def _run(store: MultiVersionStore, plan: _Plan, revision: int) -> KvTxnResult:
     responses: list[OperationResult] = []
     for step in plan.steps:
         response: OperationResult | KvError
@@ -195,4 +197,4 @@ def _run(store: MultiVersionStore, plan: _Plan, revision: int) -> TxnResult:
                 f"a partly executed transaction was refused ({response.message}): a bug in paxos_rsm, stop this server"
             )
         responses.append(response)
-    return TxnResult(store.revision, plan.succeeded, tuple(responses))
+    return KvTxnResult(store.revision, plan.succeeded, tuple(responses))

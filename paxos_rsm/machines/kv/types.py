@@ -59,7 +59,7 @@ class Alarm(IntEnum):
     """The store refuses all changes."""
 
 
-class KeyValue(NamedTuple):
+class KeyVersion(NamedTuple):
     """A version of a key."""
 
     key: bytes
@@ -122,7 +122,7 @@ class DeleteRange(NamedTuple):
     """Whether to return the deleted versions."""
 
 
-class Compare(NamedTuple):
+class KvCompare(NamedTuple):
     """A condition on a key, or on every key of a range."""
 
     key: bytes
@@ -136,7 +136,7 @@ class Compare(NamedTuple):
 class Txn(NamedTuple):
     """Executes ``success`` if every condition holds, otherwise ``failure``, in one step."""
 
-    compare: tuple[Compare, ...] = ()
+    compare: tuple[KvCompare, ...] = ()
     success: tuple["Operation", ...] = ()
     failure: tuple["Operation", ...] = ()
 
@@ -224,22 +224,22 @@ Command: TypeAlias = (
 # `revision` is that of the store after the command. In a transaction, it is that after the operations so far.
 
 
-class RangeResult(NamedTuple):
+class KvRangeResult(NamedTuple):
     """The keys that a Range found."""
 
     revision: int
-    kvs: tuple[KeyValue, ...]
+    kvs: tuple[KeyVersion, ...]
     more: bool
     """Whether ``limit`` has left something out."""
     count: int  # type: ignore[assignment] # etcd's word, which is also a method of every tuple
     """Number of keys in the range, regardless of the limit and of the filters on revisions."""
 
 
-class PutResult(NamedTuple):
+class KvPutResult(NamedTuple):
     """A key was written."""
 
     revision: int
-    prev_kv: KeyValue | None = None
+    prev_kv: KeyVersion | None = None
 
 
 class DeleteRangeResult(NamedTuple):
@@ -247,10 +247,10 @@ class DeleteRangeResult(NamedTuple):
 
     revision: int
     deleted: int
-    prev_kvs: tuple[KeyValue, ...] = ()
+    prev_kvs: tuple[KeyVersion, ...] = ()
 
 
-class TxnResult(NamedTuple):
+class KvTxnResult(NamedTuple):
     """The results of the operations in the executed branch."""
 
     revision: int
@@ -311,7 +311,7 @@ class KvError(NamedTuple):
     """etcd's text, if it has one, because clients compare it."""
 
 
-OperationResult: TypeAlias = RangeResult | PutResult | DeleteRangeResult | TxnResult
+OperationResult: TypeAlias = KvRangeResult | KvPutResult | DeleteRangeResult | KvTxnResult
 LeaseResult: TypeAlias = LeaseGrantResult | LeaseRevokeResult | LeaseKeepAliveResult
 Result: TypeAlias = OperationResult | CompactResult | LeaseResult | SetQuotaResult | AccessResult | KvError
 

@@ -46,7 +46,7 @@ from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.machines.kv.machine import CommandCodec, KeyValueMachine
 from paxos_rsm.machines.kv.store_snapshot import MAGIC_OBJECTS
 from paxos_rsm.machines.kv.txn import conditions_hold
-from paxos_rsm.machines.kv.types import Put, Range, Txn, TxnResult
+from paxos_rsm.machines.kv.types import KvTxnResult, Put, Range, Txn
 from paxos_rsm.machines.kv.validation import check
 from paxos_rsm.machines.object_machine import LENGTH_BYTES, ObjectMachine, framed
 from paxos_rsm.machines.slices import SliceReader, Slices
@@ -176,7 +176,7 @@ class StoreWithObjects(KeyValueMachine):
                 break
         failed = bool(answers) and answers[-1][0] != Outcome.RETURNED
         result = None if failed else to_store([txn], at)[0]
-        has_succeeded = isinstance(result, TxnResult) and result.succeeded
+        has_succeeded = isinstance(result, KvTxnResult) and result.succeeded
         for machine, mark in begun:
             machine.end(mark, undo=not has_succeeded)
         stored = b"" if failed else self.encode_result(result)

@@ -103,7 +103,7 @@ MALFORMED = (json_format.ParseError, ValueError, TypeError, AttributeError, Recu
 
 
 @frozen
-class Route:
+class GatewayRoute:
     path: str
     """The method's path in gRPC."""
     request_type: type[Message]
@@ -112,14 +112,14 @@ class Route:
     gives_stream: bool
 
 
-def routes() -> dict[str, Route]:
+def routes() -> dict[str, GatewayRoute]:
     """Returns the methods by their paths below ``/v3/``."""
     found = {}
     for path, name in ROUTES.items():
         method = method_of(name)
         streams = method.client_streaming, method.server_streaming
         service, _, short_name = name.partition("/")
-        found[path] = Route(f"/{names_of(service)[1]}/{short_name}", *message_types(name), *streams)
+        found[path] = GatewayRoute(f"/{names_of(service)[1]}/{short_name}", *message_types(name), *streams)
     return found
 
 

@@ -28,11 +28,11 @@ from typing import Any
 from paxos_rsm.ground.missing_packages import explained
 from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE
-from paxos_rsm.server.etcd.gateway_calls import Route, from_json, json_objects, routes
+from paxos_rsm.server.etcd.gateway_calls import GatewayRoute, from_json, json_objects, routes
 from paxos_rsm.server.etcd.gateway_lines import JsonLines
 from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.etcd.services import EtcdServices
-from paxos_rsm.server.http_connection import BodyTooLarge, Request
+from paxos_rsm.server.http_connection import BodyTooLarge, HttpRequest
 from paxos_rsm.server.http_responses import (
     HTTP_STATUS,
     Response,
@@ -41,7 +41,7 @@ from paxos_rsm.server.http_responses import (
     json_line,
 )
 from paxos_rsm.server.rpc import StatusError, status_of_error
-from paxos_rsm.wire.channel import Call
+from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel
 from paxos_rsm.wire.metadata import Metadata, decode_metadata, decode_timeout, encode_metadata
@@ -62,7 +62,7 @@ class _JsonCall:
     """The gRPC call for one request. Implements Claimant."""
 
     etcd: EtcdServices
-    route: Route
+    route: GatewayRoute
     channel: InnerChannel
     timeout_s: float | None
     metadata: Metadata
@@ -113,7 +113,7 @@ class JsonApi:
         self._body_bytes_max = 2 * etcd.calls.request_bytes_max + 64 * 1024
         self._routes = {f"{prefix}/{path}": route for path, route in routes().items() for prefix in PREFIXES}
 
-    async def answer(self, request: Request, channel: InnerChannel) -> Response:
+    async def answer(self, request: HttpRequest, channel: InnerChannel) -> Response:
         """Answers a request by a gRPC call on ``channel``. Raises StatusError."""
         if request.method == "OPTIONS" and "origin" in request.headers:
             return Response(HTTPStatus.OK)
@@ -134,7 +134,7 @@ class JsonApi:
             code, words = StatusCode(REQUEST_TOO_LARGE.code), REQUEST_TOO_LARGE.message
             return error_response(code, words, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
 
-    async def _answer_post(self, request: Request, call: _JsonCall) -> Response:
+    async def _answer_post(self, request: HttpRequest, call: _JsonCall) -> Response:
         """Raises the error of a call that fails before its first response."""
         if call.route.takes_stream:
             lines = call.lines(None, call.messages(request.chunks()))
@@ -147,7 +147,9 @@ class JsonApi:
         return Response(HTTPStatus.OK, first[:-1], JSON)
 
 
-def _open_websocket(request: Request, call_with: Callable[[float | None, Metadata], _JsonCall]) -> Response:
+def _open_websocket(
+    request: HttpRequest, call_with: Callable[[float | None, Metadata], _JsonCall]
+) -> Response:
     """Takes the token from the header Authorization, or else as etcd does: from a cookie, or from the subprotocols."""
     try:
         from paxos_rsm.server import websocket  # few servers need it
@@ -183,7 +185,7 @@ async def _discard(requests: AsyncIterator[bytes]) -> None:
             pass
 
 
-async def _send(call: Call, messages: AsyncIterator[bytes]) -> None:
+async def _send(call: ChannelCall, messages: AsyncIterator[bytes]) -> None:
     try:
         async for message in messages:
             await call.write(message)
@@ -195,7 +197,7 @@ async def _send(call: Call, messages: AsyncIterator[bytes]) -> None:
 
 
 async def _ended_by_error(
-    route: Route, first: bytes, rest: AsyncGenerator[bytes, None]
+    route: GatewayRoute, first: bytes, rest: AsyncGenerator[bytes, None]
 ) -> AsyncGenerator[bytes, None]:
     """Yields a first part unless it is empty, and the rest. After a failure, the last line has the error."""
     part = first

@@ -16,7 +16,7 @@ from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.ground.varint import VARINT_BYTES_MAX, field_at
 from paxos_rsm.server.etcd.gateway_calls import to_json
 from paxos_rsm.server.http_responses import json_line
-from paxos_rsm.wire.channel import Call
+from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.rpc_stream import PREFIX_BYTES
 
@@ -31,7 +31,7 @@ PART_BYTES = 256 * 1024
 class JsonLines:
     """Reads an unframed call (``Channel.unframed``)."""
 
-    def __init__(self, call: Call, step: Callable[[], Awaitable[None]]) -> None:
+    def __init__(self, call: ChannelCall, step: Callable[[], Awaitable[None]]) -> None:
         """``step`` waits for the turn of the next step."""
         self._call = call
         self._step = step

@@ -17,7 +17,7 @@ from paxos_rsm.machines.kv.types import LeaseKeepAlive
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.lease_clients import LeaseClients
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
-from paxos_rsm.server.identity import Client, status_of
+from paxos_rsm.server.identity import CallOrigin, status_of
 from paxos_rsm.server.rpc import parse, status_of_error
 from paxos_rsm.wire.server_call import ServerCall
 
@@ -179,7 +179,7 @@ class _KeepAliveCall:
 
     def __init__(self, keep_alives: KeepAlives, call: ServerCall) -> None:
         self.call = call
-        self.client: Client | None = None
+        self.client: CallOrigin | None = None
         """Set with the first renewal, when this server knows the client's token."""
         self._keep_alives = keep_alives
         self._waiting: deque[_KeepAlive] = deque()

@@ -22,7 +22,7 @@ from paxos_rsm.server.etcd.range_stream import begin_stream, stream_refusal
 from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.etcd.service_calls import EtcdCalls, Read
 from paxos_rsm.server.rpc import parse, status_of_error
-from paxos_rsm.wire.server_call import Method, ServerCall
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
 # Field in KvCommand and request type of each unary method.
 METHODS: dict[str, tuple[int, type[Request]]] = {
@@ -45,10 +45,10 @@ class KvService:
         self._begin_stream = partial(begin_stream, machine, calls)
         self._calls = calls
 
-    def methods(self) -> dict[str, Method]:
+    def methods(self) -> dict[str, RpcMethod]:
         """Returns all methods, by name."""
-        unary = {name: Method(partial(self._begin, *each)) for name, each in METHODS.items()}
-        stream = Method(partial(self._begin, *METHODS["Range"], is_stream=True), gives_stream=True)
+        unary = {name: RpcMethod(partial(self._begin, *each)) for name, each in METHODS.items()}
+        stream = RpcMethod(partial(self._begin, *METHODS["Range"], is_stream=True), gives_stream=True)
         return unary | {"RangeStream": stream}
 
     def _begin(

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.server.identity import Client
+from paxos_rsm.server.identity import CallOrigin
 
 SPARE = 1_000
 """Number of ended leases to keep before they are removed, in addition to the number of leases."""
@@ -15,13 +15,13 @@ class LeaseClients:
     def __init__(self, store: KeyValueMachine, clock: Callable[[], float] = time.monotonic) -> None:
         self._store = store
         self._clock = clock
-        self._clients: dict[int, tuple[Client, float]] = {}
+        self._clients: dict[int, tuple[CallOrigin, float]] = {}
         """The client of each lease, and when it last used the lease."""
 
     def __len__(self) -> int:
         return len(self._clients)
 
-    def used(self, lease: int, client: Client) -> None:
+    def used(self, lease: int, client: CallOrigin) -> None:
         self._clients[lease] = client, self._clock()
         if len(self._clients) > 2 * self._store.lease_count + SPARE:
             self._clients = {

@@ -20,7 +20,7 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.keep_alives import LATE_SHARE, KeepAlives
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
-from paxos_rsm.wire.server_call import Method, ServerCall
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
 AGAIN_S = 0.05
 """Seconds before the leader is asked again for the remaining time of a lease."""
@@ -34,9 +34,9 @@ class LeaseService:
         self._keep_alives = KeepAlives(replica, machine, calls, self._renew)
         self.clients = self._keep_alives.clients
 
-    def streams(self) -> dict[str, Method]:
+    def streams(self) -> dict[str, RpcMethod]:
         """Returns the methods without a task, by name."""
-        return {"LeaseKeepAlive": Method(self._keep_alives.begin, takes_stream=True, gives_stream=True)}
+        return {"LeaseKeepAlive": RpcMethod(self._keep_alives.begin, takes_stream=True, gives_stream=True)}
 
     async def _change(self, request: Any, call: ServerCall) -> Any:
         self._calls.refuse(None, request.ByteSize())

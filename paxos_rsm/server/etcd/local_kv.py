@@ -19,11 +19,19 @@ from paxos_rsm.locking.places import place_key
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import Record
-from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE, Command, KeyValue, KvError, Range, RangeResult, Txn
+from paxos_rsm.machines.kv.types import (
+    REQUEST_TOO_LARGE,
+    Command,
+    KeyVersion,
+    KvError,
+    KvRangeResult,
+    Range,
+    Txn,
+)
 from paxos_rsm.machines.kv.validation import check
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.etcd.service_calls import STOPPED, EtcdCalls
-from paxos_rsm.server.etcd.watch_hub import Event, HubWatch, WatchHub
+from paxos_rsm.server.etcd.watch_hub import HubWatch, KeyEvent, WatchHub
 from paxos_rsm.server.identity import LOG_IN, Login, status_of
 from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.codes import StatusCode
@@ -43,7 +51,7 @@ class _UnreadChanges:
         self.has_news = asyncio.Event()
         self.has_ended = False
 
-    def events(self, watch: HubWatch, revision: int, events: Sequence[Event]) -> None:
+    def events(self, watch: HubWatch, revision: int, events: Sequence[KeyEvent]) -> None:
         self.records.extend(event.record for event in events)
         if len(self.records) > UNREAD_MAX:
             self.records.clear()
@@ -147,7 +155,7 @@ class LocalKv:
             key for lease in self._machine.leases() if (key := place_key(name, lease.id)) in lease.attached
         ]
         results = [self._machine.read(Range(key)) for key in keys]
-        found = [_message(result.kvs[0]) for result in results if isinstance(result, RangeResult)]
+        found = [_message(result.kvs[0]) for result in results if isinstance(result, KvRangeResult)]
         return found, self._machine.revision
 
     # ---- watches --------------------------------------------------------------------------------------------
@@ -193,7 +201,7 @@ class LocalKv:
             unread.has_news.set()
 
 
-def _message(record: KeyValue | Record) -> pb.KeyValue:
+def _message(record: KeyVersion | Record) -> pb.KeyValue:
     message = pb.KeyValue()
     fill_kv(message, record)
     return message

@@ -14,7 +14,7 @@ from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.ground.key_ranges import prefix_end
 from paxos_rsm.locking.places import place_key
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import KeyValue, Range, RangeResult
+from paxos_rsm.machines.kv.types import KeyVersion, KvRangeResult, Range
 
 FRESH_S = 2.0
 """Minimum seconds between two searches."""
@@ -76,6 +76,6 @@ class QueueList:
         ]
         return pb.Queue(name=name, places=places, waiting=max(0, len(keys) - 1))
 
-    def _get(self, key: bytes) -> KeyValue | None:
+    def _get(self, key: bytes) -> KeyVersion | None:
         result = self._store.read(Range(key))
-        return result.kvs[0] if isinstance(result, RangeResult) and result.kvs else None
+        return result.kvs[0] if isinstance(result, KvRangeResult) and result.kvs else None

@@ -16,7 +16,7 @@ from paxos_rsm.machines.kv.large_range import LargeRange
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import KEY, LEASE, VALUE, Record
 from paxos_rsm.machines.kv.selection import is_filtered, is_in_order
-from paxos_rsm.machines.kv.types import KvError, Range, RangeResult, SortOrder, SortTarget
+from paxos_rsm.machines.kv.types import KvError, KvRangeResult, Range, SortOrder, SortTarget
 from paxos_rsm.server.etcd.kv_hash import revision_error
 from paxos_rsm.server.etcd.service_calls import EtcdCalls, Streamed
 from paxos_rsm.server.identity import Login
@@ -52,7 +52,7 @@ def begin_stream(machine: KeyValueMachine, calls: EtcdCalls, request: Range) -> 
 
 class _RangeStream:
     def __init__(
-        self, machine: KeyValueMachine, calls: EtcdCalls, request: Range, found: RangeResult | LargeRange
+        self, machine: KeyValueMachine, calls: EtcdCalls, request: Range, found: KvRangeResult | LargeRange
     ) -> None:
         self._machine = machine
         self._calls = calls
@@ -64,7 +64,7 @@ class _RangeStream:
         """Records that were read and are in no chunk yet."""
         self._next_key: bytes | None = request.key
         """The key at which the next batch begins. None after the last one."""
-        if isinstance(found, RangeResult):
+        if isinstance(found, KvRangeResult):
             self._pending += found.kvs
             self._keys_left, self._more = len(found.kvs), found.more
         else:

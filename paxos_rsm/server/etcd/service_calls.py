@@ -24,7 +24,7 @@ from paxos_rsm.errors import (
 )
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.large_range import Large, is_large
-from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE, KvError, PutResult, RangeResult
+from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE, KvError, KvPutResult, KvRangeResult
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.deadlines import Deadlines
@@ -225,11 +225,11 @@ class EtcdCalls:
     def answer(self, call: ServerCall, result: Any, read: Read | None = None) -> None:
         """Ends ``call`` with a result, which may be an error. ``read`` has found it, unless it comes from the log."""
         try:
-            if type(result) is PutResult and result.prev_kv is None:
+            if type(result) is KvPutResult and result.prev_kv is None:
                 call.answer(self.headers.encode(result.revision))
             elif is_large(result):
                 self._answer_in_steps(call, result, read)
-            elif type(result) is RangeResult:
+            elif type(result) is KvRangeResult:
                 call.answer(encode_response(result, self.headers.encode(result.revision)))
             elif type(result) is Streamed:
                 if not call.is_over:

@@ -32,12 +32,12 @@ from paxos_rsm.server.etcd.rights import RIGHTS, check_call
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.etcd.watch_hub import WatchHub
 from paxos_rsm.server.etcd.watch_service import WatchService
-from paxos_rsm.server.identity import Client, Identities
+from paxos_rsm.server.identity import CallOrigin, Identities
 from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.rpc import Methods, by_path, methods_of
 from paxos_rsm.server.signed_tokens import signed_tokens
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import Method
+from paxos_rsm.wire.server_call import RpcMethod
 
 ANY_MACHINE = ("Auth", "Cluster", "Maintenance")
 STORE_ONLY = ("KV", "Watch", "Lease", "Lock", "Election")
@@ -108,7 +108,7 @@ class EtcdServices:
         """Number of watches."""
         return 0 if self.store is None else len(self._hub)
 
-    def most_watches(self, count: int) -> dict[Client, int]:
+    def most_watches(self, count: int) -> dict[CallOrigin, int]:
         """Returns the numbers of watches of the ``count`` clients with most of them."""
         return {} if self.store is None else self._watches.most_watches(count)
 
@@ -147,8 +147,8 @@ def _without_store(machine: StateMachine) -> Methods:
     )
 
     # A stream suits all kinds of calls.
-    refuse = Method(lambda call: call.fail(StatusCode.UNIMPLEMENTED, sentence), True, True)
-    methods: dict[str, Method] = {}
+    refuse = RpcMethod(lambda call: call.fail(StatusCode.UNIMPLEMENTED, sentence), True, True)
+    methods: dict[str, RpcMethod] = {}
     for service in STORE_ONLY:
         methods |= by_path(names_of(service), dict.fromkeys(RIGHTS[service], refuse))
     return methods

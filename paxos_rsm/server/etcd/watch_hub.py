@@ -50,7 +50,7 @@ DELIVERY_BYTES = 1024
 """Bytes of values that count as one delivery."""
 
 
-class Event(NamedTuple):
+class KeyEvent(NamedTuple):
     record: Record
     """Record of the store. A deletion has version 0."""
     previous: Record | None
@@ -61,7 +61,7 @@ class Event(NamedTuple):
         return not self.record[VERSION]
 
 
-class Events(tuple[Event, ...]):
+class RevisionEvents(tuple[KeyEvent, ...]):
     """The events of one revision. All watches with the same range and options get the same object."""
 
     encoded: Any = None
@@ -71,7 +71,7 @@ class Events(tuple[Event, ...]):
 class WatchSink(Protocol):
     """Receives the events of a watch. Its methods must not block or raise, but may create and cancel watches."""
 
-    def events(self, watch: "HubWatch", revision: int, events: Events) -> None:
+    def events(self, watch: "HubWatch", revision: int, events: RevisionEvents) -> None:
         """Takes all events of one revision for the watch, in order. Each revision comes once, in order."""
 
     def ended(self, watch: "HubWatch", compact_revision: int, resume_revision: int, reason: str) -> None:
@@ -145,7 +145,7 @@ class _Cohort:
 
 Seen: TypeAlias = dict[int, tuple[Group[HubWatch], list[Record]]]
 """Groups of watches with their records, by the id of the group."""
-Made: TypeAlias = dict[tuple[bool, bool, bool], Events]
+Made: TypeAlias = dict[tuple[bool, bool, bool], RevisionEvents]
 """Events of a revision for one group, by the options of the watches: puts, deletes, previous versions."""
 
 
@@ -498,10 +498,12 @@ class WatchHub:
             except Exception as error:
                 self._sink_failed(watch, revision, error)
 
-    def _events(self, records: list[Record], puts: bool, deletes: bool, with_previous: bool) -> Events:
+    def _events(
+        self, records: list[Record], puts: bool, deletes: bool, with_previous: bool
+    ) -> RevisionEvents:
         previous = self._machine.previous
-        return Events(
-            Event(record, previous(record) if with_previous else None)
+        return RevisionEvents(
+            KeyEvent(record, previous(record) if with_previous else None)
             for record in records
             if (puts if record[VERSION] else deletes)
         )

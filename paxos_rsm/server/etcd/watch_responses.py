@@ -19,7 +19,7 @@ from paxos_rsm.codec.kv import SHARED_VALUE_BYTES, fill_kv, kv_parts
 from paxos_rsm.ground.varint import length_delimited, length_prefix, varint
 from paxos_rsm.machines.kv.records import VALUE, VERSION
 from paxos_rsm.server.etcd.response_headers import Headers
-from paxos_rsm.server.etcd.watch_hub import Event, Events
+from paxos_rsm.server.etcd.watch_hub import KeyEvent, RevisionEvents
 
 EVENTS_FIELD = 11
 KV_FIELD, PREV_KV_FIELD = 2, 3
@@ -30,7 +30,7 @@ DELETE = watch_pb2.Event.EventType.DELETE
 PUT = watch_pb2.Event.EventType.PUT
 
 
-def encoded(events: Events, *, may_split: bool = False) -> tuple[list[bytes], int]:
+def encoded(events: RevisionEvents, *, may_split: bool = False) -> tuple[list[bytes], int]:
     """Returns the encoded events of one revision, and their size. ``may_split``: each event is one part."""
     if events.encoded is None:
         events.encoded = {}
@@ -89,7 +89,7 @@ class WatchResponses:
         return watch_pb2.WatchResponse(header=header, watch_id=watch_id, **fields).SerializeToString()
 
 
-def _encode_event(event: Event, is_whole: bool) -> list[bytes]:
+def _encode_event(event: KeyEvent, is_whole: bool) -> list[bytes]:
     record, previous = event
     message = watch_pb2.Event(type=PUT if record[VERSION] else DELETE)
     if is_whole or len(record[VALUE]) + (len(previous[VALUE]) if previous else 0) <= SHARED_VALUE_BYTES:

@@ -48,9 +48,9 @@ from paxos_rsm.machines.kv.types import COMPACTED, KvError, Range
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.response_headers import Headers
 from paxos_rsm.server.etcd.service_calls import NO_LEADER, STOPPED
-from paxos_rsm.server.etcd.watch_hub import Events, Gate, HubWatch, WatchHub
+from paxos_rsm.server.etcd.watch_hub import Gate, HubWatch, RevisionEvents, WatchHub
 from paxos_rsm.server.etcd.watch_responses import WatchResponses, encoded
-from paxos_rsm.server.identity import LOG_IN, Client, Identities, Login, claim_of, status_of
+from paxos_rsm.server.identity import LOG_IN, CallOrigin, Identities, Login, claim_of, status_of
 from paxos_rsm.server.leadership import Leadership, requires_leader
 from paxos_rsm.server.rpc import StatusError, parse, status_of_error
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES
@@ -128,7 +128,7 @@ class WatchService:
         if status is not None:
             raise StatusError(*status)
 
-    def most_watches(self, count: int) -> dict[Client, int]:
+    def most_watches(self, count: int) -> dict[CallOrigin, int]:
         """Returns the numbers of watches of the ``count`` clients with most of them."""
         watches: Counter[str] = Counter()
         streams = {}
@@ -189,7 +189,7 @@ class _Watch:
     """Whether it had no events since the last progress notification."""
     hub_watch: HubWatch = field(init=False)
 
-    def events(self, watch: HubWatch, revision: int, events: Events) -> None:
+    def events(self, watch: HubWatch, revision: int, events: RevisionEvents) -> None:
         self.idle = False
         self.stream.put_events(self, revision, *encoded(events, may_split=self.fragment))
 
@@ -254,7 +254,7 @@ class _WatchCall:
         return str(self._call.peer())
 
     @property
-    def client(self) -> Client:
+    def client(self) -> CallOrigin:
         return self._service.identities.client_of(self._call)
 
     # ---- start and end -----------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from paxos_rsm.sim.engine.machine import Machine
 from paxos_rsm.storage.identity import read_identity
 from paxos_rsm.storage.memory import CrashMode, MemoryFiles
 from paxos_rsm.storage.recovery import LOG_NAME, read_log
-from paxos_rsm.storage.verify import Verdict, verify
+from paxos_rsm.storage.verify import DirectoryVerdict, verify
 
 HOLDERS_MIN = 2
 
@@ -47,4 +47,4 @@ def _holds(files: MemoryFiles, slot: Slot) -> bool:
         report = verify(durable, DATA_DIRECTORY)
     except StorageError:
         return False
-    return report.verdict is Verdict.SOUND and report.decided_through >= slot
+    return report.verdict is DirectoryVerdict.SOUND and report.decided_through >= slot

@@ -16,7 +16,7 @@ DISK = (
     ),
     Mutant(
         name="last-record-not-replayed",
-        at="storage.recovery:_Replay._take",
+        at="storage.recovery:_SegmentReplay._take",
         old="self.recovered.apply(write)",
         new="""
             held, self._held = getattr(self, "_held", None), write

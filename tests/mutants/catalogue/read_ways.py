@@ -34,13 +34,17 @@ READ_WAYS = (
     ),
     Mutant(
         name="lease-by-ticks",
-        at="paxos.read_leases:Lease.is_valid_at",
+        at="paxos.read_leases:LeaderLease.is_valid_at",
         old="clock_us < self._until",
         new="self._core.now < self._until_tick",
         also=(
-            Edit("paxos.read_leases:Lease.__init__", "self._until = 0", "self._until = self._until_tick = 0"),
             Edit(
-                "paxos.read_leases:Lease.confirmed",
+                "paxos.read_leases:LeaderLease.__init__",
+                "self._until = 0",
+                "self._until = self._until_tick = 0",
+            ),
+            Edit(
+                "paxos.read_leases:LeaderLease.confirmed",
                 "self._until = begun",
                 """
             left_us = begun + self._core.settings.read_lease_us - self._core.clock_us
@@ -87,7 +91,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="lease-after-a-hand-over",
-        at="paxos.read_leases:Lease.give_up",
+        at="paxos.read_leases:LeaderLease.give_up",
         old="self._given_up = True self._configuration = None",
         new="pass",
         world=HANDED_OVER,

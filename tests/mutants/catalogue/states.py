@@ -32,11 +32,11 @@ STATES = (
         at="replica.comparison:Comparison._find",
         old="""
             if digest != mine:
-                return self._difference(Verdict.MINORITY, [n for n in said if said[n] == digest])
+                return self._difference(StateVerdict.MINORITY, [n for n in said if said[n] == digest])
         """,
         new="""
             if digest == mine and set(said.values()) != {mine}:
-                return self._difference(Verdict.MINORITY, [n for n in said if said[n] != mine])
+                return self._difference(StateVerdict.MINORITY, [n for n in said if said[n] != mine])
         """,
         rule="rule 7",
         why="if states differ, the majority is rebuilt from the wrong one",

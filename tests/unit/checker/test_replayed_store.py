@@ -2,7 +2,7 @@ import random
 
 import pytest
 
-from paxos_rsm.checker.replayed_store import KeyValue, Store, comparable, differs, made_revision
+from paxos_rsm.checker.replayed_store import ReplayedKey, Store, comparable, differs, made_revision
 from tests.unit.checker.objects import store_history
 
 
@@ -74,8 +74,8 @@ def test_a_transaction_sees_its_own_writes_at_one_revision():
     requests = [{"op": "get", "key": "a"}, {"op": "put", "key": "a", "input": "5"}, {"op": "get", "key": "a"}]
     answered = filled().apply("txn", None, {"success": requests}, 6)
     first, _, last = answered["responses"]
-    assert first["kv"] == KeyValue(b"4", 2, 5, 2)
-    assert last["kv"] == KeyValue(b"5", 2, 6, 3)
+    assert first["kv"] == ReplayedKey(b"4", 2, 5, 2)
+    assert last["kv"] == ReplayedKey(b"5", 2, 6, 3)
 
 
 def test_who_makes_a_revision():

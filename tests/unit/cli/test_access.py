@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm._proto import access_pb2, auth_pb2
 from paxos_rsm.cli import access, endpoint, options
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client.endpoints import credentials_of
 from paxos_rsm.codec.services import message_types
 from paxos_rsm.errors import InvalidArgument
@@ -119,7 +119,7 @@ def test_user_and_password():
         ({"user": "ann:a", "password": "b"}, "ann:a", "b"),
         ({"user": "ann:"}, "ann", ""),
     ):
-        settings = Settings(("a:1",), **given)
+        settings = GlobalOptions(("a:1",), **given)
         for _ in range(2):
             settings.prepare_endpoints()
             assert (settings.user, settings.password) == (user, password)
@@ -132,7 +132,7 @@ def test_a_missing_password(monkeypatch):
     assert "the password of 'ann' is missing: set PAXOS_RSM_PASSWORD or give --password" in said
     monkeypatch.setattr(options.sys.stdin, "isatty", lambda: True, raising=False)
     monkeypatch.setattr(options.click, "prompt", lambda *_, **__: "typed")
-    settings = Settings(user="ann")
+    settings = GlobalOptions(user="ann")
     settings.prepare_endpoints()
     assert settings.password == "typed"
 

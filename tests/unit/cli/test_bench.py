@@ -9,7 +9,7 @@ import pytest
 
 from paxos_rsm.cli import bench
 from paxos_rsm.cli.bench import plan, summarize
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from tests.integration.waiting import eventually
 from tests.unit.cli.helpers import check_refused, run, shown
 
@@ -23,7 +23,7 @@ def loads(monkeypatch):
 
 
 def jobs(kind="write"):
-    return plan(Settings(), kind, "p/", in_flight=10, clients=3, keys=100, value_bytes=200, rate=30.0)
+    return plan(GlobalOptions(), kind, "p/", in_flight=10, clients=3, keys=100, value_bytes=200, rate=30.0)
 
 
 def test_operations_in_flight_and_rate_are_shared_evenly():
@@ -40,11 +40,11 @@ def test_readers_fill_every_key_once():
 
 
 def test_options_for_tls_and_the_user_reach_the_client_processes():
-    settings = Settings(("a:1",), insecure_transport=False, user="ann:geheim")
+    settings = GlobalOptions(("a:1",), insecure_transport=False, user="ann:geheim")
     settings.prepare_endpoints()
     job, *_ = plan(settings, "read", "p/", in_flight=1, clients=1, keys=1, value_bytes=1, rate=0)
     assert "geheim" not in repr(job)
-    theirs = Settings(**json.loads(json.dumps(job.settings)))
+    theirs = GlobalOptions(**json.loads(json.dumps(job.settings)))
     theirs.prepare_endpoints()
     assert theirs.endpoints == settings.endpoints == ("https://a:1",)
     assert (theirs.user, theirs.password) == ("ann", "geheim")

@@ -5,7 +5,7 @@ import pytest
 
 from paxos_rsm.cli.connect import dial, dialled, different_clusters, missing_quorum
 from paxos_rsm.cli.failures import BadConnection
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client import MemberStatus
 from paxos_rsm.client.endpoints import EndpointRing, open_channel, parse_endpoints
 from tests.network import unknown_names
@@ -32,7 +32,7 @@ async def test_one_server_is_enough(nobody):
 async def test_a_command_uses_the_connection_that_succeeded_first(nobody):
     async with running_server() as server:
         there = f"127.0.0.1:{server.port}"
-        async with dialled(Settings(endpoints=(nobody, there)), spread=True) as endpoints:
+        async with dialled(GlobalOptions(endpoints=(nobody, there)), spread=True) as endpoints:
             assert endpoints == (nobody, there)
             assert {EndpointRing(parse_endpoints(endpoints)).current for _ in range(20)} == {there}
             local = endpoints[1].dialled[0].getsockname()

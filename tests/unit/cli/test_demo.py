@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm.cli import demo
 from paxos_rsm.cli.cluster import EndedBySignal
-from paxos_rsm.cli.demo import Writer
+from paxos_rsm.cli.demo import SteadyWriter
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.errors import Unavailable, UnknownOutcome
 from paxos_rsm.testing import LocalClusterError
@@ -164,7 +164,7 @@ def test_interrupted_it_leaves_nothing(cluster, monkeypatch):
 
 def test_what_is_not_acknowledged_is_not_claimed(client):
     client.failure = Unavailable("no leader")
-    writer = Writer(["a:1"])
+    writer = SteadyWriter(["a:1"])
     while not writer.unknown:
         pass
     writer.finish()
@@ -176,7 +176,7 @@ def test_a_writer_that_breaks_is_told_of(client, monkeypatch):
         raise KeyError("x")
 
     monkeypatch.setattr(client, "put", broken)
-    writer = Writer(["a:1"])
+    writer = SteadyWriter(["a:1"])
     with pytest.raises(Failure, match="the writer failed: 'x'"):
         writer.wait_for(1)
     with pytest.raises(Failure, match="the writer failed: 'x'"):

@@ -9,7 +9,7 @@ import pytest
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm.cli.direct import ask, ask_any, ask_each, complete_header
 from paxos_rsm.cli.failures import BadConnection
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from tests.unit.cli.fake_servers import Member, serving
 
@@ -30,7 +30,7 @@ def test_any_goes_on_where_one_cannot_answer():
     first, second = Member(1), Member(2)
     first.no_leader = True
     with serving(first, second):
-        settings = Settings(endpoints=(first.endpoint, second.endpoint), command_timeout_s=60)
+        settings = GlobalOptions(endpoints=(first.endpoint, second.endpoint), command_timeout_s=60)
         assert ask_any(settings, "KV/Range").header.member_id == 2
         second.no_leader = True
         with pytest.raises(Unavailable, match="no leader"):
@@ -44,7 +44,7 @@ def test_without_a_server(nobody):
     with pytest.raises(Unavailable, match=f"^{nobody}: connection refused$"):
         asyncio.run(ask(nobody, "KV/Range", 30))
     with pytest.raises(BadConnection):
-        ask_any(Settings(endpoints=(nobody,), dial_timeout_s=0.1), "KV/Range")
+        ask_any(GlobalOptions(endpoints=(nobody,), dial_timeout_s=0.1), "KV/Range")
 
 
 async def test_an_answer_that_takes_too_long():
@@ -72,6 +72,6 @@ async def test_a_header_stays_as_it_is_where_nobody_tells_or_it_is_not_shown():
     with serving(member):
         for write_out in ("simple", "json"):
             header = kv_pb2.ResponseHeader(revision=5)
-            settings = Settings(endpoints=(member.endpoint,), write_out=write_out, dial_timeout_s=30)
+            settings = GlobalOptions(endpoints=(member.endpoint,), write_out=write_out, dial_timeout_s=30)
             await complete_header(settings, header)
             assert header == kv_pb2.ResponseHeader(revision=5)

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.kv import bounds_of, complete_key, get
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import UnknownOutcome
 from tests.unit.cli.fake_servers import Member, serving
 from tests.unit.cli.helpers import check_refused, completed, refused, run, shown
@@ -283,7 +283,7 @@ class Store(Member):
 
 
 def completions(endpoint, incomplete):
-    context = click.Context(get, obj=Settings(endpoints=(endpoint,)))
+    context = click.Context(get, obj=GlobalOptions(endpoints=(endpoint,)))
     return [item.value for item in complete_key(context, get.params[0], incomplete)]
 
 
@@ -298,8 +298,8 @@ def test_keys_are_completed():
 
 
 def test_a_completion_asks_for_no_password(nobody, monkeypatch):
-    monkeypatch.setattr(Settings, "prepare_endpoints", lambda _: pytest.fail("may ask for a password"))
-    context = click.Context(get, obj=Settings(endpoints=(nobody,), user="ann"))
+    monkeypatch.setattr(GlobalOptions, "prepare_endpoints", lambda _: pytest.fail("may ask for a password"))
+    context = click.Context(get, obj=GlobalOptions(endpoints=(nobody,), user="ann"))
     assert complete_key(context, get.params[0], "a") == []
 
 

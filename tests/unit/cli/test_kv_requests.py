@@ -2,7 +2,7 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.kv_requests import ask_store, execute, range_to_pb
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client import KeyValue, RangeResult
 from paxos_rsm.errors import InvalidArgument
 
@@ -36,7 +36,7 @@ async def test_what_the_store_refuses_is_raised_in_its_words(client):
 
 def test_a_header_is_completed_where_it_is_shown(client):
     for write_out, member in (("json", 22), ("fields", 22), (None, 0), ("table", 0)):
-        answer = ask_store(Settings(write_out=write_out), "put", {"key": b"k"})
+        answer = ask_store(GlobalOptions(write_out=write_out), "put", {"key": b"k"})
         assert answer.header.member_id == member, write_out
 
 

@@ -8,7 +8,7 @@ from paxos_rsm.cli import mirror_writer, mirroring
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror_cluster import MirroredCluster
 from paxos_rsm.cli.mirror_writer import nested
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.config import Tuning
 from paxos_rsm.testing import InProcessCluster
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -163,5 +163,5 @@ async def test_a_put_that_cannot_fit_is_named_with_the_flag(clusters, capsys):
         with pytest.raises(
             Failure, match=r"refuses revision 3 .* key b'large': .* --max-request-bytes 3043 "
         ):
-            await copy_all([settings[0], Settings(endpoints=tuple(strict.endpoints))])
+            await copy_all([settings[0], GlobalOptions(endpoints=tuple(strict.endpoints))])
     assert "both clusters" not in capsys.readouterr().out

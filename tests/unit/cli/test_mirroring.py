@@ -4,7 +4,7 @@ from paxos_rsm.cli import mirroring
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.mirror_cluster import MirroredCluster
 from paxos_rsm.cli.mirror_writer import RevisionWriter
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.testing import InProcessCluster
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.unit.cli import two_clusters
@@ -145,7 +145,7 @@ async def test_writes_are_refused_while_a_member_is_down(monkeypatch, capsys):
         await source["n1"].restart()
         await source.wait_for_leader()
         await copy_all(
-            [Settings(endpoints=tuple(each.endpoints)) for each in (source, copy)], refuse_writes=True
+            [GlobalOptions(endpoints=tuple(each.endpoints)) for each in (source, copy)], refuse_writes=True
         )
         printed = capsys.readouterr()
         assert "upgrade or start: n3. Or remove that member" in printed.err

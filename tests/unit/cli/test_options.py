@@ -7,7 +7,7 @@ from paxos_rsm.cli.options import (
     GLOBAL_SECTION,
     LEASE_ID,
     FiniteRange,
-    Settings,
+    GlobalOptions,
     WholeRange,
     parse_duration_s,
     subcommand,
@@ -64,10 +64,10 @@ def show(monkeypatch):
 
 def test_global_options_before_or_after_the_subcommand(show):
     for line, settings in (
-        (["show"], Settings(("127.0.0.1:2379",), None, 5.0, 2.0, False)),
-        (["--endpoints", "a:1,http://b:2", "-w", "json", "show"], Settings(("a:1", "b:2"), "json")),
-        (["show", "--endpoints", "a:1,http://b:2", "-w", "json"], Settings(("a:1", "b:2"), "json")),
-        (["show", "--endpoints", "a:1,http://a:1,,b:1"], Settings(("a:1", "b:1"))),
+        (["show"], GlobalOptions(("127.0.0.1:2379",), None, 5.0, 2.0, False)),
+        (["--endpoints", "a:1,http://b:2", "-w", "json", "show"], GlobalOptions(("a:1", "b:2"), "json")),
+        (["show", "--endpoints", "a:1,http://b:2", "-w", "json"], GlobalOptions(("a:1", "b:2"), "json")),
+        (["show", "--endpoints", "a:1,http://a:1,,b:1"], GlobalOptions(("a:1", "b:1"))),
     ):
         assert run(*line).exit_code == 0
         assert show.pop() == settings
@@ -82,7 +82,7 @@ def test_after_wins_over_before_and_both_over_the_environment(show):
     }
     line = ["-w", "simple", "--endpoints", "b:1", "show", "--endpoints", "a:1"]
     assert run(*line, env=env).exit_code == 0
-    assert show == [Settings(("a:1",), "simple", 0.25, 3.0, False)]
+    assert show == [GlobalOptions(("a:1",), "simple", 0.25, 3.0, False)]
 
 
 def test_help_shows_its_own_options_first_and_the_global_ones_apart(show):

@@ -6,12 +6,12 @@ import subprocess
 
 import pytest
 
-from paxos_rsm.cli.setup_folders import INSTALLED, Plan, write_folders
+from paxos_rsm.cli.setup_folders import INSTALLED, ClusterPlan, write_folders
 from paxos_rsm.config import OPTIONS, load_config
 from paxos_rsm.ground.tls import Tls, names_of, own_certificate
 from tests.manual import ROOT
 
-PLAN = Plan({"db1": ["127.0.0.1", "db1.example"], "db2": ["::1"], "db3": ["db3.example"]})
+PLAN = ClusterPlan({"db1": ["127.0.0.1", "db1.example"], "db2": ["::1"], "db3": ["db3.example"]})
 
 
 @pytest.fixture

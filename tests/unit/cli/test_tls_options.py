@@ -5,7 +5,7 @@ import ssl
 
 import pytest
 
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.testing import InProcessCluster
 from tests.unit.cli.helpers import refused, run
@@ -19,7 +19,7 @@ def test_which_connections_use_tls(authority):
         ({"ca_file": str(authority.file)}, ("https://a:1", "b:1", "https://c:1")),
         ({"insecure_transport": False}, ("https://a:1", "b:1", "https://c:1")),
     ):
-        settings = Settings(("a:1", "http://b:1", "https://c:1"), **options)
+        settings = GlobalOptions(("a:1", "http://b:1", "https://c:1"), **options)
         settings.prepare_endpoints()
         assert settings.endpoints == endpoints
         mode = ssl.CERT_NONE if "insecure_skip_tls_verify" in options else ssl.CERT_REQUIRED
@@ -34,7 +34,7 @@ def test_a_file_that_cannot_be_used(tmp_path):
     )
     assert "without its certificate" in refused("get", "k", env={"PAXOS_RSM_KEY": str(missing)})
     with pytest.raises(ConfigError):
-        Settings(cert_file=str(missing)).prepare_endpoints()
+        GlobalOptions(cert_file=str(missing)).prepare_endpoints()
 
 
 @pytest.fixture

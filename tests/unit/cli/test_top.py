@@ -3,14 +3,14 @@
 import pytest
 
 from paxos_rsm.client import MemberStatus, Overview, ServerOverview
-from paxos_rsm.client.overview import Place, Queue
+from paxos_rsm.client.overview import Place, QueueOverview
 from tests.unit.cli.fake_client import FakeClient
 from tests.unit.cli.helpers import run, shown
 
 OVERVIEW = Overview(
     "n1",
     (ServerOverview(MemberStatus("n1", 1, "a:1", "leader", "n1", revision=7), ("n1",)),),
-    queues=(Queue(b"printer", (Place(0xAB, 5, b"\xff"),), 0),),
+    queues=(QueueOverview(b"printer", (Place(0xAB, 5, b"\xff"),), 0),),
 )
 
 

@@ -18,7 +18,7 @@ from paxos_rsm.client.overview import (
     Overview,
     Place,
     Problem,
-    Queue,
+    QueueOverview,
     Samples,
     ServerOverview,
     SlowRequest,
@@ -65,7 +65,9 @@ DOWN = Problem("PaxosMemberDown", False, "n1", "n1 does not answer: connection r
 DISK = Problem(
     "PaxosDiskFillsUp", True, "n3", "the disk of n3 is full", "Free some space " + "and more " * 12
 )
-LOCK = Queue(b"locks/printer", (Place(0xAB, 17, b""), Place(0xCD, 21, b"host-7"), Place(0xEF, 22, b"")), 2)
+LOCK = QueueOverview(
+    b"locks/printer", (Place(0xAB, 17, b""), Place(0xCD, 21, b"host-7"), Place(0xEF, 22, b"")), 2
+)
 
 
 def drawn(overview: Overview, width: int = 80, height: int = 24, **more: Any) -> list[str]:
@@ -150,7 +152,7 @@ def test_a_contended_lock_is_seen_even_with_many_problems() -> None:
 
 def test_a_lock_without_a_value_names_its_client() -> None:
     places = tuple(Place(lease, lease, b"", ClientName(f"c{lease}.example:5", "ann")) for lease in (1, 2))
-    lines = drawn(replace(HEALTHY, queues=(Queue(b"a", places, 1),)))
+    lines = drawn(replace(HEALTHY, queues=(QueueOverview(b"a", places, 1),)))
     assert row(lines, "a  ") == "a  held by c1.example:5 (ann); 1 waits: c2.example:5 (ann)"
 
 
@@ -196,7 +198,10 @@ def test_nothing_that_others_wrote_controls_the_terminal() -> None:
     slow = SlowRequest(0, evil, raw, b"", 9, (Step(evil, 9),))
     member = ServerOverview(status, (evil,), slow_requests=(slow,))
     overview = Overview(
-        evil, (member, silent("n2")), (Problem(evil, True, evil, evil, evil),), (Queue(raw, (place,) * 3, 2),)
+        evil,
+        (member, silent("n2")),
+        (Problem(evil, True, evil, evil, evil),),
+        (QueueOverview(raw, (place,) * 3, 2),),
     )
     text = "\n".join(drawn(overview, 200, 60, trouble="")) + "\n".join(drawn(overview, trouble=evil))
     assert not set("\x1b\x07\x9b\u202e") & set(text)

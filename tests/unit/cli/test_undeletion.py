@@ -4,7 +4,7 @@ import pytest
 
 from paxos_rsm import Op
 from paxos_rsm.cli import undeletion as module
-from paxos_rsm.cli.undeletion import Outcome, Undeletion
+from paxos_rsm.cli.undeletion import KeyOutcome, Undeletion
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.testing import InProcessCluster
@@ -28,7 +28,7 @@ async def test_writers_win_every_race(client, monkeypatch):
     await client.txn([], [Op.delete("a", "f"), Op.put("f", "wrong")])
     async with Undeletion.between(client, b"", 2, 3) as undeletion:
         keys = await undeletion.plan(2, 3, overwritten=True, with_leases=True)
-        assert {old.outcome for old in keys} == {Outcome.RESTORE}
+        assert {old.outcome for old in keys} == {KeyOutcome.RESTORE}
         await client.txn([], [Op.put(key, "new") for key in "abef"])
         await client.txn([], [Op.delete("b"), Op.delete("e")])
         await client.revoke(lease.id)

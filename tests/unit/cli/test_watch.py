@@ -3,7 +3,7 @@ import sys
 import pytest
 
 from paxos_rsm.cli.failures import BadInput
-from paxos_rsm.cli.watch import Request, parse_line
+from paxos_rsm.cli.watch import WatchArguments, parse_line
 from paxos_rsm.client import KeyValue, WatchEvent
 from paxos_rsm.errors import Compacted
 from tests.unit.cli.fake_client import FakeWatch
@@ -80,11 +80,11 @@ def test_a_line_that_cannot_be_read_is_told_of_and_the_rest_goes_on(client):
 
 
 def test_lines():
-    options = Request(b"a", b"c", 0, True, True, ("echo", "x y", "-n"))
+    options = WatchArguments(b"a", b"c", 0, True, True, ("echo", "x y", "-n"))
     for line, request in {
         "progress": None,
-        "watch a": Request(b"a", b""),
-        "watch 'a b' --prefix --rev 3": Request(b"a b", b"a c", 3),
+        "watch a": WatchArguments(b"a", b""),
+        "watch 'a b' --prefix --rev 3": WatchArguments(b"a b", b"a c", 3),
         'watch a c --prev-kv --progress-notify -- echo "x y" -n': options,
     }.items():
         assert parse_line(line) == request

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm import Op
 from paxos_rsm.cli.mirror_cluster import MirroredCluster
 from paxos_rsm.cli.mirroring import copy_changes
-from paxos_rsm.cli.options import Settings
+from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.testing import InProcessCluster
 
 EACH = range(0, 300, 100)
@@ -21,7 +21,7 @@ async def clusters():
         source.client() as client,
         copy.client() as copied,
     ):
-        yield client, copied, [Settings(endpoints=tuple(each.endpoints)) for each in (source, copy)]
+        yield client, copied, [GlobalOptions(endpoints=tuple(each.endpoints)) for each in (source, copy)]
 
 
 async def copy_all(settings, **options):

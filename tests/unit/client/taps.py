@@ -15,7 +15,7 @@ from paxos_rsm._proto import kv_pb2, session_pb2, watch_pb2
 from paxos_rsm.codec.services import message_types
 from paxos_rsm.server.rpc import StatusError, status_of_error
 from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCall, ServerCalls
 
 
@@ -101,7 +101,7 @@ class Tap:
 
     async def start(self, tls=None):
         calls = _TappedCalls(self._methods, status_of=status_of_error)
-        calls.tap, self._listener = self, Server(calls)
+        calls.tap, self._listener = self, RpcServer(calls)
         self.port = self._listener.add_port(self.endpoint, tls)
         await self._listener.start()
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client import Problem
 from paxos_rsm.client.endpoints import EndpointRing
-from paxos_rsm.client.overview import BusyKey, ClientName, Place, Queue, Step, ask_overview
+from paxos_rsm.client.overview import BusyKey, ClientName, Place, QueueOverview, Step, ask_overview
 from paxos_rsm.errors import Unavailable
 
 MEMBERS = [
@@ -58,7 +58,7 @@ async def test_all_members_are_told_and_their_addresses_learned():
     assert one.busy_keys == (BusyKey(b"hot", 9, 0, ClientName("c:1", "ann")),)
     assert (two.status.error, two.status.endpoint) == ("connection refused", "127.0.0.1:2")
     assert told.problems == (Problem("PaxosMemberDown", False, "n2", "n2 is down", "start it"),)
-    assert told.queues == (Queue(b"lock", (Place(3, 4, b"host"),), 2),)
+    assert told.queues == (QueueOverview(b"lock", (Place(3, 4, b"host"),), 2),)
 
 
 async def test_a_server_that_is_cut_off_has_not_the_last_word():

@@ -2,13 +2,13 @@
 
 import math
 
-from paxos_rsm.client.pending import Call, Queue
+from paxos_rsm.client.pending import PendingCall, UnsentCalls
 
 
 def test_callers_that_went_away_do_not_pile_up(loop):
-    queue = Queue()
+    queue = UnsentCalls()
     for _ in range(8_000):
         gone = loop.create_future()
         gone.cancel()
-        queue.add(Call(b"x", math.inf, gone))
+        queue.add(PendingCall(b"x", math.inf, gone))
     assert len(queue) < 3_000

@@ -3,7 +3,7 @@ import math
 import pytest
 
 from paxos_rsm._proto import session_pb2 as pb
-from paxos_rsm.client.reads import Answer, Query, Reads
+from paxos_rsm.client.reads import Answer, PendingQueries, Query
 from paxos_rsm.errors import ClientError, DeadlineExceeded, InvalidArgument, Unavailable
 
 
@@ -12,7 +12,7 @@ class Driver:
 
     def __init__(self, loop, in_flight_max=1_000):
         self.loop = loop
-        self.reads = Reads(in_flight_max=in_flight_max)
+        self.reads = PendingQueries(in_flight_max=in_flight_max)
 
     def add(self, *names, serializable=False, deadline=math.inf):
         futures = []

@@ -8,7 +8,7 @@ from paxos_rsm import AsyncClient, InvalidArgument, Unavailable
 from paxos_rsm.client import session
 from paxos_rsm.client.endpoints import Endpoint
 from paxos_rsm.wire.codes import PEER_PORT, RpcError, StatusCode
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCalls
 from tests.stage import simulated, until
 from tests.unit.client.calls import LONG_S, Journal
@@ -107,7 +107,7 @@ async def test_a_client_can_be_closed_while_its_server_starts(server):
 
 
 async def test_servers_that_do_not_offer_the_service_are_told():
-    server = Server(ServerCalls({}))
+    server = RpcServer(ServerCalls({}))
     port = server.add_port("127.0.0.1:0")
     await server.start()
     async with AsyncClient(f"127.0.0.1:{port}", timeout_s=30) as kv:
@@ -117,7 +117,7 @@ async def test_servers_that_do_not_offer_the_service_are_told():
 
 
 async def test_every_call_names_a_peer_port(server):
-    peer_port = Server(ServerCalls({}, no_method=PEER_PORT))
+    peer_port = RpcServer(ServerCalls({}, no_method=PEER_PORT))
     endpoint = f"127.0.0.1:{peer_port.add_port('127.0.0.1:0')}"
     await peer_port.start()
     async with AsyncClient(endpoint, timeout_s=LONG_S) as kv:

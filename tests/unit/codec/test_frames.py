@@ -11,7 +11,7 @@ from paxos_rsm.codec.frames import (
     timeouts_frame,
 )
 from paxos_rsm.machines.base import Timeout
-from paxos_rsm.machines.frames import BadFrame, Expire, Frame, Register
+from paxos_rsm.machines.frames import BadFrame, Expire, Frame, RegisterSession
 from tests.fuzz import values
 
 
@@ -24,7 +24,7 @@ def test_what_is_encoded_decodes_to_the_same():
 
 def test_the_frames_that_a_server_builds():
     assert decode_frame(commands_frame(9, 3, 2, (b"a", b""))) == Frame(9, 3, 2, [b"a", b""])
-    assert decode_frame(register_frame(5, 60_000)) == Frame(commands=[], register=Register(5, 60_000))
+    assert decode_frame(register_frame(5, 60_000)) == Frame(commands=[], register=RegisterSession(5, 60_000))
     assert decode_frame(expire_frame(9, 0)) == Frame(commands=[], expire=Expire(9, 0))
     assert decode_frame(timeouts_frame([Timeout(-4, 7)])) == Frame(commands=[], timeouts=(Timeout(-4, 7),))
 

@@ -24,21 +24,21 @@ from paxos_rsm.machines.kv.types import (
     TOO_DEEP,
     TOO_MANY_OPS,
     CompactResult,
-    Compare,
     CompareTarget,
     DeleteRangeResult,
-    KeyValue,
+    KeyVersion,
+    KvCompare,
     KvError,
+    KvPutResult,
+    KvRangeResult,
+    KvTxnResult,
     LeaseGrantResult,
     LeaseKeepAliveResult,
     LeaseRevokeResult,
     Put,
-    PutResult,
     Range,
-    RangeResult,
     SetQuotaResult,
     Txn,
-    TxnResult,
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX, check
 from tests.fuzz import values
@@ -60,7 +60,7 @@ def by_protobuf(data):
 def test_what_is_encoded_decodes_to_the_same():
     rng = Random(1)
     compares = [
-        Compare(b"k", target, 2, b"v" if target == CompareTarget.VALUE else 9, b"z")
+        KvCompare(b"k", target, 2, b"v" if target == CompareTarget.VALUE else 9, b"z")
         for target in CompareTarget
     ]
     drawn = [values.logged_command(rng) for _ in range(500)]
@@ -170,14 +170,14 @@ def test_numbers_that_this_version_does_not_know_reach_the_check():
         assert check(decoded(pb.TxnRequest(compare=[compare]))) == INVALID_COMPARE
     # Without an operand for its target, a comparison uses zero.
     compare = pb.Compare(key=b"k", target=pb.Compare.VALUE, version=5)
-    assert request_from_pb(pb.TxnRequest(compare=[compare])) == Txn((Compare(b"k", 3, 0, b""),))
+    assert request_from_pb(pb.TxnRequest(compare=[compare])) == Txn((KvCompare(b"k", 3, 0, b""),))
     compare = pb.Compare(key=b"k", target=pb.Compare.MOD, value=b"x")
-    assert request_from_pb(pb.TxnRequest(compare=[compare])) == Txn((Compare(b"k", 2, 0, 0),))
+    assert request_from_pb(pb.TxnRequest(compare=[compare])) == Txn((KvCompare(b"k", 2, 0, 0),))
 
 
 def test_transactions_nested_beyond_what_protobuf_takes_are_bad_and_what_check_takes_can_be_encoded():
     request = pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))])
-    result = TxnResult(2, True, (RangeResult(2, (KeyValue(b"k", 2, 2, 1, b"v"),), False, 1),))
+    result = KvTxnResult(2, True, (KvRangeResult(2, (KeyVersion(b"k", 2, 2, 1, b"v"),), False, 1),))
     seen = set()
     for _ in range(45):
         command = decode_command(command_from_request(request))
@@ -186,7 +186,7 @@ def test_transactions_nested_beyond_what_protobuf_takes_are_bad_and_what_check_t
         if error is None:
             assert response_from_bytes(encode_result(result)) == result_to_pb(result)
         request = pb.TxnRequest(success=[pb.RequestOp(request_txn=request)])
-        result = TxnResult(2, True, (result,))
+        result = KvTxnResult(2, True, (result,))
     assert seen == {None, TOO_DEEP}
     # Nested too deeply for protobuf itself.
     data = command_from_request(request)[1:]
@@ -207,14 +207,19 @@ def encode_nested(txn):
 
 # ---- results ---------------------------------------------------------------------------------------------------
 
-KV = KeyValue(b"k", 2, 3, 2, b"v", 7)
+KV = KeyVersion(b"k", 2, 3, 2, b"v", 7)
 HEADER = pb.ResponseHeader(revision=9)
 KV_PB = pb.KeyValue(key=b"k", create_revision=2, mod_revision=3, version=2, value=b"v", lease=7)
 
 
 def test_results_as_etcds_responses():
     txn_results = (
-        *(PutResult(9), RangeResult(9, (KV,), False, 1), DeleteRangeResult(9, 0), TxnResult(9, False, ())),
+        *(
+            KvPutResult(9),
+            KvRangeResult(9, (KV,), False, 1),
+            DeleteRangeResult(9, 0),
+            KvTxnResult(9, False, ()),
+        ),
     )
     txn_responses = [
         pb.ResponseOp(response_put=pb.PutResponse(header=HEADER)),
@@ -224,16 +229,16 @@ def test_results_as_etcds_responses():
     ]
     free = pb.KeyValue(key=b"k", create_revision=2, mod_revision=3, version=2, value=b"v")
     for result, field, response in (
-        (PutResult(9), "put", pb.PutResponse()),
-        (PutResult(9, KV), "put", pb.PutResponse(prev_kv=KV_PB)),
-        (RangeResult(9, (), False, 0), "range", pb.RangeResponse()),
+        (KvPutResult(9), "put", pb.PutResponse()),
+        (KvPutResult(9, KV), "put", pb.PutResponse(prev_kv=KV_PB)),
+        (KvRangeResult(9, (), False, 0), "range", pb.RangeResponse()),
         (
-            RangeResult(9, (KV, KV._replace(lease=0)), True, 5),
+            KvRangeResult(9, (KV, KV._replace(lease=0)), True, 5),
             "range",
             pb.RangeResponse(kvs=[KV_PB, free], more=True, count=5),
         ),
         (DeleteRangeResult(9, 1, (KV,)), "delete_range", pb.DeleteRangeResponse(deleted=1, prev_kvs=[KV_PB])),
-        (TxnResult(9, True, txn_results), "txn", pb.TxnResponse(succeeded=True, responses=txn_responses)),
+        (KvTxnResult(9, True, txn_results), "txn", pb.TxnResponse(succeeded=True, responses=txn_responses)),
         (CompactResult(9), "compact", pb.CompactionResponse()),
         (LeaseGrantResult(9, 3, 60), "lease_grant", pb.LeaseGrantResponse(ID=3, TTL=60)),
         (LeaseRevokeResult(9), "lease_revoke", pb.LeaseRevokeResponse()),
@@ -252,7 +257,7 @@ def test_results_as_etcds_responses():
 def drawn_kv(rng):
     revisions = [rng.getrandbits(rng.randint(1, 63)) or 1 for _ in range(3)]
     lease = rng.choice((0, rng.getrandbits(64) - 2**63))
-    return KeyValue(rng.randbytes(rng.randint(1, 9)), *revisions, rng.randbytes(rng.randrange(200)), lease)
+    return KeyVersion(rng.randbytes(rng.randint(1, 9)), *revisions, rng.randbytes(rng.randrange(200)), lease)
 
 
 def test_what_is_written_by_hand_is_what_protobuf_writes():
@@ -263,8 +268,8 @@ def test_what_is_written_by_hand_is_what_protobuf_writes():
             [drawn_kv(rng) for _ in range(rng.randrange(4))],
         )
         for result in (
-            PutResult(revision, kvs[0] if kvs else None),
-            RangeResult(revision, tuple(kvs), rng.random() < 0.5, rng.getrandbits(rng.randint(0, 63))),
+            KvPutResult(revision, kvs[0] if kvs else None),
+            KvRangeResult(revision, tuple(kvs), rng.random() < 0.5, rng.getrandbits(rng.randint(0, 63))),
         ):
             response = result_to_pb(result)
             response.header.member_id = 7

@@ -17,8 +17,8 @@ from paxos_rsm.machines.frames import (
     Gap,
     Overloaded,
     Refused,
-    Register,
     Registered,
+    RegisterSession,
     TimedOut,
 )
 from paxos_rsm.machines.sessions import SessionInfo, SessionMachine, registration_slot
@@ -31,7 +31,7 @@ def diary(request):
 
 
 def test_a_session_is_numbered_by_its_place_in_the_log():
-    """A server may repeat Register if it gets no answer. It uses one of the sessions, and the other expires."""
+    """A server may repeat RegisterSession if it gets no answer. It uses one of the sessions, and the other expires."""
     log, first, second = Log(Diary()), 2 << 16 | 1, 2 << 16 | 2
     log.slot()
     outcomes = log.slot(b"\xff", register_frame(5, 1_000), register_frame(5, 1_000))
@@ -173,8 +173,8 @@ def test_a_frame_that_makes_no_sense_is_refused_and_changes_nothing():
     for frame in (
         b"\xff\xff\xff",
         Frame(0x10000, 0, 1, [b"a"]),  # there is no sequence number 0
-        Frame(0x10000, 1, 1, [b"a"], register=Register(1, 1)),
-        Frame(register=Register(1, 1), expire=Expire(0x10000, 0)),
+        Frame(0x10000, 1, 1, [b"a"], register=RegisterSession(1, 1)),
+        Frame(register=RegisterSession(1, 1), expire=Expire(0x10000, 0)),
         Frame(0x10000, 1, 1, [b"a"], expire=Expire(0x10000, 0)),
     ):
         [outcome] = machine.apply_slot(machine.applied_slot + 1, [frame])

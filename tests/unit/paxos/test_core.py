@@ -2,7 +2,7 @@
 
 import random
 
-from paxos_rsm.paxos.core import Core, Outbox
+from paxos_rsm.paxos.core import NodeCore, Outbox
 from paxos_rsm.paxos.log import SlotLog
 from paxos_rsm.paxos.messages import Accepted, CatchUp, Envelope
 from paxos_rsm.paxos.ready import ReadGranted, WritePromise
@@ -49,7 +49,7 @@ def test_a_ready_releases_what_is_decided_once():
 
 
 def test_the_others_are_the_members_but_this_one():
-    core = Core(2, SETTINGS, random.Random(0))
+    core = NodeCore(2, SETTINGS, random.Random(0))
     assert core.others == []
     assert core.configurations.newest is None
     core.configurations.set_genesis(members(3))

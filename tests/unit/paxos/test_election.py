@@ -1,7 +1,7 @@
 import pytest
 
-from paxos_rsm.paxos.core import Core
-from paxos_rsm.paxos.election import Election
+from paxos_rsm.paxos.core import NodeCore
+from paxos_rsm.paxos.election import LeaderElection
 from paxos_rsm.paxos.messages import Accept, Heartbeat, Promise
 from paxos_rsm.paxos.node import HELD_UP_TIMEOUTS_MAX
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot
@@ -22,10 +22,10 @@ class Always:
 
 def election(count=3, phase2=0):
     """Returns the election of member 1."""
-    core = Core(1, SETTINGS, Always())
+    core = NodeCore(1, SETTINGS, Always())
     core.configurations.decided(1, members(count, phase2))
     core.log.decided_through = 1
-    return Election(core)
+    return LeaderElection(core)
 
 
 def beat(ballot=NO_BALLOT, leading=False, alive=False, reach=(1, 2, 3), through=1):

@@ -3,7 +3,7 @@
 from paxos_rsm.errors import SessionExpired
 from paxos_rsm.machines.sessions import registration_slot
 from paxos_rsm.paxos.ready import WriteCompacted
-from paxos_rsm.replica.comparison import Difference, Verdict
+from paxos_rsm.replica.comparison import Difference, StateVerdict
 from tests.unit.replica.harness import Client, Servers
 
 
@@ -178,7 +178,9 @@ def test_a_log_that_is_being_compacted_stays_as_it_is_once_its_snapshot_is_dropp
     servers, replica = long_log(monkeypatch)
     servers.servers[1].keeper.take()
     assert replica.node.compacted_through == 2
-    monkeypatch.setattr(replica.comparison, "judge", lambda voters: Difference(Verdict.MINORITY, (2,), 1, 0))
+    monkeypatch.setattr(
+        replica.comparison, "judge", lambda voters: Difference(StateVerdict.MINORITY, (2,), 1, 0)
+    )
     replica._compare()
     replica.transfer.take()
     assert not replica.needs_turn

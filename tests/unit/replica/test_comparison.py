@@ -1,7 +1,15 @@
 import pytest
 
 from paxos_rsm.paxos.messages import StateDigest
-from paxos_rsm.replica.comparison import KEPT_MAX, PAIRS_MAX, PATIENCE, Comparison, Difference, Verdict, told
+from paxos_rsm.replica.comparison import (
+    KEPT_MAX,
+    PAIRS_MAX,
+    PATIENCE,
+    Comparison,
+    Difference,
+    StateVerdict,
+    told,
+)
 
 ME, B, C, D, E = 1, 2, 3, 4, 5
 THREE = frozenset({ME, B, C})
@@ -32,9 +40,9 @@ def test_equal_states_are_nothing_to_speak_of():
 
 def test_whom_a_majority_contradicts_is_the_minority_and_learns_the_first_slot():
     found = comparison(digests(640, wrong_from=256), b=digests(512), c=digests(1024))
-    assert found.judge(THREE) == Difference(Verdict.MINORITY, (B, C), 256, 192)
+    assert found.judge(THREE) == Difference(StateVerdict.MINORITY, (B, C), 256, 192)
     assert found.judge(THREE) is None, "each result is reported once"
-    assert found.standing.verdict is Verdict.MINORITY
+    assert found.standing.verdict is StateVerdict.MINORITY
     found.rebuilt()
     found.observe(digests(640)[-1:])
     assert found.judge(THREE) is None
@@ -42,12 +50,12 @@ def test_whom_a_majority_contradicts_is_the_minority_and_learns_the_first_slot()
 
 def test_whom_a_majority_agrees_with_names_who_does_not():
     found = comparison(digests(640), b=digests(640), c=digests(640, wrong_from=320))
-    assert found.judge(THREE) == Difference(Verdict.MAJORITY, (C,), 320, 256)
+    assert found.judge(THREE) == Difference(StateVerdict.MAJORITY, (C,), 320, 256)
 
 
 def test_the_first_slot_is_known_as_far_as_both_remember():
     found = comparison(digests(640, wrong_from=64)[5:], b=digests(640), c=digests(640))
-    assert found.judge(THREE) == Difference(Verdict.MINORITY, (B, C), 384, 0)
+    assert found.judge(THREE) == Difference(StateVerdict.MINORITY, (B, C), 384, 0)
 
 
 def test_who_has_taken_anothers_state_agrees_again():
@@ -55,7 +63,7 @@ def test_who_has_taken_anothers_state_agrees_again():
     assert found.judge(THREE) is not None
     found.observe(digests(768))
     found.heard(C, StateDigest(tuple(digests(768)[-1:])))
-    assert found.judge(THREE) == Difference(Verdict.EQUAL, (), 0, 0)
+    assert found.judge(THREE) == Difference(StateVerdict.EQUAL, (), 0, 0)
     found.heard(B, StateDigest(tuple(digests(768)[-1:])))
     assert found.judge(THREE) is None
 
@@ -64,10 +72,10 @@ def test_who_has_taken_anothers_state_agrees_again():
 def test_where_nobody_can_tell_it_is_said_and_not_at_once(voters):
     found = comparison(digests(640), b=digests(640, wrong_from=640))
     assert [found.judge(voters) for _ in range(PATIENCE - 1)] == [None] * (PATIENCE - 1)
-    assert found.judge(voters) == Difference(Verdict.UNDECIDED, (B,), 640, 576)
+    assert found.judge(voters) == Difference(StateVerdict.UNDECIDED, (B,), 640, 576)
     found.heard(C, StateDigest(tuple(digests(640))))
     if voters == THREE:
-        assert found.judge(voters) == Difference(Verdict.MAJORITY, (B,), 640, 576)
+        assert found.judge(voters) == Difference(StateVerdict.MAJORITY, (B,), 640, 576)
 
 
 def test_a_majority_is_one_of_all_that_vote():
@@ -75,20 +83,20 @@ def test_a_majority_is_one_of_all_that_vote():
     wrong = digests(640, wrong_from=640)
     assert comparison(wrong, b=digests(640), c=digests(640)).judge(five) is None
     found = comparison(wrong, b=digests(640), c=digests(640), d=digests(640), e=wrong)
-    assert found.judge(five) == Difference(Verdict.MINORITY, (B, C, D), 640, 576)
+    assert found.judge(five) == Difference(StateVerdict.MINORITY, (B, C, D), 640, 576)
     # All four differ from each other, so no state has a majority.
     parts = {name: digests(640, wrong_from=640, how=2 + n) for n, name in enumerate("bcde")}
     parted = comparison(wrong, **parts)
     assert {parted.judge(five) for _ in range(PATIENCE)} == {
         None,
-        Difference(Verdict.UNDECIDED, (B, C, D, E), 640, 576),
+        Difference(StateVerdict.UNDECIDED, (B, C, D, E), 640, 576),
     }
 
 
 def test_who_does_not_vote_has_no_say_and_may_be_wrong_all_the_same():
     voters = frozenset({B, C, D})
     learner = comparison(digests(640, wrong_from=128), b=digests(640), c=digests(640))
-    assert learner.judge(voters) == Difference(Verdict.MINORITY, (B, C), 128, 64)
+    assert learner.judge(voters) == Difference(StateVerdict.MINORITY, (B, C), 128, 64)
     voter = comparison(digests(640), b=digests(640, wrong_from=128), c=digests(640, wrong_from=128))
     assert voter.judge(frozenset({ME, D, E})) is None, "the servers that differ are not in the configuration"
 
@@ -114,7 +122,7 @@ def test_what_is_kept_of_a_peer_is_bounded():
 
 
 def test_an_operator_is_told_who_differs_and_since_when():
-    found = Difference(Verdict.MINORITY, (B, C), 256, 192)
+    found = Difference(StateVerdict.MINORITY, (B, C), 256, 192)
     assert (
         "from that of a majority, n2 and n3: the first different digest is that of slot 256, the last equal one that "
         "of slot 192"

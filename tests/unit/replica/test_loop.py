@@ -22,7 +22,7 @@ from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.paxos.types import Ballot, Batch, ConfigChange
 from paxos_rsm.replica.turns import Turns
 from paxos_rsm.server.app import Server
-from paxos_rsm.transport.handshake import Reason, Refusal
+from paxos_rsm.transport.handshake import Refusal, RefusalReason
 from paxos_rsm.transport.transport import Transport
 from tests.stage import Stage, _config, settle, simulated, staged_cluster, until
 from tests.unit.replica.harness import Journal, Sink
@@ -210,7 +210,7 @@ async def test_a_machine_that_raises_stops_the_server():
 @simulated
 async def test_a_refusal_by_the_cluster_stops_the_server():
     async with stopped_by(RefusedByCluster, "wiped") as stage:
-        stage.replica.on_refused(Refusal(Reason.UNKNOWN_INCARNATION, "wiped", True))
+        stage.replica.on_refused(Refusal(RefusalReason.UNKNOWN_INCARNATION, "wiped", True))
 
 
 @simulated

@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm.errors import MachineFailed, Unavailable
-from paxos_rsm.replica.comparison import Difference, Verdict
+from paxos_rsm.replica.comparison import Difference, StateVerdict
 from tests.stage import simulated, until
 from tests.unit.replica.harness import Servers
 from tests.unit.replica.journals import stopped_by
@@ -34,7 +34,7 @@ def test_states_that_are_equal_are_compared_and_nothing_comes_of_it():
     servers, leader = stage()
     load(servers, leader, 40)
     servers.run(40)
-    assert all(servers[n].comparison.standing.verdict is Verdict.EQUAL for n in servers.servers)
+    assert all(servers[n].comparison.standing.verdict is StateVerdict.EQUAL for n in servers.servers)
     assert not any(verdicts(servers).values())
     assert not any(servers[number].divergent for number in servers.servers)
 
@@ -50,11 +50,11 @@ def test_a_server_whose_state_went_wrong_takes_anothers():
         servers.run(10)
         others = sorted(set(servers.servers) - {wrong})
         (found,) = servers[wrong].differences
-        assert (found.verdict, found.others) == (Verdict.MINORITY, tuple(others))
+        assert (found.verdict, found.others) == (StateVerdict.MINORITY, tuple(others))
         assert (found.first, found.agreed) == (32, 16)
         assert servers[wrong].node.acceptor.promised >= before
         assert keeper._store.newest() is None, "its own snapshots are set aside"
-        assert any(Verdict.MAJORITY in verdicts(servers)[other] for other in others)
+        assert any(StateVerdict.MAJORITY in verdicts(servers)[other] for other in others)
         # The cluster has a leader, and the server gets a snapshot. No applied entry is undone.
         while servers[wrong].node.log.waits_for_state:
             for other in others:
@@ -67,7 +67,7 @@ def test_a_server_whose_state_went_wrong_takes_anothers():
         assert journals[0] == journals[1] == journals[2]
         assert b"never said" not in journals[0]
         assert not any(servers[number].divergent for number in servers.servers)
-        assert [each.verdict for each in servers[others[0]].differences][-1] is Verdict.EQUAL
+        assert [each.verdict for each in servers[others[0]].differences][-1] is StateVerdict.EQUAL
 
 
 def test_one_of_two_is_not_told_who_is_right_and_neither_gives_way():
@@ -75,7 +75,7 @@ def test_one_of_two_is_not_told_who_is_right_and_neither_gives_way():
     servers.servers[2].journal.commands.insert(0, b"never said")
     load(servers, leader, 20)
     servers.run(60)
-    assert verdicts(servers) == {1: [Verdict.UNDECIDED], 2: [Verdict.UNDECIDED]}
+    assert verdicts(servers) == {1: [StateVerdict.UNDECIDED], 2: [StateVerdict.UNDECIDED]}
     assert not any(servers[number].node.log.waits_for_state for number in servers.servers)
     assert servers[1].divergent == servers[2].divergent == {1, 2}
 
@@ -139,5 +139,5 @@ async def test_a_state_that_goes_wrong_again_and_again_stops_the_server():
         wrong = stage.replica
         for times in range(4):
             assert not wrong.failed.done(), times
-            wrong.replica.differences.append(Difference(Verdict.MINORITY, (2, 3), 64, 0))
+            wrong.replica.differences.append(Difference(StateVerdict.MINORITY, (2, 3), 64, 0))
             await until(lambda: not wrong.replica.differences or wrong.failed.done())

@@ -23,7 +23,7 @@ from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.identity import SERVER
 from paxos_rsm.server.listening import client_account
 from paxos_rsm.server.rpc import StatusError, status_of_error
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCalls
 
 CLUSTER = 0xC1
@@ -99,7 +99,7 @@ class FakeCall:
 @asynccontextmanager
 async def serving(methods):
     """Starts a gRPC server with only these methods on a free port, and opens a channel of grpcio to it."""
-    server = Server(ServerCalls(methods, account=client_account(Tuning()), status_of=status_of_error))
+    server = RpcServer(ServerCalls(methods, account=client_account(Tuning()), status_of=status_of_error))
     port = server.add_port("127.0.0.1:0")
     await server.start()
     channel = grpc.aio.insecure_channel(f"127.0.0.1:{port}")

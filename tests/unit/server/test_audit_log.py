@@ -23,8 +23,8 @@ from paxos_rsm.machines.kv.access_commands import (
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import (
     Compact,
-    Compare,
     DeleteRange,
+    KvCompare,
     LeaseGrant,
     LeaseKeepAlive,
     Put,
@@ -88,7 +88,7 @@ def test_a_command_is_described_without_secrets():
         (GrantPermission("r", None), {"action": "role grant-permission", "role": "r"}),
         (RevokePermission("r", b"a", b""), {"action": "role revoke-permission", "role": "r", "key": "a"}),
         (
-            Txn((Compare(b"c"),), (Put(b"a", b"hidden"),), (Txn(success=(DeleteRange(b"d"),)),)),
+            Txn((KvCompare(b"c"),), (Put(b"a", b"hidden"),), (Txn(success=(DeleteRange(b"d"),)),)),
             {
                 "action": "txn",
                 "operations": [

@@ -5,12 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from paxos_rsm.codec.kv import encode_command
-from paxos_rsm.machines.kv.types import Compare, CompareTarget, LeaseGrant, Put, Range, Txn
+from paxos_rsm.machines.kv.types import CompareTarget, KvCompare, LeaseGrant, Put, Range, Txn
 from paxos_rsm.server import busiest
 from paxos_rsm.server.busiest import Busiest
-from paxos_rsm.server.identity import Client
+from paxos_rsm.server.identity import CallOrigin
 
-ANN, BOB = Client("a.example:1", "ann"), Client("b.example:2", "")
+ANN, BOB = CallOrigin("a.example:1", "ann"), CallOrigin("b.example:2", "")
 
 
 class Stage:
@@ -56,7 +56,7 @@ def test_after_a_minute_nobody_is_busy(stage):
 
 
 def test_a_transaction_counts_for_the_first_key_that_it_may_change(stage):
-    compared = Compare(b"compared", CompareTarget.CREATE, operand=0)
+    compared = KvCompare(b"compared", CompareTarget.CREATE, operand=0)
     stage.send(ANN, *[Txn((compared,), (Txn((), (Put(b"changed"),)),))] * 5)
     stage.send(ANN, *[Txn((compared,))] * 5)
     stage.send(ANN, *[LeaseGrant(60, 1)] * 5)  # has no key

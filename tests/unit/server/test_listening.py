@@ -15,7 +15,7 @@ from paxos_rsm.ground import system
 from paxos_rsm.local.ports import PortHolder
 from paxos_rsm.server import listening
 from paxos_rsm.server.listening import client_server, require_free
-from paxos_rsm.wire.server_call import Method
+from paxos_rsm.wire.server_call import RpcMethod
 from tests.network import refuse_binds, unknown_names
 
 
@@ -61,7 +61,7 @@ def test_other_reasons_are_named_too(monkeypatch):
             assert words in unavailable("http://127.0.0.1:79")
 
 
-ECHO = {"/test.Echo/Do": Method(lambda call: call.answer(b"%d" % len(call.request)))}
+ECHO = {"/test.Echo/Do": RpcMethod(lambda call: call.answer(b"%d" % len(call.request)))}
 
 
 async def test_the_server_has_its_port_alone_and_tells_http2_without_grpc_where_to_ask(port):

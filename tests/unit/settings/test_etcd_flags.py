@@ -5,9 +5,9 @@ import pytest
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings import etcd_flags
-from paxos_rsm.settings.etcd_flags import ETCD_FLAGS, YAML_KEYS, Refusal, summary
+from paxos_rsm.settings.etcd_flags import ETCD_FLAGS, YAML_KEYS, FlagRefusal, summary
 
-IGNORED = [flag for flag in ETCD_FLAGS.values() if flag.option is None and flag.refusal is Refusal.NEVER]
+IGNORED = [flag for flag in ETCD_FLAGS.values() if flag.option is None and flag.refusal is FlagRefusal.NEVER]
 
 
 def test_no_flag_is_listed_twice():

@@ -8,9 +8,9 @@ from paxos_rsm.machines.kv.access_commands import GrantPermission, Permission, R
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import (
     AccessResult,
-    Compare,
     CompareTarget,
     DeleteRange,
+    KvCompare,
     KvError,
     LeaseGrant,
     LeaseKeepAlive,
@@ -41,7 +41,7 @@ def answer_alike(seed):
                 Range(first, end),
                 DeleteRange(first, end, prev_kv=rnd.random() < 0.5),
                 Put(first, b"x", rnd.randint(0, 1), prev_kv=rnd.random() < 0.5),
-                Txn((Compare(first, CompareTarget.VERSION),), (Put(last, b"y"),), (Range(first, end),)),
+                Txn((KvCompare(first, CompareTarget.VERSION),), (Put(last, b"y"),), (Range(first, end),)),
                 rnd.choice((LeaseGrant(60, 1), LeaseKeepAlive(1), LeaseRevoke(1))),
             )
         )

@@ -10,17 +10,17 @@ from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.types import (
     COMPACTED,
     Compact,
-    Compare,
     CompareTarget,
     DeleteRange,
     DeleteRangeResult,
-    KeyValue,
+    KeyVersion,
+    KvCompare,
+    KvPutResult,
+    KvRangeResult,
+    KvTxnResult,
     Put,
-    PutResult,
     Range,
-    RangeResult,
     Txn,
-    TxnResult,
 )
 from paxos_rsm.paxos.types import Batch, join_frames
 from paxos_rsm.sim.answer_checks import judge, operations
@@ -29,12 +29,12 @@ from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.sim.workload import Asked, KvWorkload
 from tests.unit.sim.helpers import broken, quiet
 
-V = KeyValue(b"k", 2, 2, 1, b"v")
+V = KeyVersion(b"k", 2, 2, 1, b"v")
 KV = {"key": b"k", "value": b"v", "create_revision": 2, "mod_revision": 2, "version": 1}
 
 
 def asked(command, result, at=(0, 1)):
-    is_read = isinstance(command, Range) and type(result) is RangeResult
+    is_read = isinstance(command, Range) and type(result) is KvRangeResult
     told = encode_result(result) if is_read else result
     return Asked(1, is_read, encode_command(command), told, *at)
 
@@ -45,15 +45,19 @@ def only(command, result):
 
 
 TXN = Txn(
-    (Compare(b"k", CompareTarget.VERSION, operand=1),), (Put(b"k", b"v"),), (Range(b"k"), Put(b"j", b"w"))
+    (KvCompare(b"k", CompareTarget.VERSION, operand=1),), (Put(b"k", b"v"),), (Range(b"k"), Put(b"j", b"w"))
 )
 
 
 @pytest.mark.parametrize(
     ("command", "result", "told"),
     [
-        (Put(b"k", b"v"), PutResult(2), ("put", b"k", b"v", {"revision": 2})),
-        (Put(b"k", b"v", prev_kv=True), PutResult(3, V), ("put", b"k", b"v", {"revision": 3, "prev_kv": KV})),
+        (Put(b"k", b"v"), KvPutResult(2), ("put", b"k", b"v", {"revision": 2})),
+        (
+            Put(b"k", b"v", prev_kv=True),
+            KvPutResult(3, V),
+            ("put", b"k", b"v", {"revision": 3, "prev_kv": KV}),
+        ),
         (
             DeleteRange(b"k"),
             DeleteRangeResult(3, 1, (V,)),
@@ -64,16 +68,16 @@ TXN = Txn(
             DeleteRangeResult(3, 2, ()),
             ("delete_range", b"k", {"range_end": ALL_FROM}, {"revision": 3, "deleted": 2}),
         ),
-        (Range(b"k"), RangeResult(2, (V,), False, 1), ("get", b"k", None, {"revision": 2, "kv": KV})),
-        (Range(b"k"), RangeResult(2, (), False, 0), ("get", b"k", None, {"revision": 2, "kv": None})),
+        (Range(b"k"), KvRangeResult(2, (V,), False, 1), ("get", b"k", None, {"revision": 2, "kv": KV})),
+        (Range(b"k"), KvRangeResult(2, (), False, 0), ("get", b"k", None, {"revision": 2, "kv": None})),
         (
             Range(b"a", ALL_FROM),
-            RangeResult(2, (V,), False, 1),
+            KvRangeResult(2, (V,), False, 1),
             ("range", b"a", {"range_end": ALL_FROM}, {"revision": 2, "kvs": [KV], "count": 1}),
         ),
         (
             TXN,
-            TxnResult(3, False, (RangeResult(2, (V,), False, 1), PutResult(3))),
+            KvTxnResult(3, False, (KvRangeResult(2, (V,), False, 1), KvPutResult(3))),
             (
                 "txn",
                 None,
@@ -115,9 +119,9 @@ def test_what_is_no_answer_of_the_store_is_told():
 
 def test_a_possible_history_passes():
     history = [
-        asked(Put(b"k", b"v"), PutResult(2), (0, 10)),
-        asked(Range(b"k"), RangeResult(1, (), False, 0), (1, 5)),  # while the put is in flight
-        asked(Range(b"k"), RangeResult(2, (V,), False, 1), (11, 12)),
+        asked(Put(b"k", b"v"), KvPutResult(2), (0, 10)),
+        asked(Range(b"k"), KvRangeResult(1, (), False, 0), (1, 5)),  # while the put is in flight
+        asked(Range(b"k"), KvRangeResult(2, (V,), False, 1), (11, 12)),
     ]
     assert judge(history, Executions(KvWorkload()), 100) is Verdict.LINEARIZABLE
     assert judge([], Executions(KvWorkload()), 100) is Verdict.LINEARIZABLE
@@ -127,16 +131,16 @@ def test_a_possible_history_passes():
     "history",
     [
         [  # a read misses a write that was acknowledged before it
-            asked(Put(b"k", b"v"), PutResult(2), (0, 10)),
-            asked(Range(b"k"), RangeResult(1, (), False, 0), (11, 12)),
+            asked(Put(b"k", b"v"), KvPutResult(2), (0, 10)),
+            asked(Range(b"k"), KvRangeResult(1, (), False, 0), (11, 12)),
         ],
         [  # a value that was never written
-            asked(Put(b"k", b"w"), PutResult(2), (0, 10)),
-            asked(Range(b"k"), RangeResult(2, (V,), False, 1), (11, 12)),
+            asked(Put(b"k", b"w"), KvPutResult(2), (0, 10)),
+            asked(Range(b"k"), KvRangeResult(2, (V,), False, 1), (11, 12)),
         ],
         [  # two writes with the same revision
-            asked(Put(b"k", b"v"), PutResult(2), (0, 10)),
-            asked(Put(b"k", b"v"), PutResult(2), (0, 10)),
+            asked(Put(b"k", b"v"), KvPutResult(2), (0, 10)),
+            asked(Put(b"k", b"v"), KvPutResult(2), (0, 10)),
         ],
     ],
 )
@@ -152,9 +156,11 @@ def test_whole_runs_are_judged_and_one_lost_write_is_seen():
     executions, now, ended = simulation.executions, simulation.stage.now, simulation.ended
     assert ended
     assert judge(history, executions, now, ended) is Verdict.LINEARIZABLE
-    puts = [at for at, each in enumerate(history) if not each.is_read and isinstance(each.result, PutResult)]
+    puts = [
+        at for at, each in enumerate(history) if not each.is_read and isinstance(each.result, KvPutResult)
+    ]
     at = puts[len(puts) // 2]
-    stale = history[at]._replace(result=PutResult(history[at].result.revision - 1))
+    stale = history[at]._replace(result=KvPutResult(history[at].result.revision - 1))
     with broken("linearizable", "linearizable: "):
         judge([*history[:at], stale, *history[at + 1 :]], executions, now, ended)
     with broken("linearizable", "linearizable: "):
@@ -170,10 +176,10 @@ def test_what_a_client_never_learned_is_told_by_the_log():
     )
     executions = Executions(KvWorkload())
     ((run,),) = [executions.applies(1, entry)]
-    executions.executes(9, Position(1, run.position), 0, run.commands, [PutResult(2)])
+    executions.executes(9, Position(1, run.position), 0, run.commands, [KvPutResult(2)])
     put = Asked(1, False, encode_command(Put(b"k", b"v")), None, 0, None, run.session, 1)
     lost = Asked(1, False, encode_command(Put(b"k", b"lost")), None, 0, None, run.session, 2)
-    seen = asked(Range(b"k"), RangeResult(2, (V,), False, 1), (5, 6))
+    seen = asked(Range(b"k"), KvRangeResult(2, (V,), False, 1), (5, 6))
     assert judge([put, lost, seen], executions, 100) is Verdict.LINEARIZABLE
     with broken("linearizable", "linearizable: "):
         judge([lost, seen], executions, 100)

@@ -5,7 +5,7 @@ import pytest
 from paxos_rsm.codec.kv import encode_command
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.types import Put
-from paxos_rsm.replica.comparison import Difference, Verdict
+from paxos_rsm.replica.comparison import Difference, StateVerdict
 from paxos_rsm.replica.replica import Replica
 from paxos_rsm.replica.turns import REBUILDS_MAX
 from paxos_rsm.sim.checked_loop import CHECK_TURNS
@@ -65,7 +65,7 @@ def test_a_state_that_goes_wrong_again_and_again_stops_the_server():
     simulation.oracle.flaws.note(server.node, 5)
     for times in range(REBUILDS_MAX + 1):
         assert server.up, times
-        server.replica.differences.append(Difference(Verdict.MINORITY, others, 64, 0))
+        server.replica.differences.append(Difference(StateVerdict.MINORITY, others, 64, 0))
         play(simulation, 2)
     assert not server.up
     assert simulation.stage.fired["stopped by its memory"] == 1

@@ -5,7 +5,7 @@ import pytest
 from paxos_rsm.codec.kv import encode_command
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.types import Put
-from paxos_rsm.replica.comparison import Difference, Verdict
+from paxos_rsm.replica.comparison import Difference, StateVerdict
 from paxos_rsm.sim.executions import Executions, Watched
 from paxos_rsm.sim.marks import Flaws, Marks
 from paxos_rsm.sim.workload import KvWorkload
@@ -71,26 +71,26 @@ def found(verdict, *others):
 class TestJudging:
     def test_nobody_may_find_a_difference_where_there_is_none(self):
         flaws = Flaws()
-        flaws.judged(1, found(Verdict.EQUAL), VOTERS)
-        for verdict in (Verdict.MINORITY, Verdict.MAJORITY, Verdict.UNDECIDED):
+        flaws.judged(1, found(StateVerdict.EQUAL), VOTERS)
+        for verdict in (StateVerdict.MINORITY, StateVerdict.MAJORITY, StateVerdict.UNDECIDED):
             with broken("7", "finds different states, but none was ever corrupted"):
                 flaws.judged(1, found(verdict, 2), VOTERS)
 
     def test_whose_state_is_right_may_not_take_it_for_wrong(self):
         flaws = Flaws()
         flaws.note(2, 5)
-        flaws.judged(2, found(Verdict.MINORITY, 1, 3), VOTERS)
+        flaws.judged(2, found(StateVerdict.MINORITY, 1, 3), VOTERS)
         with broken("7", "considers its state wrong, but it is right"):
-            flaws.judged(1, found(Verdict.MINORITY, 2), VOTERS)
+            flaws.judged(1, found(StateVerdict.MINORITY, 2), VOTERS)
 
     def test_nor_that_of_others_which_was_never_wrong(self):
         flaws = Flaws()
         flaws.note(2, 5)
         flaws.note(2, 0)
-        flaws.judged(1, found(Verdict.MAJORITY, 2), VOTERS)
-        flaws.judged(1, found(Verdict.UNDECIDED, 2), VOTERS)
+        flaws.judged(1, found(StateVerdict.MAJORITY, 2), VOTERS)
+        flaws.judged(1, found(StateVerdict.UNDECIDED, 2), VOTERS)
         with broken("7", "considers states wrong that are right"):
-            flaws.judged(1, found(Verdict.MAJORITY, 2, 3), VOTERS)
+            flaws.judged(1, found(StateVerdict.MAJORITY, 2, 3), VOTERS)
 
     def test_a_flaw_that_half_of_them_have_had_may_win(self):
         flaws = Flaws()
@@ -99,7 +99,7 @@ class TestJudging:
         assert not flaws.have_spread(VOTERS)
         flaws.note(3, 5)
         assert flaws.have_spread(VOTERS)
-        flaws.judged(1, found(Verdict.MINORITY, 2, 3), VOTERS)
+        flaws.judged(1, found(StateVerdict.MINORITY, 2, 3), VOTERS)
 
 
 def test_a_snapshot_that_is_a_generator_is_of_the_moment_it_was_asked_for():

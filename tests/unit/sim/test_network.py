@@ -16,7 +16,7 @@ from paxos_rsm.sim.network import GRACE_TICKS, LATE_TICKS_MAX, RETRY_TICKS, Mess
 from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS
 from paxos_rsm.sim.server import Seen
 from paxos_rsm.sim.stage import Stage
-from paxos_rsm.transport.handshake import Hello, PeerBook, Reason
+from paxos_rsm.transport.handshake import Hello, PeerBook, RefusalReason
 from tests.unit.paxos.harness import members
 from tests.unit.sim.helpers import broken, pass_units, scenario
 
@@ -189,7 +189,7 @@ class TestRefusals:
         net.a.start()
         net.b.start()
         net.pass_units()
-        assert [refusal.reason for refusal in net.b.refusals] == [Reason.ROLLED_BACK]
+        assert [refusal.reason for refusal in net.b.refusals] == [RefusalReason.ROLLED_BACK]
         assert net.a.refusals == []
         assert net.network.connected() == []
         assert net.stage.fired["refused"] == 1
@@ -213,7 +213,7 @@ class TestRefusals:
         net.b.boots = 1  # started on a copy of its directory
         net.b.start()
         net.pass_units()
-        assert [refusal.reason for refusal in net.b.refusals] == [Reason.ROLLED_BACK]
+        assert [refusal.reason for refusal in net.b.refusals] == [RefusalReason.ROLLED_BACK]
 
     @pytest.mark.parametrize(
         "message", [Promise(Ballot(5, 11), 1, None, (), ()), Accepted(Ballot(5, 11), (1,))]
@@ -225,7 +225,7 @@ class TestRefusals:
         net.b.die()
         net.b.start()  # its Hello has no promise
         net.pass_units()
-        assert [refusal.reason for refusal in net.b.refusals] == [Reason.ROLLED_BACK]
+        assert [refusal.reason for refusal in net.b.refusals] == [RefusalReason.ROLLED_BACK]
 
     def test_who_is_not_named_by_the_configuration_is_not_heard_for_long(self):
         net = Net()

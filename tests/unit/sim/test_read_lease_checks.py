@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.paxos.read_leases import Holds, Lease
+from paxos_rsm.paxos.read_leases import Holds, LeaderLease
 from paxos_rsm.sim.scenario import ELECTION_TICKS
 from tests.unit.sim.helpers import broken, busy, follower, play, the_leader, wait_for_whole
 
@@ -10,7 +10,7 @@ from tests.unit.sim.helpers import broken, busy, follower, play, the_leader, wai
 @pytest.mark.parametrize(
     ("kind", "name", "wrong", "says"),
     [
-        (Lease, "is_valid_at", lambda lease, clock_us: True, "lasts longer than a quorum holds for it"),
+        (LeaderLease, "is_valid_at", lambda lease, clock_us: True, "lasts longer than a quorum holds for it"),
         (Holds, "forbid_promise_to", lambda holds, candidate: False, "does not hold any more"),
         (Holds, "forbid_promise_to", lambda holds, candidate: not candidate, "but holds for the leader of"),
     ],

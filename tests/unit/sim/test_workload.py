@@ -9,7 +9,9 @@ from paxos_rsm.machines.base import Timeout
 from paxos_rsm.machines.kv.types import (
     Compact,
     DeleteRange,
-    KeyValue,
+    KeyVersion,
+    KvPutResult,
+    KvRangeResult,
     LeaseGrant,
     LeaseGrantResult,
     LeaseKeepAlive,
@@ -17,9 +19,7 @@ from paxos_rsm.machines.kv.types import (
     LeaseRevoke,
     LeaseRevokeResult,
     Put,
-    PutResult,
     Range,
-    RangeResult,
     Txn,
 )
 from paxos_rsm.sim.kv_reference import EndedLease
@@ -74,7 +74,7 @@ def with_a_lease(ttl_s):
     workload.clock, workload.units_per_s = lambda: now[0], 100.0
     grant, put = LeaseGrant(ttl_s, 1), Put(b"k", b"v", 1)
     workload.executed(encode_command(grant), LeaseGrantResult(1, 1, ttl_s))
-    workload.executed(encode_command(put), PutResult(2))
+    workload.executed(encode_command(put), KvPutResult(2))
 
     def set_clock(at):
         now[0] = at
@@ -97,7 +97,7 @@ def test_a_lease_that_ends_in_time_takes_its_keys_with_it():
     workload.timed_out([Timeout(1, 1)])
     assert workload.leases == 0
     assert workload.ended == [(EndedLease(1, 3, [b"k"]), 1300)]
-    workload.executed(encode_command(Range(b"k")), RangeResult(3, (), False, 0))
+    workload.executed(encode_command(Range(b"k")), KvRangeResult(3, (), False, 0))
 
 
 def test_a_lease_that_is_kept_alive_begins_anew():
@@ -138,29 +138,34 @@ def test_a_renewal_may_be_acknowledged_after_a_client_has_ended_the_lease_but_no
 
 @pytest.mark.parametrize(
     "wrong",
-    [PutResult(3), PutResult(1), PutResult(2, KeyValue(b"k", 1, 1, 1, b"")), RangeResult(2, (), False, 0)],
+    [
+        KvPutResult(3),
+        KvPutResult(1),
+        KvPutResult(2, KeyVersion(b"k", 1, 1, 1, b"")),
+        KvRangeResult(2, (), False, 0),
+    ],
 )
 def test_a_wrong_result_is_told(wrong):
     put = encode_command(Put(b"k", b"v"))
-    KvWorkload().executed(put, PutResult(2))
-    with broken("11", "it should be PutResult(revision=2, prev_kv=None)"):
+    KvWorkload().executed(put, KvPutResult(2))
+    with broken("11", "it should be KvPutResult(revision=2, prev_kv=None)"):
         KvWorkload().executed(put, wrong)
 
 
 def test_a_wrong_answer_to_a_query_is_told():
     workload = KvWorkload()
     get = encode_command(Range(b"k"))
-    workload.queried(get, encode_result(RangeResult(1, (), False, 0)))
-    workload.executed(encode_command(Put(b"k", b"v")), PutResult(2, None))
+    workload.queried(get, encode_result(KvRangeResult(1, (), False, 0)))
+    workload.executed(encode_command(Put(b"k", b"v")), KvPutResult(2, None))
     with broken("11", "was answered"):
-        workload.queried(get, encode_result(RangeResult(1, (), False, 0)))
+        workload.queried(get, encode_result(KvRangeResult(1, (), False, 0)))
 
 
 def test_compactions_stay_behind_what_was_executed():
     workload, rnd = KvWorkload(), Random(1)
     put = encode_command(Put(b"k", b"v"))
     for revision in range(2, 102):
-        workload.executed(put, PutResult(revision, None))
+        workload.executed(put, KvPutResult(revision, None))
     found = [decode_command(workload.command(rnd, 1, number)) for number in range(2000)]
     compacted = [command.revision for command in found if isinstance(command, Compact)]
     assert compacted

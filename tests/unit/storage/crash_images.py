@@ -25,7 +25,7 @@ from paxos_rsm.storage import snapshot_files
 from paxos_rsm.storage.base import Recovered
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.memory import CrashMode, MemoryFiles, PowerLost
-from paxos_rsm.storage.verify import Verdict, verify
+from paxos_rsm.storage.verify import DirectoryVerdict, verify
 from tests.unit.storage.helpers import (
     PATH,
     accepted,
@@ -344,13 +344,13 @@ def damaged(images):
 
 def _check_damaged(whole, files, path):
     report = verify(files, PATH)
-    assert report.verdict is Verdict.SOUND or report.first_problem is not None
+    assert report.verdict is DirectoryVerdict.SOUND or report.first_problem is not None
     try:
         directory = opened(files, repair=True)
     except (LogDamaged, IdentityMismatch) as error:
         _names(error, path)
         refusal = str(error)
-        assert report.verdict is Verdict.REFUSED
+        assert report.verdict is DirectoryVerdict.REFUSED
         assert refusal in report.meaning
         return "refused"
     except StorageError as error:
@@ -376,7 +376,7 @@ def _check_damaged(whole, files, path):
     if directory.snapshots.damaged:
         _names(directory.snapshots.damaged[0], path)
         outcome = "snapshot damaged"
-    assert report.verdict is (Verdict.SOUND if outcome == "started" else Verdict.REPAIRABLE)
+    assert report.verdict is (DirectoryVerdict.SOUND if outcome == "started" else DirectoryVerdict.REPAIRABLE)
     return outcome
 
 

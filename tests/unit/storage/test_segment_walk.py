@@ -2,7 +2,7 @@
 
 from paxos_rsm.storage.headers import RECORDS_START, decode_header, segment_name
 from paxos_rsm.storage.log_records import RecordFormat
-from paxos_rsm.storage.verify import Verdict, verify
+from paxos_rsm.storage.verify import DirectoryVerdict, verify
 from tests.unit.storage.helpers import PATH
 from tests.unit.storage.test_verify import FIRST, used
 
@@ -20,5 +20,5 @@ def test_a_record_that_a_start_refuses_is_the_problem_of_its_file():
     report = verify(files, PATH)
     problem, why = report.first_problem, "record 6: its record 6 does not follow the previous one"
     assert (problem.name, problem.offset, problem.problem) == (f"log/{segment_name(3)}", first.end, why)
-    assert report.verdict is Verdict.REFUSED
+    assert report.verdict is DirectoryVerdict.REFUSED
     assert f"{FIRST} at byte {first.end}, {why}" in report.meaning[0]

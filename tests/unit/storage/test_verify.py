@@ -16,7 +16,7 @@ from paxos_rsm.storage.identity import Identity
 from paxos_rsm.storage.memory import MemoryFiles
 from paxos_rsm.storage.replacement import decide_replacement
 from paxos_rsm.storage.snapshot_files import SnapshotStore
-from paxos_rsm.storage.verify import Verdict, verify
+from paxos_rsm.storage.verify import DirectoryVerdict, verify
 from tests.unit.storage.helpers import PATH, accepted, backup_bytes, opened, restored, take
 from tests.unit.storage.version_1 import version_1
 
@@ -49,7 +49,7 @@ def files_of(report):
 
 def test_a_sound_directory():
     report = verify(used(), PATH)
-    assert report.verdict is Verdict.SOUND
+    assert report.verdict is DirectoryVerdict.SOUND
     assert report.first_problem is None
     assert files_of(report) == dict.fromkeys(
         [
@@ -82,7 +82,7 @@ def test_a_lost_entry_is_named():
     files = used()
     files.flip(FIRST, (RECORDS_START + 500) * 8)
     report = verify(files, PATH)
-    assert report.verdict is Verdict.REPAIRABLE
+    assert report.verdict is DirectoryVerdict.REPAIRABLE
     assert len(report.unreadable) == 1
     problem = report.first_problem
     assert (problem.name, problem.offset) == (f"log/{segment_name(3)}", RECORDS_START)
@@ -101,7 +101,7 @@ def test_damage_that_was_mended_is_told_as_that():
     directory.log.append([])
     directory.close()
     report = verify(files, PATH)
-    assert (report.verdict, report.unreadable) == (Verdict.SOUND, ())
+    assert (report.verdict, report.unreadable) == (DirectoryVerdict.SOUND, ())
     assert report.first_problem is not None
     assert "has a second copy" in report.meaning[1]
 
@@ -111,7 +111,7 @@ def test_damage_in_one_file_does_not_hide_that_in_another():
     for path in (FIRST, SECOND, f"{PATH}/snapshots/{6:019d}.snapshot"):
         files.flip(path, 8 * ((RECORDS_START if path.endswith("log") else 600) + 20))
     report = verify(files, PATH)
-    assert report.verdict is Verdict.REFUSED
+    assert report.verdict is DirectoryVerdict.REFUSED
     assert [name for name, problem in files_of(report).items() if problem] == [
         f"log/{segment_name(3)}",
         f"log/{segment_name(4)}",
@@ -127,7 +127,7 @@ def test_small_files_that_do_not_hold_and_files_that_are_missing():
         files = used()
         files.flip(f"{PATH}/{name}", 8 * 30)
         report = verify(files, PATH)
-        assert (report.verdict, files_of(report)[name]) == (Verdict.REFUSED, problem)
+        assert (report.verdict, files_of(report)[name]) == (DirectoryVerdict.REFUSED, problem)
         assert f"{PATH}/{name}" in report.meaning[0]
     for names, sentence in (
         (["identity"], "identity is missing"),
@@ -139,7 +139,7 @@ def test_small_files_that_do_not_hold_and_files_that_are_missing():
         for name in names:
             files.remove(f"{PATH}/{name}")
         report = verify(files, PATH)
-        assert report.verdict is Verdict.REFUSED
+        assert report.verdict is DirectoryVerdict.REFUSED
         assert sentence in report.meaning[0]
 
 
@@ -148,7 +148,7 @@ def test_a_state_that_has_to_come_from_the_others():
     for slot in (4, 6):
         files.remove(f"{PATH}/snapshots/{slot:019d}.snapshot")
     report = verify(files, PATH)
-    assert (report.verdict, report.snapshot) == (Verdict.REPAIRABLE, 0)
+    assert (report.verdict, report.snapshot) == (DirectoryVerdict.REPAIRABLE, 0)
     assert "no valid snapshot contains these slots" in report.meaning[0]
 
 
@@ -157,7 +157,7 @@ def test_a_snapshot_is_read_to_its_end():
     path = f"{PATH}/snapshots/{6:019d}.snapshot"
     files.flip(path, 8 * (len(files.read(path)) // 2))
     report = verify(files, PATH)
-    assert (report.verdict, report.snapshot) == (Verdict.REPAIRABLE, 4)
+    assert (report.verdict, report.snapshot) == (DirectoryVerdict.REPAIRABLE, 4)
     problem = report.first_problem
     assert problem.problem == "a chunk does not match its checksum"
     assert 0 < (problem.offset or 0) <= len(files.read(path)) // 2
@@ -171,7 +171,7 @@ def test_what_is_left_over_or_put_aside_is_no_problem():
     store.fetch(9, 500).close()
     files.create(f"{PATH}/log/{segment_name(1)}", 10)
     report = verify(files, PATH)
-    assert report.verdict is Verdict.SOUND
+    assert report.verdict is DirectoryVerdict.SOUND
     by_name = {file.name: file.content for file in report.files}
     assert by_name[f"log/{segment_name(1)}"] == "left over from a compaction, and no part of the log"
     assert by_name[f"snapshots/{4:019d}.snapshot.damaged"] == "set aside, because it is damaged"
@@ -180,7 +180,7 @@ def test_what_is_left_over_or_put_aside_is_no_problem():
 
 def test_a_directory_of_format_1():
     report = verify(version_1(PATH), PATH)
-    assert report.verdict is Verdict.SOUND
+    assert report.verdict is DirectoryVerdict.SOUND
     assert report.promised == (5, 9)
 
 
@@ -211,7 +211,7 @@ def test_on_a_real_disk(tmp_path):
     directory.log.append([accepted(1)])
     take(directory.snapshots, 1)
     directory.close()
-    assert verify(RealFiles(), tmp_path).verdict is Verdict.SOUND
+    assert verify(RealFiles(), tmp_path).verdict is DirectoryVerdict.SOUND
 
 
 RESTORED = backup_bytes([b"state"])
@@ -230,7 +230,7 @@ def started_from_backup(*writes):
 
 def test_a_state_that_was_restored():
     report = verify(started_from_backup(), PATH)
-    assert report.verdict is Verdict.SOUND
+    assert report.verdict is DirectoryVerdict.SOUND
     assert [(f.name, f.problem) for f in report.files] == [("identity", None), ("initial", None)]
     assert RESTORED[-32:].hex() in report.files[1].content
 
@@ -243,7 +243,7 @@ def test_a_state_that_was_restored_and_does_not_hold():
         else:
             files.flip(f"{PATH}/initial", 8 * 520)
         report = verify(files, PATH)
-        assert report.verdict is (Verdict.REPAIRABLE if is_used else Verdict.REFUSED)
+        assert report.verdict is (DirectoryVerdict.REPAIRABLE if is_used else DirectoryVerdict.REFUSED)
         assert report.first_problem.name == "initial"
         assert ("the other members have the state" if is_used else "restore it again") in report.meaning[0]
 
@@ -252,8 +252,8 @@ def test_a_directory_that_is_half_another_members():
     files = started_from_backup(WriteDecided(1, Noop()))
     decide_replacement(files, PATH, Identity(0xABC, 11, "n1", 5, joined=True))
     report = verify(files, PATH)
-    assert report.verdict is Verdict.REPAIRABLE
+    assert report.verdict is DirectoryVerdict.REPAIRABLE
     assert "becomes that of the new cluster abc: the next start of a server finishes it" in report.meaning[0]
     files.flip(f"{PATH}/identity.next", 200)
     report = verify(files, PATH)
-    assert (report.verdict, report.files[-1].problem) == (Verdict.REFUSED, "it cannot be read")
+    assert (report.verdict, report.files[-1].problem) == (DirectoryVerdict.REFUSED, "it cannot be read")

@@ -6,8 +6,8 @@ from random import Random
 from paxos_rsm.local.proxy import Link
 from paxos_rsm.transport.peer_link import STREAM_METHOD
 from paxos_rsm.wire.channel import Channel
-from paxos_rsm.wire.rpc_server import Server
-from paxos_rsm.wire.server_call import Method, ServerCalls
+from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.wire.server_call import RpcMethod, ServerCalls
 
 
 @asynccontextmanager
@@ -28,7 +28,7 @@ async def serving(port, converse):
         await converse(call)
         call.finish()
 
-    server = Server(ServerCalls({STREAM_METHOD: Method(lambda call: call.run(answer), True, True)}))
+    server = RpcServer(ServerCalls({STREAM_METHOD: RpcMethod(lambda call: call.run(answer), True, True)}))
     server.add_port(f"127.0.0.1:{port}")
     await server.start()
     try:

@@ -12,7 +12,7 @@ from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.replica.founding import recovered_node
 from paxos_rsm.storage.identity import read_identity, write_identity
 from paxos_rsm.storage.memory import CrashMode, MemoryFiles
-from paxos_rsm.transport.handshake import PeerBook, Reason, check_hello
+from paxos_rsm.transport.handshake import PeerBook, RefusalReason, check_hello
 from tests.unit.storage.helpers import PATH, accepted, opened
 from tests.unit.transport.helpers import hello_of
 
@@ -83,7 +83,7 @@ def test_a_copy_of_a_running_machine_is_refused_if_it_lacks_one_counted_vote(rea
     real.vote(2, book)
     copy = Machine(snapshot)
     for _ in range(LIVES_MAX + 2):
-        assert copy.greet(book) is Reason.ROLLED_BACK
+        assert copy.greet(book) is RefusalReason.ROLLED_BACK
         copy.directory.close()  # appends a mark, which must not pass for the vote
         copy.start()
     real.start()
@@ -96,9 +96,9 @@ def test_other_votes_do_not_make_up_for_the_lost_ones(real, book):
     copy = Machine(snapshot)
     for slot in range(3, 9):
         copy.vote(slot)
-    assert copy.greet(book) is Reason.ROLLED_BACK
+    assert copy.greet(book) is RefusalReason.ROLLED_BACK
     copy.start()
-    assert copy.greet(book) is Reason.ROLLED_BACK
+    assert copy.greet(book) is RefusalReason.ROLLED_BACK
 
 
 def test_a_clone_is_refused_although_the_member_has_not_voted_since(real, book):
@@ -107,13 +107,13 @@ def test_a_clone_is_refused_although_the_member_has_not_voted_since(real, book):
     assert real.greet(book) is None
     clone = Machine(image)
     for _ in range(3):
-        assert clone.greet(book) is Reason.ROLLED_BACK
+        assert clone.greet(book) is RefusalReason.ROLLED_BACK
         clone.start()
 
 
 def test_a_complete_copy_is_accepted_once_the_member_has_gone(real, book):
     moved = Machine(real.files.clone())
-    assert moved.greet(book, is_connected=True) is Reason.IN_USE
+    assert moved.greet(book, is_connected=True) is RefusalReason.IN_USE
     assert moved.greet(book) is None
 
 
@@ -134,7 +134,7 @@ def test_a_downgrade_in_between_neither_refuses_the_member_nor_admits_a_copy(rea
     copy = Machine(snapshot)
     copy.start_an_older_version()
     copy.start()
-    assert copy.greet(book) is Reason.ROLLED_BACK
+    assert copy.greet(book) is RefusalReason.ROLLED_BACK
     real.start()
     assert real.greet(book) is None
 

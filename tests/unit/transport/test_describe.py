@@ -17,8 +17,8 @@ from paxos_rsm.transport.describe import (
     encode_description,
     join_identity,
 )
-from paxos_rsm.wire.rpc_server import Server
-from paxos_rsm.wire.server_call import Method, ServerCalls
+from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.wire.server_call import RpcMethod, ServerCalls
 from tests.unit.transport.helpers import CLUSTER, configuration_of, free_ports, hello_of, make_peer, url_of
 
 N1, N2, N3 = hello_of(1, 2381), hello_of(2, 2382), hello_of(3, 2383)
@@ -147,7 +147,7 @@ async def test_nobody_is_there():
 
 
 async def test_an_address_for_clients_is_not_one_of_a_peer():
-    server = Server(ServerCalls({}))
+    server = RpcServer(ServerCalls({}))
     url = url_of(server.add_port("127.0.0.1:0"))
     await server.start()
     with pytest.raises(ConfigError, match="it is the address for clients, or"):
@@ -164,7 +164,7 @@ async def test_there_is_nobody_to_ask():
 
 async def test_an_answer_that_is_none_is_no_answer():
     (port,) = free_ports(1)
-    server = Server(ServerCalls({DESCRIBE_METHOD: Method(lambda call: call.answer(b"\xff\xff"))}))
+    server = RpcServer(ServerCalls({DESCRIBE_METHOD: RpcMethod(lambda call: call.answer(b"\xff\xff"))}))
     server.add_port(f"127.0.0.1:{port}")
     await server.start()
     try:

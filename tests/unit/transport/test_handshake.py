@@ -13,8 +13,8 @@ from paxos_rsm.paxos.types import NO_BALLOT, Ballot
 from paxos_rsm.transport.handshake import (
     STRANGERS_MAX,
     PeerBook,
-    Reason,
     Refusal,
+    RefusalReason,
     check_hello,
     hello_from_pb,
     hello_to_pb,
@@ -68,37 +68,48 @@ def heard(hello):
 ADD = "`paxos-rsm member add {} --peer-urls http://127.0.0.1:1`, then .* --initial-cluster-state existing"
 REFUSED = {
     "another cluster": (
-        *(replace(N2, cluster_id=78), book(), Reason.WRONG_CLUSTER, False),
+        *(replace(N2, cluster_id=78), book(), RefusalReason.WRONG_CLUSTER, False),
         "cluster 4e, .* cluster 4d: .*--initial-cluster",
     ),
-    "no common version": (replace(N2, versions=(2, 3)), book(), Reason.VERSION, False, "versions 2, 3"),
-    "no version": (replace(N2, versions=()), book(), Reason.VERSION, False, "versions none"),
+    "no common version": (
+        replace(N2, versions=(2, 3)),
+        book(),
+        RefusalReason.VERSION,
+        False,
+        "versions 2, 3",
+    ),
+    "no version": (replace(N2, versions=()), book(), RefusalReason.VERSION, False, "versions none"),
     "our own name": (
-        *(replace(ME, process=99), book(), Reason.NOT_A_MEMBER, False),
+        *(replace(ME, process=99), book(), RefusalReason.NOT_A_MEMBER, False),
         "two servers have the same --name",
     ),
-    "no member, forming": (hello_of(4), book(), Reason.NOT_A_MEMBER, False, ADD.format("n4")),
-    "no member, formed": (hello_of(4), book(True), Reason.NOT_A_MEMBER, True, ADD.format("n4")),
+    "no member, forming": (hello_of(4), book(), RefusalReason.NOT_A_MEMBER, False, ADD.format("n4")),
+    "no member, formed": (hello_of(4), book(True), RefusalReason.NOT_A_MEMBER, True, ADD.format("n4")),
     "we have yet to learn of it": (
-        *(replace(hello_of(4), joining=True), book(True), Reason.NOT_A_MEMBER, False),
+        *(replace(hello_of(4), joining=True), book(True), RefusalReason.NOT_A_MEMBER, False),
         "is not a member",
     ),
     "wiped": (
-        *(wiped(N2), book(True), Reason.UNKNOWN_INCARNATION, True),
+        *(wiped(N2), book(True), RefusalReason.UNKNOWN_INCARNATION, True),
         "wiped .* `paxos-rsm member replace n2`",
     ),
     "it may know a later configuration": (
-        *(replace(wiped(N2), formed=True), book(True), Reason.UNKNOWN_INCARNATION, False),
+        *(replace(wiped(N2), formed=True), book(True), RefusalReason.UNKNOWN_INCARNATION, False),
         "wiped",
     ),
     "fewer starts than before": (
-        *(replace(N2, boot_count=6, process=99), heard(replace(N2, boot_count=7)), Reason.ROLLED_BACK, True),
+        *(
+            replace(N2, boot_count=6, process=99),
+            heard(replace(N2, boot_count=7)),
+            RefusalReason.ROLLED_BACK,
+            True,
+        ),
         "boot count is 6, and was 7 before",
     ),
-    "two processes": (replace(N2, process=99), heard(N2), Reason.ROLLED_BACK, True, "another process"),
+    "two processes": (replace(N2, process=99), heard(N2), RefusalReason.ROLLED_BACK, True, "another process"),
     "a forgotten promise": (
         *(restarted(N2, promised=Ballot(4, 1003)), heard(replace(N2, promised=Ballot(5, 1001)))),
-        *(Reason.ROLLED_BACK, True, "lost a promise"),
+        *(RefusalReason.ROLLED_BACK, True, "lost a promise"),
     ),
 }
 
@@ -114,7 +125,7 @@ def test_a_cluster_that_was_restored_from_another_backup():
     mine = replace(ME, restored_from="cd" * 32)
     for theirs, words in (("ab" * 32, f"was restored from the backup {'ab' * 32}"), ("", "began empty")):
         refusal = check_hello(mine, replace(N2, cluster_id=78, restored_from=theirs), book())
-        assert (refusal.reason, refusal.fatal) == (Reason.WRONG_CLUSTER, False)
+        assert (refusal.reason, refusal.fatal) == (RefusalReason.WRONG_CLUSTER, False)
         assert f"of cluster 4e, {words}; 'n1' at " in refusal.message
         assert f"of cluster 4d, was restored from the backup {'cd' * 32}" in refusal.message
         assert "from the same backup file" in refusal.message
@@ -141,13 +152,13 @@ def test_who_has_learned_of_a_configuration_may_know_one_that_we_do_not(formed):
     known.hear(later)
     assert known.allows(later.member.incarnation)
     assert not known.is_member(4)
-    assert refusal_of(replace(later, process=99), known).reason is Reason.ROLLED_BACK
+    assert refusal_of(replace(later, process=99), known).reason is RefusalReason.ROLLED_BACK
     known.form(configuration_of(ME, N2))  # another configuration than the one it knows
     assert known.allows(later.member.incarnation)
     known.form(configuration_of(ME, later))
     assert known.named(4) == later.member.incarnation
     known.form(configuration_of(ME, N3))
-    assert refusal_of(later, known).reason is Reason.REMOVED
+    assert refusal_of(later, known).reason is RefusalReason.REMOVED
     assert not known.allows(later.member.incarnation)
 
 
@@ -156,7 +167,7 @@ def test_a_stranger_whose_removal_is_learned_of_is_refused_from_then_on():
     known.hear(stranger)
     known.form(replace(configuration_of(ME, N2, N3), removed=(stranger.member.incarnation,)))
     assert not known.allows(stranger.member.incarnation)
-    assert refusal_of(stranger, known).reason is Reason.REMOVED
+    assert refusal_of(stranger, known).reason is RefusalReason.REMOVED
 
 
 def test_strangers_are_few():
@@ -165,7 +176,7 @@ def test_strangers_are_few():
         stranger = replace(hello_of(number), formed=True)
         assert check_hello(ME, stranger, known) is None
         known.hear(stranger)
-    assert refusal_of(replace(hello_of(999), formed=True), known).reason is Reason.NOT_A_MEMBER
+    assert refusal_of(replace(hello_of(999), formed=True), known).reason is RefusalReason.NOT_A_MEMBER
     assert check_hello(ME, replace(hello_of(4), formed=True), known) is None
 
 
@@ -190,14 +201,14 @@ def test_a_removed_incarnation_unless_it_is_added_again():
     known.form(configuration_of(ME, N3))
     for formed in (False, True):
         refusal = refusal_of(replace(N2, formed=formed), known)
-        assert refusal.reason is Reason.REMOVED
+        assert refusal.reason is RefusalReason.REMOVED
         assert refusal.fatal
         assert "`paxos-rsm member add n2 --peer-urls http://127.0.0.1:1`" in refusal.message
         assert "After `paxos-rsm member replace`, just start the server again" in refusal.message
     known.form(configuration_of(ME, N2, N3))
     assert check_hello(ME, N2, known) is None
     known.form(configuration_of(ME, wiped(N2), N3))  # another incarnation takes its place
-    assert refusal_of(N2, known).reason is Reason.REMOVED
+    assert refusal_of(N2, known).reason is RefusalReason.REMOVED
     assert check_hello(ME, wiped(N2), known) is None
 
 
@@ -207,7 +218,7 @@ def test_the_configuration_carries_on_who_was_removed():
     known.form(replace(configuration_of(ME, N3), removed=(N2.member.incarnation,)))
     assert known.is_removed(N2.member.incarnation)
     refusal = refusal_of(replace(N2, formed=True), known)
-    assert refusal.reason is Reason.REMOVED
+    assert refusal.reason is RefusalReason.REMOVED
     assert refusal.fatal
 
 
@@ -243,14 +254,17 @@ def test_a_member_that_has_joined_is_the_one_that_was_named():
     assert check_hello(ME, joiner, known) is None
     assert known.allows(joiner.member.incarnation)
     refusal = refusal_of(wiped(joiner), known)
-    assert refusal.reason is Reason.UNKNOWN_INCARNATION
+    assert refusal.reason is RefusalReason.UNKNOWN_INCARNATION
     assert refusal.fatal
     assert "`paxos-rsm member replace n4`" in refusal.message
 
 
 def test_another_one_than_came_first_may_be_named_or_none():
     joiner = replace(hello_of(4), joining=True)
-    for named, reason in (([wiped(joiner)], Reason.UNKNOWN_INCARNATION), ([], Reason.NOT_A_MEMBER)):
+    for named, reason in (
+        ([wiped(joiner)], RefusalReason.UNKNOWN_INCARNATION),
+        ([], RefusalReason.NOT_A_MEMBER),
+    ):
         known = waits_for(joiner)
         known.hear(joiner)
         known.form(configuration_of(ME, N2, *named))
@@ -262,7 +276,7 @@ def test_an_old_copy_of_a_directory_that_has_yet_to_join_is_not_taken():
     joiner = replace(hello_of(4), joining=True, boot_count=3)
     known = waits_for(joiner)
     known.hear(joiner)
-    assert refusal_of(replace(joiner, boot_count=2, process=99), known).reason is Reason.ROLLED_BACK
+    assert refusal_of(replace(joiner, boot_count=2, process=99), known).reason is RefusalReason.ROLLED_BACK
 
 
 def test_a_server_that_joins_takes_the_formed_ones():
@@ -292,7 +306,7 @@ def test_what_was_heard_before_forming_is_kept_for_the_members():
     known = book()
     known.hear(replace(N2, boot_count=5))
     known.form(configuration_of(ME, N2, N3))
-    assert refusal_of(replace(N2, process=99), known).reason is Reason.ROLLED_BACK
+    assert refusal_of(replace(N2, process=99), known).reason is RefusalReason.ROLLED_BACK
 
 
 def test_which_streams_may_live_on():
@@ -314,15 +328,17 @@ def test_round_trips():
     hello = replace(N2, promised=promised, versions=(1, 2), joining=True, restored_from="ab" * 32, level=7)
     hello = replace(hello, lives=(Life(2**63 - 1, 5),) * LIVES_MAX, durable_record=9, heard_records={1001: 4})
     assert hello_from_pb(hello_to_pb(hello)) == hello
-    for reason in Reason:
+    for reason in RefusalReason:
         refusal = Refusal(reason, "go away", True)
         assert refusal_from_pb(refusal_to_pb(refusal)) == refusal
 
 
 def test_reasons_have_the_numbers_of_the_wire_and_a_later_one_keeps_its_sentence():
-    assert {f"REASON_{reason.name}": int(reason) for reason in Reason} == dict(pb.Refusal.Reason.items())
+    assert {f"REASON_{reason.name}": int(reason) for reason in RefusalReason} == dict(
+        pb.Refusal.Reason.items()
+    )
     later = pb.Refusal(reason=99, message="too loud", fatal=True)
-    assert refusal_from_pb(later) == Refusal(Reason.UNSPECIFIED, "too loud", True)
+    assert refusal_from_pb(later) == Refusal(RefusalReason.UNSPECIFIED, "too loud", True)
 
 
 def test_a_hello_that_makes_no_sense_is_malformed():
@@ -360,5 +376,5 @@ def test_a_release_that_does_not_know_the_rules_in_the_log_is_told_to_upgrade():
     assert check_hello(ME, earlier, book(True)) is None
     assert check_hello(replace(ME, level_min=6), N2, book(True)) is None
     refusal = check_hello(replace(ME, level_min=6), earlier, book(True))
-    assert (refusal.reason, refusal.fatal) == (Reason.VERSION, True)
+    assert (refusal.reason, refusal.fatal) == (RefusalReason.VERSION, True)
     assert "upgrade paxos-rsm there" in refusal.message

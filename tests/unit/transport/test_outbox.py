@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from paxos_rsm.paxos.messages import Accept, Promise, ReadRequest, SnapshotChunk
 from paxos_rsm.paxos.types import Ballot, Batch
 from paxos_rsm.transport.options import TransportOptions
-from paxos_rsm.transport.outbox import OVERHEAD_BYTES, Outbox
+from paxos_rsm.transport.outbox import OVERHEAD_BYTES, PeerOutbox
 from paxos_rsm.transport.peer_frames import Assembler, decode_frame, pack
 
 OPTIONS = TransportOptions(
@@ -32,7 +32,7 @@ def chunk(number, size=1_000):
 
 
 def filled(*messages, options=OPTIONS):
-    outbox = Outbox(options)
+    outbox = PeerOutbox(options)
     for message in messages:
         outbox.put(pack(message))
     return outbox
@@ -49,7 +49,7 @@ def drain(outbox, assembler=None):
 
 
 def test_a_lone_message_is_a_frame_and_is_not_copied():
-    outbox, packed = Outbox(OPTIONS), pack(beat(1))
+    outbox, packed = PeerOutbox(OPTIONS), pack(beat(1))
     outbox.put(packed)
     assert outbox.next_frame() is packed.data
 

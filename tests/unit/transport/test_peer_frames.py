@@ -13,7 +13,7 @@ from paxos_rsm.paxos.messages import (
     SnapshotChunk,
 )
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch
-from paxos_rsm.transport.handshake import Reason, Refusal, hello_to_pb
+from paxos_rsm.transport.handshake import Refusal, RefusalReason, hello_to_pb
 from paxos_rsm.transport.peer_frames import (
     Assembler,
     Lane,
@@ -96,7 +96,7 @@ def test_a_frame_of_anything_else_is_malformed():
 
 
 def test_hello_frames():
-    hello, refusal = hello_of(2), Refusal(Reason.NOT_A_MEMBER, "go away", True)
+    hello, refusal = hello_of(2), Refusal(RefusalReason.NOT_A_MEMBER, "go away", True)
     assert decode_hello(encode_hello(hello)) == hello
     assert decode_reply(encode_reply(hello)) == hello
     assert decode_reply(encode_reply(refusal)) == refusal

@@ -9,7 +9,7 @@ import pytest
 from paxos_rsm.local import proxy
 from paxos_rsm.paxos.messages import Accept, Envelope, ReadRequest, SnapshotChunk
 from paxos_rsm.paxos.types import Ballot, Batch
-from paxos_rsm.transport.handshake import Reason, Refusal
+from paxos_rsm.transport.handshake import Refusal, RefusalReason
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.peer_frames import Assembler, decode_frame, decode_hello, encode_reply
@@ -20,7 +20,7 @@ from tests.unit.transport.helpers import free_ports, hello_of, make_peer, make_p
 from tests.unit.transport.raw import forwarding, hold, serving
 
 N2 = hello_of(2)
-REFUSAL = Refusal(Reason.UNKNOWN_INCARNATION, "wiped; add it as a new member", True)
+REFUSAL = Refusal(RefusalReason.UNKNOWN_INCARNATION, "wiped; add it as a new member", True)
 
 
 async def caller(options=None):

@@ -9,7 +9,7 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.errors import InvalidArgument, UnknownEntry
 from paxos_rsm.paxos.messages import Accept, ReadRequest
 from paxos_rsm.paxos.types import Ballot, Batch
-from paxos_rsm.transport.handshake import Reason, Refusal
+from paxos_rsm.transport.handshake import Refusal, RefusalReason
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.peer_frames import Cutter, decode_reply, encode_hello, pack
 from paxos_rsm.transport.peer_link import STREAM_METHOD
@@ -60,7 +60,7 @@ async def test_a_refusal_says_why_and_ends_the_stream():
     async with calling(port) as call:
         reply = await greet(call, replace(N2, cluster_id=5))
         assert isinstance(reply, Refusal)
-        assert reply.reason is Reason.WRONG_CLUSTER
+        assert reply.reason is RefusalReason.WRONG_CLUSTER
         assert await call.read() is None
     assert not peer.up
     assert not peer.down

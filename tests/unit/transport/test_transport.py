@@ -11,7 +11,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.messages import Accept, Accepted, Envelope, Heartbeat, Promise, ReadRequest, StateDigest
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch
 from paxos_rsm.transport import transport as module
-from paxos_rsm.transport.handshake import LEVEL, Reason
+from paxos_rsm.transport.handshake import LEVEL, RefusalReason
 from paxos_rsm.transport.options import TransportOptions
 from paxos_rsm.transport.peer_frames import pack
 from tests.network import refuse_binds
@@ -309,7 +309,7 @@ async def test_another_cluster_is_refused_both_ways_and_nobody_stops():
         await peer.transport.start()
     await until(lambda: a.refused and b.refused)
     for peer in (a, b):
-        assert [refusal.reason for refusal in peer.refused] == [Reason.WRONG_CLUSTER]
+        assert [refusal.reason for refusal in peer.refused] == [RefusalReason.WRONG_CLUSTER]
         assert not peer.refused[0].fatal
         assert not peer.up
 
@@ -325,7 +325,7 @@ async def test_an_old_copy_of_a_directory_is_told_to_stop(by):
     old = rebooted(b, [a, b], promised=NO_BALLOT)
     await old.transport.start()
     await until(lambda: old.refused)
-    assert old.refused[0].reason is Reason.ROLLED_BACK
+    assert old.refused[0].reason is RefusalReason.ROLLED_BACK
     assert old.refused[0].fatal
     await close(old)
     good = rebooted(b, [a, b], promised=BALLOT)
@@ -351,7 +351,7 @@ async def test_a_copy_that_lacks_a_counted_vote_is_told_to_stop():
     old = rebooted(b, [a, b], lives=(Life(b.hello.process, 0), Life(77, 7)), process=77, durable_record=7)
     await old.transport.start()
     await until(lambda: old.refused)
-    assert (old.refused[0].reason, old.refused[0].fatal) == (Reason.ROLLED_BACK, True)
+    assert (old.refused[0].reason, old.refused[0].fatal) == (RefusalReason.ROLLED_BACK, True)
     assert not old.up
 
 
@@ -371,7 +371,7 @@ async def test_a_server_that_has_replayed_older_configurations_still_recognises_
     await old.transport.start()
     await until(lambda: old.refused or old.up)
     assert not old.up
-    assert old.refused[0].reason is Reason.ROLLED_BACK
+    assert old.refused[0].reason is RefusalReason.ROLLED_BACK
 
 
 async def test_a_process_that_was_set_back_with_its_memory_stops_before_it_hears_a_message():
@@ -379,7 +379,7 @@ async def test_a_process_that_was_set_back_with_its_memory_stops_before_it_hears
     old = make_peer(replace(b.hello, durable_record=7), [a.hello, b.hello])
     await old.transport.start()
     await until(lambda: old.refused and a.refused)
-    assert (old.refused[0].reason, old.refused[0].fatal) == (Reason.ROLLED_BACK, True)
+    assert (old.refused[0].reason, old.refused[0].fatal) == (RefusalReason.ROLLED_BACK, True)
     assert not old.up
     assert not any(refusal.fatal for refusal in a.refused)
 
@@ -390,7 +390,7 @@ async def test_a_second_process_waits_until_the_first_has_gone():
     second = make_peer(restarted(b.hello), [a.hello, b.hello], listens=False)
     await second.transport.start()
     await until(lambda: second.refused)
-    assert [(refusal.reason, refusal.fatal) for refusal in second.refused] == [(Reason.IN_USE, False)]
+    assert [(refusal.reason, refusal.fatal) for refusal in second.refused] == [(RefusalReason.IN_USE, False)]
     assert a.down == b.refused == []
     await close(b)
     await until(lambda: second.transport.connected() == {a.node})
@@ -405,7 +405,7 @@ async def test_forming_ends_the_streams_of_whom_it_does_not_name():
     assert a.down == [c.node]
     await until(lambda: c.refused)
     assert a.transport.connected() == {b.node}
-    assert c.refused[0].reason is Reason.UNKNOWN_INCARNATION
+    assert c.refused[0].reason is RefusalReason.UNKNOWN_INCARNATION
 
 
 # ---- a cluster that changes --------------------------------------------------------------------------------
@@ -432,8 +432,8 @@ async def test_who_is_added_is_looked_for_and_met_before_the_configuration_names
     await joiner.transport.start()
     await until(lambda: len(joiner.refused) == 2)
     assert [(refusal.reason, refusal.fatal) for refusal in joiner.refused] == [
-        (Reason.NOT_A_MEMBER, False),
-        (Reason.NOT_A_MEMBER, True),  # no other member is left that could know it
+        (RefusalReason.NOT_A_MEMBER, False),
+        (RefusalReason.NOT_A_MEMBER, True),  # no other member is left that could know it
     ]
     for peer in (a, b):
         formed(peer, a.hello, b.hello, pending=(joiner.hello,))
@@ -464,7 +464,7 @@ async def test_a_joiner_stops_once_nobody_knows_it_any_more():
     assert [refusal.fatal for refusal in joiner.refused] == [False]
     formed(a, a.hello, b.hello)
     await until(lambda: len(joiner.refused) == 2)
-    assert joiner.refused[1].reason is Reason.NOT_A_MEMBER
+    assert joiner.refused[1].reason is RefusalReason.NOT_A_MEMBER
     assert joiner.refused[1].fatal
     assert not joiner.transport.connected()
 
@@ -478,7 +478,7 @@ async def test_who_is_removed_is_told_so_and_not_looked_for_any_more():
     for peer in (a, b):
         formed(peer, a.hello, b.hello, removed=(c.node,))
     await until(lambda: len(c.refused) == 2)
-    assert {refusal.reason for refusal in c.refused} == {Reason.REMOVED}
+    assert {refusal.reason for refusal in c.refused} == {RefusalReason.REMOVED}
     # If only one member knows of the removal, the removed one may still have to vote so that the other learns it.
     assert [refusal.fatal for refusal in c.refused] == [False, True]
     await until(lambda: a.down and b.down and not c.transport.connected())
@@ -491,7 +491,7 @@ async def test_who_is_removed_is_told_so_and_not_looked_for_any_more():
     await again.transport.start()
     await returned.transport.start()
     await until(lambda: len(returned.refused) == 2)
-    assert {refusal.reason for refusal in returned.refused} == {Reason.REMOVED}
+    assert {refusal.reason for refusal in returned.refused} == {RefusalReason.REMOVED}
     assert not returned.up
 
 

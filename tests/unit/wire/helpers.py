@@ -14,8 +14,8 @@ from paxos_rsm.wire.http2_frames import FRAME_HEAD, GOAWAY
 from paxos_rsm.wire.http2_streams import Stream
 from paxos_rsm.wire.limits import Limits
 from paxos_rsm.wire.metadata import encode_metadata
-from paxos_rsm.wire.rpc_server import Server
-from paxos_rsm.wire.server_call import Method, ServerCalls
+from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.wire.server_call import RpcMethod, ServerCalls
 
 REQUEST = [(b":method", b"POST"), (b":scheme", b"http"), (b":path", b"/")]
 HEAD, ANSWER = encode_fields(REQUEST), encode_fields([(b":status", b"200")])
@@ -156,13 +156,13 @@ async def chat(call):
 
 
 def in_task(work, *streams):
-    return Method(lambda call: call.run(work), *streams)
+    return RpcMethod(lambda call: call.run(work), *streams)
 
 
 SERVICE = {
     "/test.Service/Echo": in_task(echo),
-    "/test.Service/Direct": Method(lambda call: call.answer(call.request[::-1])),
-    "/test.Service/Refuse": Method(refuse),
+    "/test.Service/Direct": RpcMethod(lambda call: call.answer(call.request[::-1])),
+    "/test.Service/Refuse": RpcMethod(refuse),
     "/test.Service/Fail": in_task(fail),
     "/test.Service/Starve": in_task(starve),
     "/test.Service/Wait": in_task(wait),
@@ -180,8 +180,8 @@ def service(**more):
 
 
 @asynccontextmanager
-async def running_server(account=None, methods=None, **options) -> AsyncIterator[Server]:
-    server = Server(ServerCalls(methods or service(), account=account), **options)
+async def running_server(account=None, methods=None, **options) -> AsyncIterator[RpcServer]:
+    server = RpcServer(ServerCalls(methods or service(), account=account), **options)
     server.port = server.add_port("127.0.0.1:0")
     await server.start()
     try:
@@ -193,7 +193,7 @@ async def running_server(account=None, methods=None, **options) -> AsyncIterator
 @asynccontextmanager
 async def connected(
     options: ChannelOptions | None = None, **server_options
-) -> AsyncIterator[tuple[Server, Channel]]:
+) -> AsyncIterator[tuple[RpcServer, Channel]]:
     async with running_server(**server_options) as server:
         channel = Channel(f"127.0.0.1:{server.port}", options)
         try:

@@ -12,7 +12,7 @@ from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import DATA, END_HEADERS, HEADERS, PREFACE, SETTINGS, WINDOW_UPDATE, frame
 from paxos_rsm.wire.limits import MIB, SMALL_BYTES, Limits
 from paxos_rsm.wire.rpc_stream import PREFIX, prefixed
-from paxos_rsm.wire.server_call import UNPACK_BYTES, Method, ServerCalls
+from paxos_rsm.wire.server_call import UNPACK_BYTES, RpcMethod, ServerCalls
 
 ROOM_BYTES = 4 * MIB
 
@@ -21,8 +21,8 @@ class Stage:
     def __init__(self):
         self.account = Account(ROOM_BYTES, ROOM_BYTES, ROOM_BYTES, ROOM_BYTES)
         self.begun, self.answered, self.clients = [], [], []
-        methods = {"/Hold": Method(self.begun.append), "/Read": Method(self._read)}
-        methods["/Stream"] = Method(self.begun.append, takes_stream=True, gives_stream=True)
+        methods = {"/Hold": RpcMethod(self.begun.append), "/Read": RpcMethod(self._read)}
+        methods["/Stream"] = RpcMethod(self.begun.append, takes_stream=True, gives_stream=True)
         self._calls = ServerCalls(methods, account=self.account)
 
     def _read(self, call):

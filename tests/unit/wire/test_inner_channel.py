@@ -8,12 +8,12 @@ from paxos_rsm.wire.account import Account, Holding
 from paxos_rsm.wire.codes import RpcError
 from paxos_rsm.wire.inner_channel import InnerChannel
 from paxos_rsm.wire.limits import SMALL_BYTES, Limits
-from paxos_rsm.wire.server_call import Method
+from paxos_rsm.wire.server_call import RpcMethod
 from tests.unit.wire.helpers import running_server, service
 
 
 async def test_a_method_sees_the_client_for_whom_the_call_is_made():
-    seen = Method(lambda call: call.answer(f"{call.peer()} {call.certificate()['subject']}".encode()))
+    seen = RpcMethod(lambda call: call.answer(f"{call.peer()} {call.certificate()['subject']}".encode()))
     async with running_server(methods=service(Who=seen)) as server:
         with InnerChannel(server, ("127.0.0.1", 7), {"subject": "ann"}) as channel:
             assert await channel.unary("/test/Who", b"") == b"ipv4:127.0.0.1:7 ann"

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 import grpc
 import pytest
 
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from tests.interop.cases import CASES
 from tests.interop.grpcio_client import OPTIONS, GrpcioClient
 from tests.interop.our_server import calls_of
@@ -19,7 +19,7 @@ from tests.interop.wire_client import WireClient
 @asynccontextmanager
 async def serving(server):
     """Starts a server on a free port. Yields its target."""
-    add_port = server.add_port if isinstance(server, Server) else server.add_insecure_port
+    add_port = server.add_port if isinstance(server, RpcServer) else server.add_insecure_port
     target = f"127.0.0.1:{add_port('127.0.0.1:0')}"
     await server.start()
     try:
@@ -30,7 +30,7 @@ async def serving(server):
 
 @pytest.mark.parametrize("name", CASES)
 async def test_grpcio_at_our_server(name):
-    async with serving(Server(calls_of(TestService()))) as target, GrpcioClient(target) as client:
+    async with serving(RpcServer(calls_of(TestService()))) as target, GrpcioClient(target) as client:
         await CASES[name](client)
 
 

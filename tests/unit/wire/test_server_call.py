@@ -5,14 +5,14 @@ import weakref
 import pytest
 
 from paxos_rsm.wire.account import Account
-from paxos_rsm.wire.channel import Call
+from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.header_blocks import encode_field, encode_fields
 from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import END_HEADERS, HEADERS, PREFACE, SETTINGS, frame
 from paxos_rsm.wire.limits import SMALL_BYTES, Limits
 from paxos_rsm.wire.rpc_stream import prefixed
-from paxos_rsm.wire.server_call import Method, ServerCalls
+from paxos_rsm.wire.server_call import RpcMethod, ServerCalls
 from tests.unit.wire.helpers import connected, in_task, service
 
 
@@ -103,8 +103,8 @@ async def holding():
     """A server with room for one request of 200 kB, its channel, and the calls that it has not answered."""
     held = []
     limits = Limits(first_window_bytes=SMALL_BYTES)
-    gated = Method(lambda call: server.begin_gated(call), True, True)
-    methods = service(Hold=Method(held.append), Gated=gated)
+    gated = RpcMethod(lambda call: server.begin_gated(call), True, True)
+    methods = service(Hold=RpcMethod(held.append), Gated=gated)
     account = Account(4 * (SMALL_BYTES + 3_000), 300_000, 1 << 20, 1 << 20)
     async with connected(limits=limits, account=account, methods=methods) as (server, channel):
         yield server, channel, held
@@ -199,7 +199,7 @@ OPENING = encode_fields(
 async def test_a_response_that_costs_the_connection_raises_nothing():
     """The response is sent within the replica's turn, where an exception would stop the server."""
     calls = []
-    accept = ServerCalls({"/a/b": Method(calls.append, True, True)}).accept
+    accept = ServerCalls({"/a/b": RpcMethod(calls.append, True, True)}).accept
     core = Connection(Limits(), lambda _: calls and core.lost("the peer does not read"), accept)
     core.receive(PREFACE + frame(SETTINGS, 0, 0) + frame(HEADERS, END_HEADERS, 1, OPENING))
     calls[0].send(b"response")
@@ -208,7 +208,7 @@ async def test_a_response_that_costs_the_connection_raises_nothing():
 
 async def test_responses_that_are_sent_together_leave_in_one_frame():
     calls, sent = [], []
-    accept = ServerCalls({"/a/b": Method(calls.append, True, True)}).accept
+    accept = ServerCalls({"/a/b": RpcMethod(calls.append, True, True)}).accept
     core = Connection(Limits(), sent.append, accept)
     core.receive(PREFACE + frame(SETTINGS, 0, 0) + frame(HEADERS, END_HEADERS, 1, OPENING))
     del sent[:]
@@ -232,9 +232,11 @@ async def test_binary_metadata_that_is_none_is_the_client_s_fault(caplog):
 
 async def test_an_unknown_compression_is_refused_with_those_that_are_known(monkeypatch):
     heads = []
-    received = Call.head_received
+    received = ChannelCall.head_received
     monkeypatch.setattr(
-        Call, "head_received", lambda call, head, ended: heads.append(head) or received(call, head, ended)
+        ChannelCall,
+        "head_received",
+        lambda call, head, ended: heads.append(head) or received(call, head, ended),
     )
     async with connected() as (_, channel):
         call = await channel._open()

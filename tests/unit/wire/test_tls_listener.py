@@ -13,7 +13,7 @@ from paxos_rsm.wire import tls_listener
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import RpcError, TlsMismatch
 from paxos_rsm.wire.limits import Limits
-from paxos_rsm.wire.rpc_server import Server
+from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCalls
 from paxos_rsm.wire.tls_listener import PortTls
 from tests.certificates import EXPIRED_DAYS, Authority
@@ -28,7 +28,7 @@ class Port:
         trusted = {"ca_file": more.pop("ca_file", authority.file), "crl_file": more.pop("crl_file", "")}
         files = authority.server(**trusted)
         tls = PortTls(files.for_server(), on_refused=lambda *said: self.refused.append(said), **more)
-        self.server = Server(ServerCalls(service()), limits, Greeter)
+        self.server = RpcServer(ServerCalls(service()), limits, Greeter)
         self.port = self.server.add_port("127.0.0.1:0", tls)
 
     async def echo(self, files, message=b"x"):

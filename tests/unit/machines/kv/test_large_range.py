@@ -12,9 +12,9 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import (
     Compact,
     DeleteRange,
+    KvRangeResult,
     Put,
     Range,
-    RangeResult,
     SortOrder,
     SortTarget,
     Txn,
@@ -58,7 +58,7 @@ RANGES = {
 def test_it_is_what_was_there(machine, command):
     at_once = machine.read(command)
     large = machine.begin_read(command)
-    assert isinstance(at_once, RangeResult)
+    assert isinstance(at_once, KvRangeResult)
     assert isinstance(large, LargeRange)
     kvs, batches = [], 0
     for batch in large:
@@ -66,14 +66,14 @@ def test_it_is_what_was_there(machine, command):
         batches += 1
         machine.execute(Put(b"%06d" % (batches * 400), b"written meanwhile"))
         machine.execute(DeleteRange(b"%06d" % (batches * 400 + 200)))
-    assert RangeResult(large.revision, tuple(kvs), large.more, large.count) == at_once
+    assert KvRangeResult(large.revision, tuple(kvs), large.more, large.count) == at_once
     assert batches > 3
 
 
 def test_what_it_shows_outlives_a_compaction(machine):
     command = Range(b"\0", ALL_FROM)
     at_once, large = machine.read(command), machine.begin_read(command)
-    assert isinstance(at_once, RangeResult)
+    assert isinstance(at_once, KvRangeResult)
     assert isinstance(large, LargeRange)
     batches = iter(large)
     kvs = list(next(batches))

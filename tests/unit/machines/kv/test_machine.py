@@ -18,16 +18,16 @@ from paxos_rsm.machines.kv.types import (
     NOT_A_QUERY,
     Compact,
     CompactResult,
-    Compare,
     DeleteRange,
     DeleteRangeResult,
-    KeyValue,
+    KeyVersion,
+    KvCompare,
+    KvPutResult,
+    KvRangeResult,
+    KvTxnResult,
     Put,
-    PutResult,
     Range,
-    RangeResult,
     Txn,
-    TxnResult,
 )
 from tests.raised import raised
 
@@ -42,11 +42,11 @@ def test_a_batch_of_commands_gives_a_result_for_each(machine):
     assert isinstance(machine, BatchStateMachine)
     compacted = []
     machine.on_compaction = compacted.append
-    branches = Txn((Compare(b"a"),), (), (Put(b"b", b"2"),))
+    branches = Txn((KvCompare(b"a"),), (), (Put(b"b", b"2"),))
     assert apply(machine, Put(b"a", b"1"), Range(b"a"), branches, DeleteRange(b"a"), Compact(4)) == [
-        PutResult(2),
-        RangeResult(2, (KeyValue(b"a", 2, 2, 1, b"1"),), False, 1),
-        TxnResult(3, False, (PutResult(3),)),
+        KvPutResult(2),
+        KvRangeResult(2, (KeyVersion(b"a", 2, 2, 1, b"1"),), False, 1),
+        KvTxnResult(3, False, (KvPutResult(3),)),
         DeleteRangeResult(4, 1),
         CompactResult(4),
     ]

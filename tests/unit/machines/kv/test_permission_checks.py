@@ -21,8 +21,8 @@ from paxos_rsm.machines.kv.types import (
     BAD_COMMAND,
     AccessResult,
     Compact,
-    Compare,
     DeleteRange,
+    KvCompare,
     KvError,
     LeaseGrant,
     LeaseKeepAlive,
@@ -107,7 +107,7 @@ def test_a_comparison_needs_to_read():
     change(
         machine, AddUser(ROOT, b"#"), GrantRole(ROOT, ROOT), AddUser("ann", b"#"), SwitchAccessControl(True)
     )
-    for compares in ((Compare(b"a"),), (Compare(b"a", range_end=b"b"),)):
+    for compares in ((KvCompare(b"a"),), (KvCompare(b"a", range_end=b"b"),)):
         for txn in (Txn(compares), Txn(success=(Txn(compares),))):
             assert as_user(machine, txn) == PERMISSION_DENIED
             assert not isinstance(as_user(machine, txn, ROOT), KvError)

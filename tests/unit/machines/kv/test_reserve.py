@@ -16,7 +16,7 @@ from paxos_rsm.machines.kv.types import (
     TOO_MANY_OPS,
     Alarm,
     Compact,
-    Compare,
+    KvCompare,
     KvError,
     LeaseGrant,
     Put,
@@ -61,7 +61,7 @@ def overwrite(machine, value_bytes):
 
 def compactor(version):
     return Txn(
-        (Compare(COMPACTOR_KEY, operand=version),), (Put(COMPACTOR_KEY, b"12345"),), (Range(COMPACTOR_KEY),)
+        (KvCompare(COMPACTOR_KEY, operand=version),), (Put(COMPACTOR_KEY, b"12345"),), (Range(COMPACTOR_KEY),)
     )
 
 

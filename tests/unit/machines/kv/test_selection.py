@@ -1,13 +1,13 @@
 """Ranges that need no sorting, and keys without values. test_store.py has the filters, orders and limits."""
 
 from paxos_rsm.machines.kv.selection import is_in_order, selected
-from paxos_rsm.machines.kv.types import KeyValue, Range, SortOrder, SortTarget
+from paxos_rsm.machines.kv.types import KeyVersion, Range, SortOrder, SortTarget
 
 FOUND = [(b"a", 2, 5, 3, b"z", 0), (b"b", 3, 3, 1, b"y", 0), (b"c", 4, 4, 1, b"x", 0)]
 
 
 def test_values_are_left_out_where_only_keys_are_asked_for():
-    assert selected(Range(b"a", keys_only=True), 9, FOUND[:1]).kvs == (KeyValue(b"a", 2, 5, 3, b""),)
+    assert selected(Range(b"a", keys_only=True), 9, FOUND[:1]).kvs == (KeyVersion(b"a", 2, 5, 3, b""),)
 
 
 def test_what_need_not_be_sorted_or_filtered():

@@ -10,9 +10,9 @@ from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import (
     Compact,
     DeleteRange,
+    KvRangeResult,
     Put,
     Range,
-    RangeResult,
     SortOrder,
     SortTarget,
 )
@@ -81,7 +81,7 @@ def test_filters_on_revisions(five):
             result = five.range(ALL._replace(**filters, limit=limit))
             # The count ignores the filters.
             assert (keys(result), result.more, result.count) == (found, found != expected, 5), filters
-    assert five.range(Range(b"c", max_mod_revision=1)) == RangeResult(9, (), False, 1)
+    assert five.range(Range(b"c", max_mod_revision=1)) == KvRangeResult(9, (), False, 1)
 
 
 def test_pages_of_the_past_are_what_was_there_and_count_all_of_it(store):
@@ -99,7 +99,7 @@ def test_pages_of_the_past_are_what_was_there_and_count_all_of_it(store):
         whole = store.range(Range(*bounds, revision=at))
         limit = rnd.randint(1, 20)
         page = store.range(Range(*bounds, limit=limit, revision=at))
-        assert page == RangeResult(store.revision, whole.kvs[:limit], len(whole.kvs) > limit, whole.count)
+        assert page == KvRangeResult(store.revision, whole.kvs[:limit], len(whole.kvs) > limit, whole.count)
 
 
 def test_what_the_compacted_revision_has_written_can_still_be_listed(store):

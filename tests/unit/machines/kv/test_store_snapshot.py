@@ -19,7 +19,7 @@ from paxos_rsm.machines.kv.types import (
     Alarm,
     Compact,
     DeleteRange,
-    KeyValue,
+    KeyVersion,
     LeaseGrant,
     Put,
     Range,
@@ -147,14 +147,14 @@ def read(machine, key, revision=0):
 def test_new_changes_are_newer_than_anything_that_anybody_has_seen():
     machine = restored(1_000)
     assert (machine.revision, machine.compacted_revision) == (1_006, 1_006)
-    assert read(machine, b"a") == read(machine, b"a", 1_006) == [KeyValue(b"a", 2, 4, 2, b"3")]
+    assert read(machine, b"a") == read(machine, b"a", 1_006) == [KeyVersion(b"a", 2, 4, 2, b"3")]
     assert read(machine, b"b") == []
     assert machine.execute_query(Range(b"a", revision=1_005)) == COMPACTED
     assert machine.changes(1_007, 100) == []
     machine.execute(Put(b"a", b"5"))
     machine.execute(Put(b"b", b"6"))
-    assert read(machine, b"a") == [KeyValue(b"a", 2, 1_007, 3, b"5")]
-    assert read(machine, b"b") == [KeyValue(b"b", 1_008, 1_008, 1, b"6")]
+    assert read(machine, b"a") == [KeyVersion(b"a", 2, 1_007, 3, b"5")]
+    assert read(machine, b"b") == [KeyVersion(b"b", 1_008, 1_008, 1, b"6")]
 
 
 def test_leases_and_the_quota_of_a_raised_store_come_along():

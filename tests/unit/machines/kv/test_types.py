@@ -42,6 +42,6 @@ def test_numbers_and_fields_are_those_of_the_proto():
         (types.Put, pb.PutRequest),
         (types.DeleteRange, pb.DeleteRangeRequest),
         (types.Txn, pb.TxnRequest),
-        (types.KeyValue, pb.KeyValue),
+        (types.KeyVersion, pb.KeyValue),
     ):
         assert list(ours._fields) == [field.name for field in theirs.DESCRIPTOR.fields]

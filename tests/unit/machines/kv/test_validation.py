@@ -13,8 +13,8 @@ from paxos_rsm.machines.kv.types import (
     TOO_MANY_OPS,
     VALUE_PROVIDED,
     Compact,
-    Compare,
     DeleteRange,
+    KvCompare,
     KvError,
     Put,
     Range,
@@ -36,7 +36,7 @@ def test_malformed_commands():
         (txn(Put(b"")), EMPTY_KEY),
         (txn(failure=(Range(b""),)), EMPTY_KEY),
         (txn(txn(DeleteRange(b""))), EMPTY_KEY),
-        (Txn((Compare(b""),)), EMPTY_KEY),
+        (Txn((KvCompare(b""),)), EMPTY_KEY),
         (Put(b"k", b"v", ignore_value=True), VALUE_PROVIDED),
         (Put(b"k", lease=1, ignore_lease=True), LEASE_PROVIDED),
         (txn(Put(b"k", b"v", ignore_value=True)), VALUE_PROVIDED),
@@ -44,9 +44,9 @@ def test_malformed_commands():
         (Range(b"k", sort_target=5), INVALID_SORT),
         (Range(b"k", sort_order=-1), INVALID_SORT),
         (txn(Range(b"k", sort_target=-1)), INVALID_SORT),
-        (Txn((Compare(b"k", target=5),)), INVALID_COMPARE),
-        (Txn((Compare(b"k", result=4),)), INVALID_COMPARE),
-        (Txn((Compare(b"k", result=-1),)), INVALID_COMPARE),
+        (Txn((KvCompare(b"k", target=5),)), INVALID_COMPARE),
+        (Txn((KvCompare(b"k", result=4),)), INVALID_COMPARE),
+        (Txn((KvCompare(b"k", result=-1),)), INVALID_COMPARE),
         (txn(None), KEY_NOT_FOUND),  # a missing operation; the message is etcd's
         (Range(b"k", b"a"), None),
         (Range(b"\0", ALL_FROM, limit=-1, revision=-1), None),
@@ -68,10 +68,10 @@ def puts(count, prefix=b"k"):
 
 
 def test_128_operations_pass_and_129_do_not():
-    most, compares = TXN_OPS_MAX, (Compare(b"k"),) * TXN_OPS_MAX
+    most, compares = TXN_OPS_MAX, (KvCompare(b"k"),) * TXN_OPS_MAX
     assert most == 128
     assert check(Txn(compares, puts(most), puts(most))) is None  # the limit applies to each kind separately
-    assert check(Txn((*compares, Compare(b"k")))) == TOO_MANY_OPS
+    assert check(Txn((*compares, KvCompare(b"k")))) == TOO_MANY_OPS
     assert check(txn(*puts(most + 1))) == TOO_MANY_OPS
     assert check(txn(failure=puts(most + 1))) == TOO_MANY_OPS
 

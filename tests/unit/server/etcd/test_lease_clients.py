@@ -5,7 +5,7 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import LeaseGrant
 from paxos_rsm.server.etcd import lease_clients
 from paxos_rsm.server.etcd.lease_clients import LeaseClients
-from paxos_rsm.server.identity import Client
+from paxos_rsm.server.identity import CallOrigin
 
 
 def test_clients_of_ended_leases_are_forgotten(monkeypatch):
@@ -15,7 +15,7 @@ def test_clients_of_ended_leases_are_forgotten(monkeypatch):
     now = 10.0
     clients = LeaseClients(store, lambda: now)
     for lease in range(1, 6):
-        clients.used(lease, Client("a:1", "ann"))
+        clients.used(lease, CallOrigin("a:1", "ann"))
     assert len(clients) == 1
     now = 12.5
     (found,) = clients.find([1, 2, 9])

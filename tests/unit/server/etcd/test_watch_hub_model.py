@@ -12,7 +12,7 @@ import pytest
 
 from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
-from paxos_rsm.server.etcd.watch_hub import Event, Gate, HubWatch, WatchHub
+from paxos_rsm.server.etcd.watch_hub import Gate, HubWatch, KeyEvent, WatchHub
 from tests.unit.server.etcd.test_watch_hub import Store, settled
 
 KEYS = [b"a", b"ab", b"b", b"ba"]
@@ -35,7 +35,7 @@ class Model:
     start: int
     puts: bool
     deletes: bool
-    given: list[tuple[int, list[Event]]] = field(default_factory=list)
+    given: list[tuple[int, list[KeyEvent]]] = field(default_factory=list)
     compact_revision: int | None = None
     watch: HubWatch | None = None
     cancelled: bool = False

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.paxos.types import Ballot
 from paxos_rsm.server.etcd.response_headers import Headers
-from paxos_rsm.server.etcd.watch_hub import Event, Events
+from paxos_rsm.server.etcd.watch_hub import KeyEvent, RevisionEvents
 from paxos_rsm.server.etcd.watch_responses import WatchResponses, encoded
 from tests.fuzz.values import blob, number
 
@@ -30,7 +30,9 @@ def record(rng):
 def test_events_are_encoded_as_protobuf_does():
     rng, responses = Random(1), made()
     for _ in range(CASES):
-        events = Events(Event(record(rng), rng.choice((None, record(rng)))) for _ in range(rng.randint(1, 4)))
+        events = RevisionEvents(
+            KeyEvent(record(rng), rng.choice((None, record(rng)))) for _ in range(rng.randint(1, 4))
+        )
         revision, watch_id = number(rng), number(rng, -(2**63))
         parts, size = encoded(events)
         assert size == sum(map(len, parts))
@@ -52,11 +54,11 @@ def test_events_are_encoded_as_protobuf_does():
 
 
 def event(value):
-    return Event((b"k", 2, 3, 2, value, 0), None)
+    return KeyEvent((b"k", 2, 3, 2, value, 0), None)
 
 
 def test_what_many_watches_get_is_encoded_once():
-    responses, events = made(), Events((event(b"1"),))
+    responses, events = made(), RevisionEvents((event(b"1"),))
     parts, _ = encoded(events)
     assert encoded(events)[0] is parts
     same = responses.with_events(0, 3, parts)
@@ -64,7 +66,7 @@ def test_what_many_watches_get_is_encoded_once():
     for watch_id, revision in ((1, 3), (0, 4), (0, 3)):
         found = pb.WatchResponse.FromString(responses.with_events(watch_id, revision, parts))
         assert (found.watch_id, found.header.revision, found.events[0].kv.value) == (watch_id, revision, b"1")
-    other, _ = encoded(Events((event(b"2"),)))
+    other, _ = encoded(RevisionEvents((event(b"2"),)))
     assert pb.WatchResponse.FromString(responses.with_events(0, 3, other)).events[0].kv.value == b"2"
 
 
@@ -81,7 +83,7 @@ def test_fragments_are_whole_events_in_order_and_as_large_as_they_may():
     for revision in range(3, 3 + CASES):
         fragment_bytes = rng.randint(1, 1_000)
         sizes = [rng.choice((0, rng.randint(0, 200))) for _ in range(rng.randint(1, 20))]
-        events = Events(event(b"%d" % at * size) for at, size in enumerate(sizes))
+        events = RevisionEvents(event(b"%d" % at * size) for at, size in enumerate(sizes))
         parts, _ = encoded(events)
         cut = fragments(responses, 5, revision, parts, fragment_bytes)
         found = [pb.WatchResponse.FromString(each) for each in cut]

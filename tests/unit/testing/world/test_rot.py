@@ -2,7 +2,7 @@
 
 from paxos_rsm.config import Tuning
 from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
-from paxos_rsm.storage.verify import Verdict, verify
+from paxos_rsm.storage.verify import DirectoryVerdict, verify
 from paxos_rsm.testing.world.rot import rot
 from tests.unit.testing.world.worlds import play
 
@@ -25,7 +25,7 @@ async def a_server_notices_each_damage_and_comes_back_with_everything(world):
             await cluster.wait_for_leader()
         cluster["n3"].kill()
         assert len((await kv.range(prefix="key")).kvs) == ROUNDS + 1
-    assert verdicts >= {Verdict.REPAIRABLE, Verdict.REFUSED}
+    assert verdicts >= {DirectoryVerdict.REPAIRABLE, DirectoryVerdict.REFUSED}
 
 
 async def nothing_is_damaged_that_two_others_do_not_have(world):
