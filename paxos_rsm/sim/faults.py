@@ -2,7 +2,8 @@
 
 There are two kinds of runs. A run of *members* plays the protocol with simulated clients, and ``weather.py`` injects
 its faults. A run of a *program* plays whole servers and clients, and ``testing/world/random_faults.py`` injects them.
-In both, ``engine/disk.py`` plays the faults of disks. Real servers have their own table, ``testing/chaos/kinds.py``.
+In both, ``engine/disk.py`` plays the faults of disks, and ``engine/links.py`` cuts links. Real servers have their own
+table, ``testing/chaos/kinds.py``.
 """
 
 from collections.abc import Mapping

@@ -30,6 +30,10 @@ class Trouble:
         self._oracle = oracle
         self._random = self._stage.chance(purpose)
 
+    def _some_others(self, server: SimServer, share: float) -> list[int]:
+        """Draws the numbers of other servers, each with the probability ``share``."""
+        return [other for other in self._servers if other != server.number and self._random.random() < share]
+
 
 class Losses(Trouble):
     """Injects the permanent faults."""

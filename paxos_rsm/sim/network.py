@@ -11,6 +11,7 @@ from paxos_rsm.codec.messages import decode_message, encode_message
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Accepted, Envelope, Forward, Message
 from paxos_rsm.paxos.types import Batch, Entry, NodeId
+from paxos_rsm.sim.engine.links import PlayedLinks
 from paxos_rsm.sim.failure import Broken
 from paxos_rsm.sim.geography import Geography
 from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, Scenario
@@ -40,16 +41,17 @@ Letter = tuple[NodeId, NodeId, int, int, int, int, Message]
 record, and the message."""
 
 
-class MessageNetwork:
+class MessageNetwork(PlayedLinks[int]):
+    """The links between the servers, by their numbers."""
+
     def __init__(self, stage: Stage, scenario: Scenario) -> None:
+        super().__init__()
         self.stage = stage
         self.scenario = scenario
         self._random = stage.chance("network")
         self.geography = Geography(stage, scenario)
         self.peers: dict[int, SimServer] = {}
         self._by_node: dict[NodeId, SimServer] = {}
-        self.cut: set[tuple[int, int]] = set()
-        """Directed links that are cut, by server numbers."""
         self._streams: dict[tuple[int, int], int] = {}
         """Open streams, each with a unique number. The lower server number is first."""
         self._opened = 0
@@ -100,7 +102,7 @@ class MessageNetwork:
     def tell_alive(self, busy: SimServer) -> None:
         """Tells the reachable peers of a busy server that it is alive."""
         for peer in list(self._by_node.values()):
-            is_reached = (busy.number, peer.number) not in self.cut and peer.paused_until <= self.stage.now
+            is_reached = not self.is_cut(busy.number, peer.number) and peer.paused_until <= self.stage.now
             if peer is not busy and peer.up and is_reached:
                 peer.peer_alive(busy.node)
 
@@ -127,9 +129,8 @@ class MessageNetwork:
         pair = _pair(a.number, b.number)
         if pair in self._streams:
             return
-        links = (a.number, b.number), (b.number, a.number)
         now = self.stage.now
-        if self.cut.intersection(links) or a.paused_until > now or b.paused_until > now:
+        if not self.are_linked(*pair) or a.paused_until > now or b.paused_until > now:
             self._connect_later(a, b, RETRY_TICKS * TICK_UNITS)
             return
         hello_a, hello_b = a.hello(), b.hello()
@@ -154,6 +155,7 @@ class MessageNetwork:
             one.seen[theirs.member.incarnation].boot_count = theirs.boot_count
         self._opened += 1
         self._streams[pair] = self._opened
+        links = (a.number, b.number), (b.number, a.number)
         self.geography.connect(links)
         for link in links:
             self._levels[link] = min(hello_a.level, hello_b.level)
@@ -174,7 +176,7 @@ class MessageNetwork:
 
     def introduce(self, a: SimServer, b: SimServer) -> None:
         """Connects two servers at once, and restores the links between them."""
-        self.cut -= {(a.number, b.number), (b.number, a.number)}
+        self.link(a.number, b.number)
         self._connect(a, a.life, b, b.life)
 
     def describe(self, number: int) -> Configuration | None:
@@ -182,7 +184,7 @@ class MessageNetwork:
         able = [
             peer.configuration
             for peer in self.peers.values()
-            if peer.up and not self.cut.intersection([(number, peer.number), (peer.number, number)])
+            if peer.up and self.are_linked(number, peer.number)
         ]
         known = [configuration for configuration in able if configuration is not None]
         return self._random.choice(known) if known else None
@@ -242,7 +244,7 @@ class MessageNetwork:
                 stage.fired["late"] += 1
                 delay = rnd.randint(1, rnd.choice(LATE_TICKS)) * TICK_UNITS
                 stage.schedule(delay, self._arrive, letter)
-            if (number, other) in self.cut:
+            if (number, other) in self.cuts:
                 stage.fired["cut"] += 1
                 continue
             if scenario.loss and rnd.random() < scenario.loss:

@@ -58,10 +58,9 @@ class Siege(Trouble):
         others = [server for server in able if server is not leader]
         self._random.shuffle(others)
         needed = self._scenario.quorum.phase2 - 1
-        self._network.cut = set()
-        for server in others[needed:] if self._random.random() < 0.8 else ():
-            self._cut(leader, server)
-            self._cut(server, leader)
+        self._network.cuts.clear()
+        if self._random.random() < 0.8:
+            self._network.separate([leader.number], [server.number for server in others[needed:]])
         ticks = self._ticks + self._random.randint(0, 2)
         self._free_at = self._stage.now + (ticks + 2 * self._ticks) * TICK_UNITS
         self._often(2 * ticks, ticks, self._weather.look, leader)
@@ -100,14 +99,8 @@ class Siege(Trouble):
     def _isolate(self, leader: SimServer) -> None:
         if self._weather.over:
             return
-        for server in self._servers.values():
-            if server is not leader:
-                self._cut(server, leader)
-                if self._random.random() < 0.8:
-                    self._cut(leader, server)
-
-    def _cut(self, a: SimServer, b: SimServer) -> None:
-        self._network.cut.add((a.number, b.number))
+        self._network.cut(self._servers, [leader.number])
+        self._network.cut([leader.number], self._some_others(leader, 0.8))
 
     def _start_again(self, server: SimServer) -> None:
         for _ in range(self._random.randint(1, 2)):
@@ -117,7 +110,7 @@ class Siege(Trouble):
 
     def _lift(self) -> None:
         if not self._weather.over:
-            self._network.cut = set()
+            self._network.cuts.clear()
 
     # ---- actions during a siege --------------------------------------------------------------------------------
 

@@ -113,7 +113,7 @@ class Weather(Copies):
     def heal(self) -> None:
         """Ends all faults and undoes them, except for lost disks."""
         self.over = True
-        self._network.cut = set()
+        self._network.cuts.clear()
         for server in self._servers.values():
             server.resume()
             server.disk.sync_s = UNIT_S
@@ -391,36 +391,35 @@ class Weather(Copies):
     # ---- links -----------------------------------------------------------------------------------------------
 
     def _only(self, *links: tuple[int, int]) -> bool:
-        kept = {*links, *((b, a) for a, b in links)}
-        self._network.cut = {(a, b) for a in self._servers for b in self._servers if a != b} - kept
+        self._network.cut(self._servers, self._servers)
+        for link in links:
+            self._network.link(*link)
         return len(self._servers) > 1
 
     def _isolate(self, server: SimServer) -> bool:
-        for other in self._servers:
-            if other != server.number:
-                self._network.cut |= {(server.number, other), (other, server.number)}
+        self._network.separate([server.number], list(self._servers))
         return len(self._servers) > 1
 
     def _one_way(self, server: SimServer) -> bool:
         deaf = self._random.random() < 0.5
-        share = self._random.choice((0.5, 1.0))
-        for other in self._servers:
-            if other != server.number and self._random.random() < share:
-                self._network.cut.add((other, server.number) if deaf else (server.number, other))
+        others = self._some_others(server, self._random.choice((0.5, 1.0)))
+        senders, receivers = (others, [server.number]) if deaf else ([server.number], others)
+        self._network.cut(senders, receivers)
         return len(self._servers) > 1
 
     def _partition(self) -> bool:
         numbers = self._shuffled()
         at = self._random.randint(0, len(numbers))
         one, other = numbers[:at], numbers[at:]
-        self._network.cut = {(a, b) for a in one for b in other} | {(b, a) for a in one for b in other}
+        self._network.cuts.clear()
+        self._network.separate(one, other)
         return bool(one and other)
 
     def _ragged(self) -> bool:
-        self._network.cut = {
-            (a, b) for a in self._servers for b in self._servers if a != b and self._random.random() < 0.4
-        }
-        return bool(self._network.cut)
+        self._network.cuts.clear()
+        for server in self._servers.values():
+            self._network.cut([server.number], self._some_others(server, 0.4))
+        return bool(self._network.cuts)
 
     def _quorum_loss(self) -> bool:
         """Leaves all servers connected to only one, which is not the leader (OmniPaxos, EuroSys 2023, section 2)."""
@@ -451,13 +450,10 @@ class Weather(Copies):
         if not leaders or not others:
             return False
         old, new = self._random.choice(leaders), self._random.choice(others)
-        self._network.cut |= {(old.number, new.number), (new.number, old.number)}
+        self._network.separate([old.number], [new.number])
         if self._random.random() < 0.5:
-            for number in self._servers:
-                if number != old.number:
-                    self._network.cut.add((number, old.number))
-                    if self._random.random() < 0.5:
-                        self._network.cut.add((old.number, number))
+            self._network.cut(self._servers, [old.number])
+            self._network.cut([old.number], self._some_others(old, 0.5))
         self._contest(old, new)
         if self._random.random() < 0.6:
             self._stage.schedule(self._random.randint(1, 4 * TICK_UNITS), self._encore)
@@ -467,7 +463,7 @@ class Weather(Copies):
     def _encore(self) -> None:
         """Replaces the new leader, too, before all servers know what it has decided."""
         if not self.over:
-            self._network.cut = set()
+            self._network.cuts.clear()
             if self._coup():
                 self._stage.fire("coup")
 
@@ -480,5 +476,6 @@ class Weather(Copies):
         return True
 
     def _reconnect(self) -> bool:
-        was_cut, self._network.cut = bool(self._network.cut), set()
+        was_cut = bool(self._network.cuts)
+        self._network.cuts.clear()
         return was_cut

@@ -17,6 +17,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, cast
 
+from paxos_rsm.sim.engine.links import PlayedLinks
 from paxos_rsm.sim.engine.loop import Process, SimulatedLoop, here
 from paxos_rsm.sim.engine.machine import Machine
 
@@ -56,14 +57,13 @@ class Listener:
         self._network.listeners.pop((self.process.machine, self.port), None)
 
 
-class Network:
+class Network(PlayedLinks[Machine]):
     def __init__(self, loop: SimulatedLoop, random: Random) -> None:
+        super().__init__()
         self.loop = loop
         self.random = random
         self.machines: dict[str, Machine] = {}
         """All machines by address."""
-        self.cuts: set[tuple[Machine, Machine]] = set()
-        """Links that are cut, as pairs of sender and receiver."""
         self.delay_s = DELAY_S
         """Average latency in seconds."""
         self.round_trips: dict[frozenset[Machine], float] = {}
@@ -121,7 +121,7 @@ class Network:
             raise OSError(errno.EHOSTUNREACH, os.strerror(errno.EHOSTUNREACH))
         while True:
             await asyncio.sleep(2 * self.delay(machine, there))
-            if there.is_up and not self.is_cut(machine, there) and not self.is_cut(there, machine):
+            if there.is_up and self.are_linked(machine, there):
                 break
             await asyncio.sleep(CONNECT_RETRY_S)
         listener = self.listeners.get((there, port))
@@ -136,9 +136,6 @@ class Network:
     def delay(self, sender: Machine, receiver: Machine) -> float:
         distance_s = self.round_trips.get(frozenset((sender, receiver)), 0.0) / 2 if self.round_trips else 0.0
         return distance_s + self.delay_s * (0.5 + self.random.random())
-
-    def is_cut(self, sender: Machine, receiver: Machine) -> bool:
-        return (sender, receiver) in self.cuts
 
     def speed(self, sender: Machine, receiver: Machine) -> float:
         narrow, usual = self.narrow, self.bytes_per_s

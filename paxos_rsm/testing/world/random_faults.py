@@ -151,12 +151,12 @@ class Faults:
 
     def _cut(self, victim: Supervised) -> None:
         network, machine = self._scene.network, victim.machine
-        others = [each for each in network.machines.values() if each is not machine]
+        machines = network.machines.values()
         way = self._random.choice(("nothing reaches it", "nothing leaves it", "both ways"))
-        cuts = {(each, machine) for each in others if way != "nothing leaves it"}
-        cuts |= {(machine, each) for each in others if way != "nothing reaches it"}
+        cuts = network.cut(machines, [machine]) if way != "nothing leaves it" else set()
+        if way != "nothing reaches it":
+            cuts |= network.cut([machine], machines)
         self._scene.note(victim.name, f"cut off: {way}")
-        network.cuts |= cuts
         self._recover(victim.name, "reachable again", partial(network.cuts.difference_update, cuts))
 
     def _connection(self, victim: Supervised) -> End | None:

@@ -88,8 +88,7 @@ def test_all_streams_move_and_lose_nothing_but_not_to_a_server_without_a_leader(
         near.kill()
         async with cluster.client(timeout_s=30) as kv, kv.lease(3) as lease, kv.watch("k") as watch:
             streams = kv._session, kv._core.watches, kv._core.keep_alives
-            cuts = {(near.machine, each.machine) for each in far}
-            world.network.cuts |= cuts | {(b, a) for a, b in cuts}
+            world.network.separate([near.machine], [each.machine for each in far])
             near.start()
             await world.sleep(8)
             assert not [each for each in moves() if "nearer" in each]
@@ -195,8 +194,7 @@ def test_a_near_server_without_a_leader_does_not_keep_a_client_from_the_distant_
         clients = (cluster.client(timeout_s=30) for _ in range(99))
         async with next(kv for kv in clients if server_of(cluster, kv._session) is near) as kv:
             await kv.put("k")
-            cuts = {(near.machine, each.machine) for each in far}
-            world.network.cuts |= cuts | {(b, a) for a, b in cuts}
+            world.network.separate([near.machine], [each.machine for each in far])
             await kv.put("k")
             assert len(moves()) == 1
 

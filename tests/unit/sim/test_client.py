@@ -100,7 +100,7 @@ class TestGoingElsewhere:
         simulation, client = started(patience_ticks=12, servers=5)
         server = client._server
         for other in simulation.servers:
-            simulation.network.cut |= {(server.number, other), (other, server.number)}
+            simulation.network.cuts |= {(server.number, other), (other, server.number)}
         until(simulation, lambda: client._server is not server, "it goes elsewhere")
         assert simulation.stage.fired["impatience"] >= 1
         answered(simulation, client, 5)
@@ -184,7 +184,7 @@ class TestReads:
         client._move()
         answered(simulation, client, 2)
         for other in simulation.servers:
-            simulation.network.cut |= {(client.home, other), (other, client.home)}
+            simulation.network.cuts |= {(client.home, other), (other, client.home)}
         until(simulation, lambda: simulation.stage.fired["read refused"] > 0)
 
     def test_one_from_the_state_of_another_slot_is_broken(self):

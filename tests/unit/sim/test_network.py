@@ -145,12 +145,12 @@ class TestStreams:
     @pytest.mark.parametrize("cut", [(1, 2), (2, 1)])
     def test_a_stream_needs_both_directions(self, cut):
         net = Net(connected=False)
-        net.network.cut.add(cut)
+        net.network.cuts.add(cut)
         net.a.start()
         net.b.start()
         net.pass_units()
         assert net.network.connected() == []
-        net.network.cut.clear()
+        net.network.cuts.clear()
         net.pass_units((RETRY_TICKS + 1) * TICK_UNITS)
         assert net.network.connected() == [(1, 2)]
 
@@ -245,13 +245,13 @@ class TestRefusals:
 class TestMessages:
     def test_a_cut_has_a_direction(self):
         net = Net()
-        net.network.cut.add((1, 2))
+        net.network.cuts.add((1, 2))
         net.a.say(net.b, *numbered([1, 2]))
         net.b.say(net.a, *numbered([3]))
         net.pass_units()
         assert (net.b.slots, net.a.slots) == ([], [3])
         assert net.stage.fired["cut"] == 2
-        net.network.cut.clear()
+        net.network.cuts.clear()
         net.a.say(net.b, *numbered([4]))
         net.pass_units()
         assert net.b.slots == [4]

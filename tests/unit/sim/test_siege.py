@@ -21,9 +21,9 @@ def besieged(**changes):
 def test_another_leads_in_the_end_and_all_is_well(changes):
     simulation = besieged(**changes)
     before = {server.replica.node.acceptor.promised for server in simulation.servers.values()}
-    assert simulation.network.cut
+    assert simulation.network.cuts
     play(simulation, 40)
-    assert not simulation.network.cut
+    assert not simulation.network.cuts
     wait_for_whole(simulation)
     assert the_leader(simulation).replica.node.proposer.ballot > max(before)
 

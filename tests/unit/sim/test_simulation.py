@@ -158,14 +158,14 @@ class TestHealing:
 
     def test_no_way_between_servers(self, monkeypatch):
         def cut(weather):
-            weather._network.cut = {(a, b) for a in range(4) for b in range(4)}
+            weather._network.cuts = {(a, b) for a in range(4) for b in range(4)}
 
         told = self.story(cut, monkeypatch)
         assert "servers that have not served their clients: [1, 2, 3]" in told
 
     def test_one_that_hears_nothing(self, monkeypatch):
         def deafen(weather):
-            weather._network.cut = {(1, 3), (2, 3)}
+            weather._network.cuts = {(1, 3), (2, 3)}
 
         told = self.story(deafen, monkeypatch)
         assert told.endswith("servers that have not served their clients: [3]")

@@ -111,7 +111,7 @@ def test_commands_that_a_server_learns_from_a_snapshot(has_ended, monkeypatch):
     server, leader = follower(simulation), the_leader(simulation)
     until(simulation, lambda: all(each.number for each in server.own_sessions._sessions), "open sessions")
     others = [other for other in simulation.servers.values() if other is not server]
-    simulation.network.cut = {(other.number, server.number) for other in others}
+    simulation.network.cuts = {(other.number, server.number) for other in others}
     (client,) = simulation.unary_clients
     for _ in range(3):  # one more than there are sessions, so that one session has two frames
         client._call(server)
@@ -133,7 +133,7 @@ def test_commands_that_a_server_learns_from_a_snapshot(has_ended, monkeypatch):
         4000,
     )
     assert client.has_commands
-    simulation.network.cut = set()
+    simulation.network.cuts = set()
     until(simulation, lambda: not client.has_commands, "every call has an outcome", 4000)
     assert simulation.stage.fired["installed a snapshot"]
     assert client.answered == (0 if has_ended else 3)

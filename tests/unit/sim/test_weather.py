@@ -31,7 +31,7 @@ def struck(name, **changes):
 
 
 def cut_of(simulation):
-    return simulation.network.cut
+    return simulation.network.cuts
 
 
 def kept_of(simulation):
@@ -142,9 +142,9 @@ def cuts(simulation, name):
     """Lets a fault happen often, each time with all links whole. Yields the links that it cuts."""
     (make,) = [make for fault, _, make in simulation.weather._faults if fault == name]
     for _ in range(20):
-        simulation.network.cut = set()
+        simulation.network.cuts = set()
         if make():
-            yield simulation.network.cut
+            yield simulation.network.cuts
 
 
 @pytest.fixture(scope="module")
@@ -261,7 +261,7 @@ class TestSpells:
 
 def _spoil(simulation):
     one, two, three, four, five = simulation.servers.values()
-    simulation.network.cut |= {(1, 2), (2, 1), (3, 4)}
+    simulation.network.cuts |= {(1, 2), (2, 1), (3, 4)}
     one.pause(1000 * TICK_UNITS)
     two.disk.sync_s = 20_000 * UNIT_S
     two.arm(3)
