@@ -22,7 +22,6 @@ class Copies(Losses):
     def _take_copy(self, server: SimServer) -> Copy:
         """Copies the disk. In half of the cases the server then restarts, as after a copy of a stopped machine."""
         copy = server.copy()
-        copy.files.capacity_bytes = None
         if self._random.random() < 0.5:
             server.kill()
         return copy

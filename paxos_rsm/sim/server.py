@@ -316,7 +316,7 @@ class SimServer(Host):
         self.stage.tell(f"n{self.number} loses its power ({mode.value})")
 
     def copy(self) -> Copy:
-        return Copy(self.files.clone(), self._model.clone(), self.boot_count)
+        return Copy(self.disk.copy(), self._model.clone(), self.boot_count)
 
     def put_back(self, copy: Copy) -> None:
         """Kills the server and starts it with an old copy of its disk."""
@@ -324,7 +324,7 @@ class SimServer(Host):
         self.stage.tell(f"n{self.number} gets an old copy of its disk")
         self.spoilt = True
         self.lost = ""
-        self.disk.files = copy.files
+        self.disk.put_back(copy.files)
         self._models[self.node] = copy.model
         self.boot()
 

@@ -38,6 +38,10 @@ class Disk:
     def fail_next_sync(self) -> None:
         self.files.fail("fdatasync", 1, errno.EIO)
 
+    def lie_about_syncs(self) -> None:
+        """Confirms all further syncs without doing them. No protocol survives this, so no seed draws it."""
+        self.files.lies = True
+
     def fill(self, *, copies_on_write: bool) -> None:
         """Leaves no space for new files. A file system that copies on write also has none for the log's open file."""
         # An empty file may still fit.
@@ -88,6 +92,16 @@ class Disk:
 
     def wipe(self) -> None:
         self.files = MemoryFiles()
+
+    def copy(self) -> MemoryFiles:
+        """Returns a copy of the disk and its page cache, on a disk with enough space."""
+        copy = self.files.clone()
+        copy.capacity_bytes = None
+        return copy
+
+    def put_back(self, copy: MemoryFiles) -> None:
+        """Replaces all files with an old copy."""
+        self.files = copy
 
     def cancel_faults(self) -> None:
         """Frees space and cancels planned failures. Damage and speed stay."""

@@ -186,10 +186,10 @@ class TestDisks:
 
     def test_a_log_that_forgot_what_was_synced_is_told(self):
         simulation, server = busy_follower()
-        older = server.files.clone()
+        older = server.disk.copy()
         answered(simulation, simulation.clients[0], 10)
         server.kill()
-        server.disk.files = older
+        server.disk.put_back(older)
         with broken("4", "came back with promise"):
             server.boot()
 

@@ -18,7 +18,7 @@ def test_a_log_that_has_lost_what_was_synced_is_caught():
         cluster = await world.cluster(1)
         server = cluster["n1"]
         async with cluster.client() as kv:
-            server.machine.files.lies = True
+            server.machine.disk.lie_about_syncs()
             await kv.put("key", "value")
         server.kill()
         server.machine.files.crash(world.random, CrashMode.DROP)
