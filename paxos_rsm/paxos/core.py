@@ -25,6 +25,8 @@ class Outbox:
         self.ready = Ready()
         """The next result of :meth:`take`, without votes (:meth:`accepted`) and entries to apply."""
         self._accepted: dict[tuple[NodeId, Ballot], list[Slot]] = {}
+        self.can_wait = False
+        """The value of ``Accepted.can_wait`` in the votes."""
 
     @property
     def is_empty(self) -> bool:
@@ -73,7 +75,8 @@ class Outbox:
         ready, self.ready = self.ready, Ready()
         if self._accepted:
             for (to, ballot), slots in self._accepted.items():
-                ready.messages_after_writes.append(Envelope(to, Accepted(ballot, tuple(slots))))
+                votes = Accepted(ballot, tuple(slots), self.can_wait)
+                ready.messages_after_writes.append(Envelope(to, votes))
             self._accepted.clear()
         if log.released_through < log.decided_through and not log.waits_for_state:
             ready.decided = log.release()

@@ -56,6 +56,8 @@ class Accepted:
 
     ballot: Ballot
     slots: tuple[Slot, ...]
+    can_wait: bool = False
+    """Whether the sender has no clients, so that it may learn of decisions up to a tick later (leading.py)."""
 
 
 @frozen

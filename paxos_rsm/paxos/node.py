@@ -295,6 +295,10 @@ class Node:
         self.election.lost(node)
         self.decisions.lost(node)
 
+    def set_clients(self, has_clients: bool) -> None:
+        """Records whether this server has clients. Without any, it lets the leader delay decisions (leading.py)."""
+        self._core.out.can_wait = not has_clients
+
     def propose(self, frames: Sequence[bytes]) -> int:
         """Proposes frames in order, or sends them to the leader. Returns how many it took.
 
@@ -475,7 +479,9 @@ class Node:
     def idle_ticks(self) -> int:
         """Number of ticks that may pass at once if no message arrives. Nothing is due before the last of them."""
         proposer, leading, election = self.proposer, self.proposer.leading, self.election
-        if leading and (leading.in_flight or leading.is_paused or proposer.is_refused or self.reads.polls):
+        if leading and (leading.in_flight or leading.uninformed or leading.is_paused):
+            return 1
+        if leading and (proposer.is_refused or self.reads.polls):
             return 1
         if proposer.preparing or self._news() != self._sent_news:
             return 1
@@ -487,6 +493,7 @@ class Node:
 
     def _tick_leading(self, leading: Leading, configuration: Configuration) -> None:
         core, proposer, election = self._core, self.proposer, self.election
+        leading.inform_all()
         self.succession.tick(leading)
         if leading.in_flight and self._is_held_up(configuration, leading=True):
             leading.restart_time_out()
@@ -748,6 +755,7 @@ class Node:
 
     def _forward(self, sender: NodeId, message: m.Forward) -> None:
         if self.proposer.leading:
+            self.proposer.leading.note_client_at(sender)
             taken = self.proposer.leading.offer(message.frames)
             if taken < len(message.frames):
                 self._core.out.ready.dropped_frames += tuple(message.frames[taken:])
@@ -757,12 +765,14 @@ class Node:
             self._core.out.send(next_hop, m.Forward(message.frames, 1))
 
     def _read_request(self, sender: NodeId, message: m.ReadRequest) -> None:
-        next_hop = self.election.next_hop()
+        leading = self.proposer.leading
+        if leading:
+            leading.note_client_at(sender)
         if message.accepted:
             self.reads.quorum.asked(sender, message)
-        elif self.proposer.leading:
-            self.reads.asked(sender, message, self.proposer.ballot, self.proposer.leading.may_serve_reads)
-        elif message.hops == 0 and next_hop is not None and next_hop != sender:
+        elif leading:
+            self.reads.asked(sender, message, self.proposer.ballot, leading.may_serve_reads)
+        elif message.hops == 0 and (next_hop := self.election.next_hop()) is not None and next_hop != sender:
             self.reads.ask(next_hop, sender, message.read_id, 1, self.acceptor.promised)
         else:
             self._core.out.send(sender, m.ReadReply(message.read_id, 0))

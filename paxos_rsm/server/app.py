@@ -113,6 +113,8 @@ class Server:
         self.config = config or ServerConfig()
         self._host = host or ServerHost()
         self._machine = machine
+        self._is_used_directly = machine is not None
+        """Whether the program that runs this server may read its state without a connection."""
         self._directory: DataDirectory | None = None
         self._replica: ReplicaLoop | None = None
         self._grpc: RpcServer | None = None
@@ -311,7 +313,12 @@ class Server:
         self._http = HttpServer(monitoring, origins, open_channel, etcd, account, config.enable_grpc_gateway)
         server = client_server(config, methods, self._http.connect, self._tls, account)
         slow.watch(server.calls)
+        server.on_connections = partial(self._note_clients, replica)
+        self._note_clients(replica, 0)
         return server
+
+    def _note_clients(self, replica: ReplicaLoop, connections: int) -> None:
+        replica.replica.node.set_clients(connections > 0 or self._is_used_directly)
 
     def object(self, cls: type[T], name: str = "", *, serializable: bool = False) -> "AsyncObject[T]":
         """Returns a replicated object of this server's cluster, as :meth:`AsyncClient.object` does.
@@ -323,6 +330,8 @@ class Server:
         if self._replica is None:
             raise ConfigError("the server has not been started")
         if self._embedded is None:
+            self._is_used_directly = True
+            self._replica.replica.node.set_clients(True)
             self._embedded = EmbeddedCalls(self._etcd.queries, self.config.tuning)
             if self._stopping is not None:
                 self._embedded.close()

@@ -1,0 +1,46 @@
+"""A server lets the leader delay its decisions only while it has no client."""
+
+from paxos_rsm.paxos.messages import Accepted
+from paxos_rsm.recipes import Counter
+from tests.stage import settle, simulated, staged_cluster, until
+
+pytestmark = simulated
+
+
+async def can_wait(leader, follower):
+    """Returns what the next vote of the follower says."""
+    votes = []
+
+    def step(sender, message):
+        if sender == follower.node.me and type(message) is Accepted:
+            votes.append(message)
+        type(leader.node).step(leader.node, sender, message)
+
+    await settle()
+    leader.node.step = step
+    leader.run_out()
+    await until(lambda: votes)
+    return votes[0].can_wait
+
+
+async def test_a_follower_can_wait_until_a_client_connects_and_after_it_has_left():
+    async with staged_cluster() as (leader, follower, _):
+        assert await can_wait(leader, follower)
+        await follower.channel.connect()
+        assert not await can_wait(leader, follower)
+        await follower.channel.close()
+        assert await can_wait(leader, follower)
+
+
+async def test_the_program_that_uses_an_object_of_its_server_is_a_client():
+    async with staged_cluster() as (leader, follower, _):
+        follower.server.object(Counter)
+        assert not await can_wait(leader, follower)
+        await follower.channel.connect()
+        await follower.channel.close()
+        assert not await can_wait(leader, follower)
+
+
+async def test_the_program_that_has_the_state_machine_is_a_client():
+    async with staged_cluster(make_machine=Counter) as (leader, follower, _):
+        assert not await can_wait(leader, follower)
