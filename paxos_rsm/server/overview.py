@@ -145,7 +145,7 @@ class OverviewBuilder:
             if each.reason in CAUSES
         ]
 
-    async def OverviewBuilder(self, request: pb.OverviewRequest, call: ServerCall) -> pb.OverviewResponse:
+    async def Overview(self, request: pb.OverviewRequest, call: ServerCall) -> pb.OverviewResponse:
         caller = self._etcd.identities.caller(call)
         queues: list[pb.Queue] = []
         more_queues = 0
