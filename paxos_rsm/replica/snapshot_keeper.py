@@ -94,13 +94,13 @@ class SnapshotKeeper:
     # ---- start -----------------------------------------------------------------------------------------------
 
     def restore(self) -> None:
-        """Restores the snapshot that the log continues from, if there is one. Reads the whole file."""
+        """Restores the snapshot that the log continues from, if there is one. :func:`sound_snapshot` has checked it."""
         log = self._replica.node.log
         slot = log.released_through
         if log.waits_for_state or not slot:
             return
         size = next(info.bytes for info in self._store.infos() if info.slot == slot)
-        self._replica.machine.restore(self._store.read(slot)[1])
+        self._replica.machine.restore(self._store.read(slot, was_checked=True)[1])
         self._replica.transfer.newest, self._replica.snapshot_bytes = slot, size
 
     def resume(self) -> None:
@@ -315,7 +315,7 @@ class SnapshotKeeper:
 
     async def _install(self, info: SnapshotInfo) -> None:
         replica = self._replica
-        meta, slices = await self._on_files(partial(self._store.read, info.slot))
+        meta, slices = await self._on_files(partial(self._store.read, info.slot, was_checked=True))
         if meta.cluster_id != self._cluster_id:
             raise InvariantViolation(f"a peer has sent a snapshot of another cluster, {meta.cluster_id:x}")
         await self._wait_until_taken()

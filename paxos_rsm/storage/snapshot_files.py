@@ -102,12 +102,15 @@ class SnapshotStore:
         self._make_directory()
         return SnapshotWriter(self, self._files, self._path(meta.slot, _NEW), meta)
 
-    def read(self, slot: Slot) -> tuple[SnapshotMeta, Iterator[bytes]]:
-        """Returns the description and the slices, each checked. After a SnapshotDamaged, call :meth:`mark_damaged`."""
+    def read(self, slot: Slot, *, was_checked: bool = False) -> tuple[SnapshotMeta, Iterator[bytes]]:
+        """Returns the description and the slices, each checked. After a SnapshotDamaged, call :meth:`mark_damaged`.
+
+        ``was_checked``: the caller has just fetched or read the whole file, so the checksums of the chunks suffice.
+        """
         path = self._path(slot)
         with _io(f"reading the snapshot {path}"), contextlib.closing(_open(self._files, path)) as file:
             meta = _scan(file, path, slot).meta
-        return meta, _slices(self._files, path, slot)
+        return meta, _slices(self._files, path, slot, was_checked)
 
     def read_range(self, slot: Slot, offset: int, length: int) -> bytes | None:
         """Returns unchecked bytes of the file, to send them; None if the snapshot was removed."""
@@ -300,6 +303,8 @@ class SnapshotFetch(_Growing):
         super().__init__(store, files, path, "fetching")
         self.slot = slot
         self.size = size
+        self._scan: SnapshotScan | None = None
+        """Follows the writes, so that the file is checked while the network is busy."""
         try:
             self._file = files.open(path)
             self.offset = _valid_bytes(self._file, path)
@@ -316,13 +321,16 @@ class SnapshotFetch(_Growing):
             return False
         with self._io() as file:
             self._append(file, data)
+            with contextlib.suppress(SnapshotDamaged):  # the header is incomplete, or finish() will raise it
+                self._scan = self._scan or _scan(file, self._path, self.slot)
+                self._scan.check_before(self.offset)
         return True
 
     def finish(self) -> SnapshotInfo:
         """Checks the whole file and makes it durable. If it is invalid, removes it and raises SnapshotDamaged."""
         with self._io() as file:
             file.fdatasync()
-            scan = _scan(file, self._path, self.slot)
+            scan = self._scan or _scan(file, self._path, self.slot)
             scan.check()
             info = self._store.adopt(self._path, self.size, scan.meta)
         self.close()
@@ -340,9 +348,9 @@ def snapshot_slot(name: str) -> Slot | None:
     return int(found[1]) if found is not None else None
 
 
-def _slices(files: FileSystem, path: str, slot: Slot) -> Iterator[bytes]:
+def _slices(files: FileSystem, path: str, slot: Slot, was_checked: bool) -> Iterator[bytes]:
     with _io(f"reading the snapshot {path}"), contextlib.closing(_open(files, path)) as file:
-        yield from _scan(file, path, slot).slices()
+        yield from _scan(file, path, slot, was_checked).slices()
 
 
 def _open(files: FileSystem, path: str) -> File:
@@ -352,8 +360,8 @@ def _open(files: FileSystem, path: str) -> File:
         raise damaged(path, 0, "it is missing") from None
 
 
-def _scan(file: File, path: str, slot: Slot) -> SnapshotScan:
-    scan = SnapshotScan(file, path)
+def _scan(file: File, path: str, slot: Slot, was_checked: bool = False) -> SnapshotScan:
+    scan = SnapshotScan(file, path, was_checked=was_checked)
     if scan.meta.slot != slot:
         raise damaged(path, 0, f"it is that of slot {scan.meta.slot}")
     return scan

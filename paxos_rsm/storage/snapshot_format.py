@@ -37,7 +37,8 @@ _HEAD = struct.Struct("<8sI")
 _CRC = struct.Struct("<I")
 _CHUNK = struct.Struct("<II")
 _CHUNK_HEAD = struct.Struct("<III")
-_END = struct.Struct("<QQ32s")
+_DIGEST_BYTES = 32
+_END = struct.Struct(f"<QQ{_DIGEST_BYTES}s")
 
 _MORE, _SLICE, _LAST = 1, 2, 3
 
@@ -141,9 +142,12 @@ def has_end(file: File, size: int) -> bool:
 
 
 class SnapshotScan:
-    """Reads an open file. The bytes up to ``offset`` are valid. Raises SnapshotDamaged and OSError."""
+    """Reads an open file. The bytes up to ``offset`` are valid. Raises SnapshotDamaged and OSError.
 
-    def __init__(self, file: File, path: str) -> None:
+    If an earlier scan has checked the whole file, this one omits the SHA-256, which takes most of the time.
+    """
+
+    def __init__(self, file: File, path: str, *, was_checked: bool = False) -> None:
         self._file = file
         self._path = path
         self.offset = 0
@@ -153,31 +157,33 @@ class SnapshotScan:
             raise self._damaged("its header does not match its checksum")
         self.meta = head.meta
         self._crc = head.crc
-        self._sha = hashlib.sha256(file.pread(head.end, 0))
+        self._sha = None if was_checked else hashlib.sha256(file.pread(head.end, 0))
+        self._kind = _SLICE
+        """The kind of the last valid chunk."""
         self.offset = head.end
 
     def slices(self) -> Iterator[bytes]:
         """Yields the slices. The whole file was valid if the iteration ends without an error."""
         parts: list[bytes] = []
         while True:
-            kind, data = self._next_chunk(is_open=bool(parts))
-            if kind == _LAST:
+            parts.append(self._next_chunk())
+            if self._kind == _LAST:
                 return
-            parts.append(data)
-            if kind == _SLICE:
-                self.slices_read += 1
+            if self._kind == _SLICE:
                 yield parts[0] if len(parts) == 1 else b"".join(parts)
                 parts = []
 
     def check(self) -> None:
         """Checks the rest of the file."""
-        kind = 0
-        while kind != _LAST:
-            is_open = kind == _MORE
-            kind, _ = self._next_chunk(is_open)
-            self.slices_read += kind == _SLICE
+        while self._kind != _LAST:
+            self._next_chunk()
 
-    def _next_chunk(self, is_open: bool) -> tuple[int, bytes]:
+    def check_before(self, end: int) -> None:
+        """Checks the next chunks of a growing file. Reads nothing from the offset ``end`` on."""
+        while self._kind != _LAST and self.offset + _CHUNK_HEAD.size + CHUNK_BYTES_MAX <= end:
+            self._next_chunk()
+
+    def _next_chunk(self) -> bytes:
         at = self.offset
         head = self._file.pread(_CHUNK_HEAD.size, at)
         if len(head) < _CHUNK_HEAD.size:
@@ -191,16 +197,18 @@ class SnapshotScan:
         if crc != crc32(data, crc32(head[: _CHUNK.size], self._crc)):
             raise self._damaged("a chunk does not match its checksum")
         if kind == _LAST:
-            self._check_end(data, is_open)
-        self._sha.update(head)
-        self._sha.update(data)
-        self._crc = crc
+            self._check_end(data)
+        if self._sha is not None:
+            self._sha.update(head)
+            self._sha.update(data)
+        self._crc, self._kind = crc, kind
+        self.slices_read += kind == _SLICE
         self.offset = at + len(head) + length
-        return kind, data
+        return data
 
-    def _check_end(self, data: bytes, is_open: bool) -> None:
-        expected = _END.pack(self.offset, self.slices_read, self._sha.digest())
-        if is_open or data != expected:
+    def _check_end(self, data: bytes) -> None:
+        digest = data[-_DIGEST_BYTES:] if self._sha is None else self._sha.digest()
+        if self._kind == _MORE or data != _END.pack(self.offset, self.slices_read, digest):
             raise self._damaged("its content does not add up to the totals at its end")
         if self._file.size() != self.offset + END_BYTES:
             raise self._damaged("it goes on after its end")

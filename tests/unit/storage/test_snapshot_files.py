@@ -277,6 +277,41 @@ def test_a_flipped_bit_in_what_was_sent_is_found():
         assert files.paths(DIRECTORY) == [path_of(10)], "the damaged snapshot is removed"
 
 
+def large_snapshot():
+    """Returns the slices and the bytes of a snapshot with several full chunks."""
+    slices, files = [Random(number).randbytes(300_000) for number in range(6)], MemoryFiles()
+    return slices, files.read(take(opened(files), 40, slices).path)
+
+
+def fetch_in_parts(store, data):
+    fetch = store.fetch(40, len(data))
+    for offset in range(0, len(data), 100_000):
+        assert fetch.write(offset, data[offset : offset + 100_000])
+    return fetch
+
+
+def test_a_fetch_is_checked_while_it_arrives():
+    (slices, data), store = large_snapshot(), opened(MemoryFiles())
+    fetch = fetch_in_parts(store, data)
+    assert len(data) - fetch._scan.offset < 300_000
+    fetch.finish()
+    assert list(store.read(40, was_checked=True)[1]) == slices
+
+
+@pytest.mark.parametrize("byte", [20, 1_000, 1_000_000, -1_000, -1])
+def test_a_flipped_bit_in_a_large_snapshot_is_found_in_a_fetch_and_after_it(byte):
+    data, files = bytearray(large_snapshot()[1]), MemoryFiles()
+    store = opened(files)
+    fetch_in_parts(store, bytes(data)).finish()
+    data[byte] ^= 1
+    files.open(path_of(40)).pwrite(bytes(data), 0)
+    with pytest.raises(SnapshotDamaged):
+        list(store.read(40, was_checked=True)[1])
+    fetch = fetch_in_parts(opened(MemoryFiles()), bytes(data))
+    with pytest.raises(SnapshotDamaged):
+        fetch.finish()
+
+
 def test_a_fetch_that_is_not_whole_or_has_another_slot_is_not_finished():
     whole, other = snapshot_bytes(40), snapshot_bytes(41)
     for data, said in ((whole[:-1], "a chunk does not match its checksum"), (other, "it is that of slot 41")):
