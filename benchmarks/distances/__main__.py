@@ -51,7 +51,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--round-trips-ms", type=int, nargs="+", default=[1, 20, 80, 225, 640], help="between members")
     add("--loss-percent", type=float, nargs="+", default=[0, 1], help="of packets, in each direction")
     add("--parts", nargs="+", choices=PARTS, default=PARTS, help="what is measured")
-    add("--side-by-side", type=int, default=1, help="links that are measured at the same time")
+    add("--side-by-side", type=int, default=1, help="clusters that are measured at the same time")
     add("--rate", type=float, default=20, help="writes a second of the load")
     add("--seconds", type=float, default=300, help="duration of the load")
     add("--kills", type=int, default=5, help="kills of the leader")
@@ -78,17 +78,16 @@ def main() -> None:
     results: dict[Link, dict[str, dict[str, Result]]] = {link: defaultdict(dict) for link in links}
     usage = []
     for name in given.parts:
-        for first in range(0, len(links), given.side_by_side):
-            batch = links[first : first + given.side_by_side]
-            trials = [
-                Trial(parts[name], link, *each) for link in batch for each in programs(link, etcd).items()
-            ]
+        every = [Trial(parts[name], link, *each) for link in links for each in programs(link, etcd).items()]
+        for first in range(0, len(every), given.side_by_side):
+            trials = every[first : first + given.side_by_side]
             begun_s, (idle_before, all_before) = time.monotonic(), processor_ticks()
             for trial, found in zip(trials, run_side_by_side(trials), strict=True):
                 results[trial.link][trial.system].update(zip(trial.part.columns, found, strict=True))
                 print(name, trial.link, trial.system, [each.text for each in found], file=sys.stderr)
             idle_after, all_after = processor_ticks()
             busy = 1 - (idle_after - idle_before) / (all_after - all_before)
+            batch = dict.fromkeys(trial.link for trial in trials)
             where = ", ".join(f"{link.round_trip_ms} ms with {link.loss_percent:g} %" for link in batch)
             usage.append(
                 f"- {name} ({where}): {time.monotonic() - begun_s:.0f} s, processors {busy:.0%} busy"
