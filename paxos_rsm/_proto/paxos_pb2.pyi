@@ -389,8 +389,11 @@ class PeerFrame(_message.Message):
     MESSAGES_FIELD_NUMBER: _builtins.int
     PIECE_FIELD_NUMBER: _builtins.int
     DURABLE_RECORD_FIELD_NUMBER: _builtins.int
+    SIDE_OF_FIELD_NUMBER: _builtins.int
     durable_record: _builtins.int
     """as in Hello, so it includes all votes of the messages. Older versions send 0"""
+    side_of: _builtins.int
+    """only in the first frame of a side stream: the incarnation of the caller"""
     @_builtins.property
     def hello(self) -> Global___Hello:
         """only in the first frame"""
@@ -408,10 +411,11 @@ class PeerFrame(_message.Message):
         messages: _abc.Iterable[Global___PeerMessage] | None = ...,
         piece: Global___Piece | None = ...,
         durable_record: _builtins.int = ...,
+        side_of: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["hello", b"hello", "piece", b"piece"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["durable_record", b"durable_record", "hello", b"hello", "messages", b"messages", "piece", b"piece"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["durable_record", b"durable_record", "hello", b"hello", "messages", b"messages", "piece", b"piece", "side_of", b"side_of"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

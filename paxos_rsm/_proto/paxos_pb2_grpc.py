@@ -39,6 +39,11 @@ class PaxosStub(object):
                 request_serializer=paxos__rsm_dot_v1_dot_paxos__pb2.PeerFrame.SerializeToString,
                 response_deserializer=paxos__rsm_dot_v1_dot_paxos__pb2.PeerReply.FromString,
                 _registered_method=True)
+        self.SideStream = channel.stream_stream(
+                '/paxos_rsm.v1.Paxos/SideStream',
+                request_serializer=paxos__rsm_dot_v1_dot_paxos__pb2.PeerFrame.SerializeToString,
+                response_deserializer=paxos__rsm_dot_v1_dot_paxos__pb2.PeerReply.FromString,
+                _registered_method=True)
         self.Describe = channel.unary_unary(
                 '/paxos_rsm.v1.Paxos/Describe',
                 request_serializer=paxos__rsm_dot_v1_dot_paxos__pb2.DescribeRequest.SerializeToString,
@@ -61,6 +66,14 @@ class PaxosServicer(object):
 
     def Stream(self, request_iterator, context):
         """Sends the messages of the caller. The only reply is one PeerReply, after which the stream stays open.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def SideStream(self, request_iterator, context):
+        """Carries pieces of large SnapshotChunk and CatchUpReply messages on a further connection, while the caller has a
+        Stream. The first request is empty but for `side_of`. The only reply is empty, and allows the caller to send.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -92,6 +105,11 @@ def add_PaxosServicer_to_server(servicer, server):
     rpc_method_handlers = {
             'Stream': grpc.stream_stream_rpc_method_handler(
                     servicer.Stream,
+                    request_deserializer=paxos__rsm_dot_v1_dot_paxos__pb2.PeerFrame.FromString,
+                    response_serializer=paxos__rsm_dot_v1_dot_paxos__pb2.PeerReply.SerializeToString,
+            ),
+            'SideStream': grpc.stream_stream_rpc_method_handler(
+                    servicer.SideStream,
                     request_deserializer=paxos__rsm_dot_v1_dot_paxos__pb2.PeerFrame.FromString,
                     response_serializer=paxos__rsm_dot_v1_dot_paxos__pb2.PeerReply.SerializeToString,
             ),
@@ -136,6 +154,33 @@ class Paxos(object):
             request_iterator,
             target,
             '/paxos_rsm.v1.Paxos/Stream',
+            paxos__rsm_dot_v1_dot_paxos__pb2.PeerFrame.SerializeToString,
+            paxos__rsm_dot_v1_dot_paxos__pb2.PeerReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def SideStream(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/paxos_rsm.v1.Paxos/SideStream',
             paxos__rsm_dot_v1_dot_paxos__pb2.PeerFrame.SerializeToString,
             paxos__rsm_dot_v1_dot_paxos__pb2.PeerReply.FromString,
             options,

@@ -74,6 +74,10 @@ class PaxosStub:
     def __new__(cls, channel: _aio.Channel) -> PaxosAsyncStub: ...
     Stream: _grpc.StreamStreamMultiCallable[_paxos_pb2.PeerFrame, _paxos_pb2.PeerReply]
     """Sends the messages of the caller. The only reply is one PeerReply, after which the stream stays open."""
+    SideStream: _grpc.StreamStreamMultiCallable[_paxos_pb2.PeerFrame, _paxos_pb2.PeerReply]
+    """Carries pieces of large SnapshotChunk and CatchUpReply messages on a further connection, while the caller has a
+    Stream. The first request is empty but for `side_of`. The only reply is empty, and allows the caller to send.
+    """
     Describe: _grpc.UnaryUnaryMultiCallable[_paxos_pb2.DescribeRequest, _paxos_pb2.DescribeResponse]
     """Returns the members. A server that joins a running cluster asks for them before it has an identity."""
     Alive: _grpc.UnaryUnaryMultiCallable[_paxos_pb2.AliveRequest, _paxos_pb2.AliveResponse]
@@ -86,6 +90,10 @@ class PaxosAsyncStub(PaxosStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     Stream: _aio.StreamStreamMultiCallable[_paxos_pb2.PeerFrame, _paxos_pb2.PeerReply]  # type: ignore[assignment]
     """Sends the messages of the caller. The only reply is one PeerReply, after which the stream stays open."""
+    SideStream: _aio.StreamStreamMultiCallable[_paxos_pb2.PeerFrame, _paxos_pb2.PeerReply]  # type: ignore[assignment]
+    """Carries pieces of large SnapshotChunk and CatchUpReply messages on a further connection, while the caller has a
+    Stream. The first request is empty but for `side_of`. The only reply is empty, and allows the caller to send.
+    """
     Describe: _aio.UnaryUnaryMultiCallable[_paxos_pb2.DescribeRequest, _paxos_pb2.DescribeResponse]  # type: ignore[assignment]
     """Returns the members. A server that joins a running cluster asks for them before it has an identity."""
     Alive: _aio.UnaryUnaryMultiCallable[_paxos_pb2.AliveRequest, _paxos_pb2.AliveResponse]  # type: ignore[assignment]
@@ -101,6 +109,16 @@ class PaxosServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_paxos_pb2.PeerReply], _abc.AsyncIterator[_paxos_pb2.PeerReply]]:
         """Sends the messages of the caller. The only reply is one PeerReply, after which the stream stays open."""
+
+    @_abc_1.abstractmethod
+    def SideStream(
+        self,
+        request_iterator: _MaybeAsyncIterator[_paxos_pb2.PeerFrame],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_paxos_pb2.PeerReply], _abc.AsyncIterator[_paxos_pb2.PeerReply]]:
+        """Carries pieces of large SnapshotChunk and CatchUpReply messages on a further connection, while the caller has a
+        Stream. The first request is empty but for `side_of`. The only reply is empty, and allows the caller to send.
+        """
 
     @_abc_1.abstractmethod
     def Describe(

@@ -38,7 +38,6 @@ class FetchWindow:
     """The time of the first request for each missing part, by offset. A part may answer any of the requests for it."""
     _arrivals: deque[_Arrival] = field(default_factory=deque)
     """The parts that arrived within a round trip before the latest one."""
-    _has_gap: bool = False
 
     @property
     def parts(self) -> int:
@@ -53,7 +52,6 @@ class FetchWindow:
 
     def arrived(self, offset: int, now: int) -> None:
         """Records the arrival of the part that was expected next."""
-        self._has_gap = False
         if offset not in self._requested_at:  # not simulated: rare
             return
         waited = now - self._requested_at.pop(offset)
@@ -67,16 +65,12 @@ class FetchWindow:
             self._arrivals.popleft()
         self._arrivals.append(_Arrival(now, len(self._arrivals) + 1))
 
-    def arrived_early(self) -> None:
-        """Records the arrival of a later part than the expected one."""
-        self._has_gap = True
-
-    def timed_out(self) -> None:
+    def timed_out(self, *, has_gap: bool) -> None:
         """Starts again with the smallest window.
 
-        A gap shows that the peer's queues have overflowed. Those of earlier releases are short, so the window then
-        stays at half the size that it had.
+        A missing part before received ones shows that the peer's queues have overflowed. Those of earlier releases are
+        short, so the window then stays at half the size that it had.
         """
-        if self._has_gap and self.parts > self.parts_min:  # not simulated: rare
+        if has_gap and self.parts > self.parts_min:  # not simulated: rare
             self.parts_max = self.parts // 2
         self._arrivals.clear()

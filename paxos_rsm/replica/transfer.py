@@ -87,6 +87,8 @@ class _Fetch:
     written: int = 0
     unwritten: list[int] = field(default_factory=list)
     """Offsets of the parts that have arrived and wait to be written."""
+    early: dict[int, bytes] = field(default_factory=dict)
+    """Parts that have overtaken the one at ``come`` on another connection, by offset."""
     tries: int = 0
     heard: bool = False
     """Whether this peer has sent a part."""
@@ -164,7 +166,7 @@ class Transfer:
                 # Parts on their way may be lost. A part that arrives twice is written once.
                 fetch.asked = fetch.come
                 fetch.progress_at = now
-                fetch.window.timed_out()
+                fetch.window.timed_out(has_gap=bool(fetch.early))
                 self._ask()
         self._budget = min(self._budget + ticks * self._rate, max(self._rate, WINDOW_PARTS * self._part))
         self._serve()
@@ -210,7 +212,8 @@ class Transfer:
             return
         end = min(fetch.size, fetch.written + fetch.window.parts * self._part)
         while fetch.asked < end:
-            self._request(fetch, fetch.slot, fetch.asked)
+            if fetch.asked not in fetch.early:
+                self._request(fetch, fetch.slot, fetch.asked)
             fetch.asked = min(fetch.asked + self._part, fetch.size)
 
     def _request(self, fetch: _Fetch, slot: Slot, offset: int) -> None:
@@ -242,16 +245,21 @@ class Transfer:
             # different bytes.
             self._gone(fetch, message)
             return
-        if (message.slot, message.size, message.offset) != (fetch.slot, fetch.size, fetch.come):
-            if message.offset > fetch.come:
-                fetch.window.arrived_early()
+        if (message.slot, message.size) != (fetch.slot, fetch.size):
             return
-        fetch.window.arrived(message.offset, self.ticks.now)
-        fetch.unwritten.append(message.offset)
-        fetch.come += len(message.data)
+        if message.offset == fetch.come or fetch.come < message.offset < fetch.asked:
+            fetch.early[message.offset] = message.data
+        while (data := fetch.early.pop(fetch.come, None)) is not None:
+            self._take_next(fetch, data)
+
+    def _take_next(self, fetch: _Fetch, data: bytes) -> None:
+        """Has the part at ``fetch.come`` written."""
+        self._tasks.append(WritePart(fetch.slot, fetch.size, fetch.come, data))
+        fetch.window.arrived(fetch.come, self.ticks.now)
+        fetch.unwritten.append(fetch.come)
+        fetch.come += len(data)
         fetch.asked = max(fetch.asked, fetch.come)  # after a time-out, parts may arrive that were only late
         fetch.progress_at, fetch.tries, fetch.heard = self.ticks.now, 0, True
-        self._tasks.append(WritePart(fetch.slot, fetch.size, message.offset, message.data))
 
     def _gone(self, fetch: _Fetch, message: SnapshotChunk) -> None:  # not simulated: rare
         """The peer no longer has that snapshot. Requests another one from the start."""
@@ -271,6 +279,7 @@ class Transfer:
             fetch.unwritten.clear()
             if through != fetch.come:  # not simulated: rare
                 fetch.come = fetch.asked = through
+                fetch.early.clear()
         fetch.written = through
         fetch.progress_at = self.ticks.now
         if through == fetch.size:

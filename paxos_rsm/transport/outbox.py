@@ -5,7 +5,8 @@
 3. *background*: parts of snapshots.
 
 A frame holds at most ``frame_bytes_max`` of each lane. Larger messages, and parts of snapshots, are cut into pieces of
-that size, one message at a time. So no lane can starve another. The order within a lane is kept.
+that size, one message at a time. So no lane can starve another. The order within a lane is kept, except that
+side streams take catch-up messages out of it (``side_streams.py``).
 
 If a lane is full, messages are dropped, and the protocol sends again what still matters. The urgent lane drops the
 *oldest*: the next heartbeat or watermark supersedes the last. The others refuse the *newest*: a slow follower needs an
@@ -48,6 +49,8 @@ class PeerOutbox:
         self._piece_id = 0
         self.waiting_bytes = 0
         """Memory that the queued messages take; 0 only if nothing is queued."""
+        self.catch_up_bytes = 0
+        """Size of the queued catch-up messages."""
 
     def put(self, packed: Packed) -> None:
         """Queues a message, or drops one if its lane is full."""
@@ -62,6 +65,8 @@ class PeerOutbox:
         lane.messages.append(packed)
         lane.size_bytes += size
         self.waiting_bytes += size
+        if packed.is_catch_up:
+            self.catch_up_bytes += len(packed.data)
 
     def next_frame(self) -> bytes:
         """Returns the next frame. At least one message must be queued."""
@@ -75,20 +80,36 @@ class PeerOutbox:
             parts.append(self._next_piece())
         return b"".join(parts)
 
+    def take_catch_up(self) -> Cutter | None:
+        """Removes the oldest catch-up message of which nothing was sent, to be sent in pieces on another stream."""
+        for lane in (self._background, self._bulk) if self.catch_up_bytes else ():
+            for index, packed in enumerate(lane.messages):
+                if packed.is_catch_up and (index or lane is not self._cut_lane):
+                    self._take(lane, index)
+                    return self._cut(packed)
+        return None
+
     def clear(self) -> None:
         """Deletes all messages, because they were meant for an earlier incarnation of the peer."""
         for lane in self._lanes:
             lane.messages.clear()
             lane.size_bytes = 0
-        self.waiting_bytes = 0
+        self.waiting_bytes = self.catch_up_bytes = 0
         self._cutter = self._cut_lane = None
 
-    def _take(self, lane: _LaneQueue) -> bytes:
-        data = lane.messages.popleft().data
-        size = len(data) + OVERHEAD_BYTES
-        lane.size_bytes -= size
-        self.waiting_bytes -= size
-        return data
+    def _take(self, lane: _LaneQueue, index: int = 0) -> bytes:
+        packed = lane.messages[index]
+        del lane.messages[index]
+        size = len(packed.data)
+        lane.size_bytes -= size + OVERHEAD_BYTES
+        self.waiting_bytes -= size + OVERHEAD_BYTES
+        if packed.is_catch_up:
+            self.catch_up_bytes -= size
+        return packed.data
+
+    def _cut(self, packed: Packed) -> Cutter:
+        self._piece_id += 1
+        return Cutter(packed, self._piece_id, self._part_bytes_max)
 
     def _next_piece(self) -> bytes:
         """Returns the next piece of a message that has to be cut. Empty if there is none."""
@@ -98,8 +119,7 @@ class PeerOutbox:
             lane = self._bulk if is_large else self._background
             if not lane.messages:
                 return b""
-            self._piece_id += 1
-            cutter = Cutter(lane.messages[0], self._piece_id, self._part_bytes_max)
+            cutter = self._cut(lane.messages[0])
         piece = cutter.next_frame()
         if cutter.done:
             self._take(lane)

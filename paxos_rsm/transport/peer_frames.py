@@ -19,6 +19,7 @@ from paxos_rsm.codec.messages import (
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.ground.varint import length_prefix
 from paxos_rsm.paxos.messages import Accept, CatchUpReply, Forward, Message, SnapshotChunk
+from paxos_rsm.paxos.types import NodeId
 from paxos_rsm.transport.handshake import (
     Hello,
     Refusal,
@@ -44,6 +45,7 @@ LANES: dict[type, Lane] = {
     SnapshotChunk: Lane.BACKGROUND,
 }
 """All others are urgent."""
+_CATCH_UP = frozenset([CatchUpReply, SnapshotChunk])
 
 
 @mutable
@@ -55,13 +57,16 @@ class Packed:
     body_at: int
     """Where in ``data`` the serialized PeerMessage starts."""
     lane: Lane
+    is_catch_up: bool
+    """Whether it is a part of a snapshot or a chunk of the log, which a side stream may send."""
 
 
 def pack(message: Message) -> Packed:
     """Encodes a message as a part of a frame."""
     body = encode_message(message)
     prefix = length_prefix(pb.PeerFrame.MESSAGES_FIELD_NUMBER, len(body))
-    return Packed(prefix + body, len(prefix), LANES.get(type(message), Lane.URGENT))
+    kind = type(message)
+    return Packed(prefix + body, len(prefix), LANES.get(kind, Lane.URGENT), kind in _CATCH_UP)
 
 
 class Cutter:
@@ -159,6 +164,16 @@ def decode_hello(data: bytes) -> Hello:
     if not frame.HasField("hello") or frame.messages or frame.HasField("piece"):
         raise MalformedMessage("a stream does not begin with a Hello, alone in its frame")
     return hello_from_pb(frame.hello)
+
+
+def encode_side_of(node: NodeId) -> bytes:
+    """Encodes the first frame of a side stream of this incarnation."""
+    return pb.PeerFrame(side_of=node).SerializeToString()
+
+
+def decode_side_of(data: bytes) -> NodeId:
+    """Returns the incarnation in the first frame of a side stream. Raises MalformedMessage."""
+    return parse(pb.PeerFrame, data).side_of
 
 
 def encode_reply(answer: Hello | Refusal) -> bytes:

@@ -26,6 +26,7 @@ from paxos_rsm.transport.outbox import PeerOutbox
 from paxos_rsm.transport.peer_frames import decode_reply, encode_durable_record, encode_hello
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.transport.round_trips import RoundTrips
+from paxos_rsm.transport.side_streams import SideStreams
 from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
 
@@ -90,6 +91,7 @@ class PeerLink:
     _random: Random = field(default_factory=Random)
     _channel: Channel | None = None
     _call: ChannelCall | None = None
+    _sides: SideStreams | None = None
     _is_writing: bool = False
     _measuring: asyncio.TimerHandle | None = None
     _task: asyncio.Task[None] | None = None
@@ -117,6 +119,11 @@ class PeerLink:
             self.traffic.sent_bytes += len(frame)
             call.write_nowait(frame)
         self._is_writing = False
+        if outbox.catch_up_bytes and self._sides is not None:
+            self._sides.help(self.traffic.latest.distance_ms)
+
+    def _count_sent(self, size_bytes: int) -> None:
+        self.traffic.sent_bytes += size_bytes
 
     def _measure(self, call: ChannelCall) -> None:
         """Measures the time of a round trip now and regularly."""
@@ -291,6 +298,14 @@ class PeerLink:
         node = theirs.member.incarnation
         self.outbox.clear()
         self.node = node
+        sides = self._sides = SideStreams(
+            self.own_hello().member.incarnation,
+            self.outbox,
+            self.options,
+            self.new_channel,
+            is_proved=lambda side: self._check_identity(theirs, side) is None,
+            on_sent=self._count_sent,
+        )
         self._say(logging.INFO, f"connected to member {theirs.member.name!r} at {self.url}")
         try:
             self.on_up(self, theirs)
@@ -305,9 +320,12 @@ class PeerLink:
                 self._measuring.cancel()
             call.connection.on_pong = None
             self.traffic.latest = RoundTrips()
-            self.node = None
+            self.node = self._sides = None
             self.outbox.clear()
-            self.on_down(self, node)
+            try:
+                self.on_down(self, node)
+            finally:
+                await sides.close()
 
     def _say_ended(self, why: str) -> None:
         self._say(logging.INFO, f"the stream to the peer at {self.url} has ended: {why}")

@@ -24,6 +24,7 @@ from paxos_rsm.transport.peer_frames import (
     Assembler,
     decode_frame,
     decode_hello,
+    decode_side_of,
     encode_reply,
 )
 from paxos_rsm.transport.signs_of_life import decode_alive
@@ -63,24 +64,26 @@ class PeerService:
         """The methods by path, for the gRPC server."""
         return {
             f"/{SERVICE}/Stream": RpcMethod(lambda call: _Incoming(self, call).begin(), True, True),
+            f"/{SERVICE}/SideStream": RpcMethod(lambda call: _IncomingSide(self, call).begin(), True, True),
             f"/{SERVICE}/Describe": RpcMethod(self._describe),
             f"/{SERVICE}/Alive": RpcMethod(self._alive),
             f"/{SERVICE}/Report": RpcMethod(self._report),
         }
 
     def _describe(self, call: ServerCall) -> None:
-        if self._is_proved(call, 0):
+        if self.is_proved(call, 0):
             call.answer(self.describe())
 
     def _report(self, call: ServerCall) -> None:
-        if not self._is_proved(call, 0):
+        if not self.is_proved(call, 0):
             return
         try:
             call.answer(self.report(call.request))
         except InvalidArgument as error:
             call.fail(StatusCode.INVALID_ARGUMENT, str(error))
 
-    def _is_proved(self, call: ServerCall, node: NodeId) -> bool:
+    def is_proved(self, call: ServerCall, node: NodeId) -> bool:
+        """Whether the caller may speak for ``node``, or for any member if that is 0. If not, the call has failed."""
         why = self.refusal(call.certificate(), node)
         if why:
             host = call.peer().rpartition(":")[0]
@@ -94,7 +97,7 @@ class PeerService:
         except MalformedMessage as error:
             call.fail(StatusCode.INVALID_ARGUMENT, str(error))
             return
-        if not self._is_proved(call, node):
+        if not self.is_proved(call, node):
             return
         try:
             self.on_alive(node)
@@ -188,3 +191,32 @@ class _Incoming:
     def host(self) -> str:
         """The peer's address without the port, which differs at every attempt."""
         return self.call.peer().rpartition(":")[0]
+
+
+class _IncomingSide(_Incoming):
+    """A side stream (``side_streams.py``). Its frames count while the main stream that it began with is open."""
+
+    __slots__ = ("main",)
+
+    def take_hello(self, data: bytes) -> None:
+        self.timer.cancel()
+        try:
+            node = decode_side_of(data)
+        except MalformedMessage as error:
+            self.reject(str(error))
+            return
+        if not self.service.is_proved(self.call, node):
+            return
+        if (main := self.service.streams.get(node)) is None:
+            self.call.fail(StatusCode.FAILED_PRECONDITION, "the caller has no main stream")
+            return
+        self.main, self.node, self.member_id = main, node, main.member_id
+        self.call.connection.limits = main.call.connection.limits
+        self.call.on_message = self.take_frame
+        self.call.send(b"")
+
+    def take_frame(self, data: bytes) -> None:
+        if self.service.streams.get(self.node) is self.main:
+            super().take_frame(data)
+        else:
+            self.call.fail(StatusCode.ABORTED, "the main stream has ended")

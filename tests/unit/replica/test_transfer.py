@@ -122,6 +122,21 @@ def test_what_is_lost_is_asked_for_again():
     assert bytes(pair.a.fetched[90]) == content(9)
 
 
+def test_parts_that_overtake_each_other_are_written_in_order_and_read_once():
+    pair = Pair()
+    pair.b.give(90, content(11))
+    pair.a.transfer.want(B, 50)
+    for _ in range(10):
+        pass_ticks(pair.b.transfer)
+        for envelope in pair.a.step():
+            pair.b.transfer.asked(A, envelope.message)
+        for envelope in reversed(pair.b.step()):
+            pair.a.transfer.chunk(B, envelope.message)
+    assert pair.a.finished == [90]
+    assert bytes(pair.a.fetched[90]) == content(11)
+    assert pair.b.parts_read == 11
+
+
 def test_it_goes_on_where_it_was_cut_off():
     pair = Pair(rate=PART_BYTES)
     pair.b.give(90, content(9))

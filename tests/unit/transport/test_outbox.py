@@ -138,6 +138,19 @@ def test_a_large_message_waits_for_the_chunk_that_is_being_sent_and_not_for_the_
     assert got == [chunk(1), accept(1, 1_000), chunk(2)]
 
 
+def test_a_side_stream_takes_the_catch_up_messages_of_which_nothing_was_sent():
+    outbox = filled(chunk(1), chunk(2), accept(1))
+    main, side = Assembler(1 << 20), Assembler(1 << 20)
+    assert decode_frame(outbox.next_frame(), main)[1] == [accept(1)]
+    cutter, taken = outbox.take_catch_up(), []
+    while not cutter.done:
+        taken += decode_frame(cutter.next_frame(), side)[1]
+    assert taken == [chunk(2)]
+    assert outbox.take_catch_up() is None
+    assert drain(outbox, main)[-1] == [chunk(1)]
+    assert outbox.catch_up_bytes == 0
+
+
 def test_clear_forgets_a_message_half_sent():
     outbox = filled(accept(1, 2_000), chunk(1))
     outbox.next_frame()
