@@ -1,6 +1,8 @@
 """Every planted bug fits the present code, and one is found at once."""
 
+import builtins
 import subprocess
+import symtable
 import sys
 from pathlib import Path
 
@@ -14,7 +16,18 @@ from tests.mutants.mutant import DoesNotApply, Edit, Mutant, mutated, source_of
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
-def test_each_applies_and_compiles():
+def undefined_names(source, module):
+    """Returns the global names that a module uses and does not define. Raises SyntaxError."""
+    top = symtable.symtable(source, module, "exec")
+    tables, used = [top], set()
+    for table in tables:
+        tables += table.get_children()
+        used |= {each.get_name() for each in table.get_symbols() if each.is_global()}
+    defined = {each.get_name() for each in top.get_symbols() if each.is_local()}
+    return {name for name in used - defined - set(dir(builtins)) if not name.startswith("__")}
+
+
+def test_each_applies_and_uses_only_names_that_exist():
     misfits = []
     for mutant in MUTANTS:
         for module in mutant.modules:
@@ -22,7 +35,7 @@ def test_each_applies_and_compiles():
             try:
                 after = mutated(mutant, module, before)
                 assert after != before
-                compile(after, module, "exec", dont_inherit=True)
+                assert not undefined_names(after, module)
             except (DoesNotApply, SyntaxError, AssertionError) as error:
                 misfits.append(f"{mutant.name}: {error!r}")
     assert not misfits, "\n".join(misfits)

@@ -97,7 +97,7 @@ VALUES = (
         name="retransmitted-accept-differs",
         at="paxos.leading:Leading._send_again",
         old="proposal.entry",
-        new="Noop()",
+        new='Batch(b"")',
         rule="rule 2",
         why="a repeated Accept has another entry than the first one",
     ),
@@ -107,7 +107,8 @@ VALUES = (
         old="core.out.send_all(core.others, accept)",
         new="""
             for count, node in enumerate(core.others):
-                core.out.send(node, Accept(self.ballot, slot, entry if count < 2 else Noop(), accept.decided_through))
+                sent = entry if count < 2 else Batch(b"")
+                core.out.send(node, Accept(self.ballot, slot, sent, accept.decided_through))
         """,
         rule="rule 2",
         why="a leader sends the third and further members another entry in the same ballot",
