@@ -47,7 +47,7 @@ DISK = (
         name="corruption-taken-for-a-torn-tail",
         at="storage.segment_walk:SegmentWalk._check_end",
         old="(why := self._format.loss(self.data, self.end, self.next_number)) is not None",
-        new="False",
+        new="(why := None) is not None",
         rule="rule 9",
         why="recovery stops at a damaged record without an error, and drops the synced records after it",
         world=(("flip", 0.3), ("kill", 0.3), ("servers", 7)),
