@@ -139,7 +139,7 @@ def follow(began: int, *servers: Times) -> list[int]:
 
 
 def measure(at: int, *, counts: bool) -> tuple[list[tuple[int, int]], list[Times]]:
-    """Returns the puts at one of the servers, and the times of all. The leader is the first."""
+    """Returns the puts at the server ``at``, and the times of all servers. Server 0 is the leader."""
     with tempfile.TemporaryDirectory() as folder:
         with LocalCluster(
             3,

@@ -3,7 +3,7 @@
     python -m benchmarks.distances [--round-trips-ms 80 225] [--loss-percent 1] [--parts load kills]
 
 It needs Linux, root, ``ip``, ``setpriv`` and etcd (``ETCD=path``). The table goes to standard output, progress to
-standard error. The data is in ``TMPDIR``. On busy processors, the table shows the machine and not the distance.
+standard error. The data is in ``TMPDIR``. Busy processors distort the results.
 """
 
 import argparse

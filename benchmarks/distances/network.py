@@ -80,7 +80,7 @@ class DistantNetwork:
 
     @contextmanager
     def shortcut(self) -> Iterator[None]:
-        """Takes the delay and the loss away during a ``with`` block."""
+        """Turns off delay and loss during a ``with`` block."""
         line = self.line
         self.line = DelayLine(0, 0)
         _ip(f"link set {DEVICE} mtu {SHORTCUT_PACKET_BYTES}")

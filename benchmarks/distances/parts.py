@@ -111,7 +111,7 @@ class Kills(Part):
 
 
 async def _first_success_s(calls: Sequence[Callable[[], Awaitable[object]]]) -> float:
-    """Keeps starting the calls in turn, because earlier ones may be lost. Returns the time when one has ended."""
+    """Keeps starting the calls in turn, because earlier ones may be lost. Returns the time of the first success."""
     started: list[asyncio.Future[object]] = []
     try:
         while True:

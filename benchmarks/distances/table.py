@@ -1,4 +1,4 @@
-"""Prints the results as a Markdown table, and marks those of ours that are worse than the better etcd's."""
+"""Prints the results as a Markdown table, and marks our results that are worse than etcd's best."""
 
 import math
 from collections.abc import Mapping

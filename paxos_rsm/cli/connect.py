@@ -56,9 +56,9 @@ async def connected(settings: GlobalOptions) -> "AsyncIterator[AsyncClient]":
 
 @contextlib.asynccontextmanager
 async def dialled(settings: GlobalOptions, *, spread: bool = False) -> AsyncIterator[tuple[str, ...]]:
-    """Yields the endpoints. The one that :func:`dial` has reached first has its connection.
+    """Yields the endpoints. The first one that :func:`dial` reaches keeps its connection for the client.
 
-    Among equally near servers that is the first one, or with ``spread`` a random one.
+    Of equally near servers, :func:`dial` reaches the first in the list, or a random one with ``spread``.
     """
     from paxos_rsm.client.endpoints import parse_endpoints
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 CLIENT_COMMAND = re.compile(r"(?<=`)paxos-rsm (status|member|move-leader|compaction|backup)\b[^`]*(?=`)")
 DISTANT_MS = 10
-"""Milliseconds of a round trip between two members from which the round trips are printed. JSON always has them."""
+"""The round trips are printed if one takes at least this many milliseconds. JSON always has them."""
 
 
 @subcommand("doctor")

@@ -50,7 +50,7 @@ def work(settings: GlobalOptions, do: "Callable[[AsyncClient], Awaitable[Message
         from paxos_rsm._proto import kv_pb2 as pb
 
         told = pb.ResponseHeader()
-        asking = asyncio.create_task(complete_header(settings, told))  # meanwhile, to save round trips
+        asking = asyncio.create_task(complete_header(settings, told))  # in parallel, to save round trips
         async with connected(settings) as client:
             answer = await do(client)
         await asking

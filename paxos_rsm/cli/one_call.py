@@ -28,8 +28,8 @@ def one_call(
 ) -> None:
     """Adds a command to ``group``. ``example`` is its name, with the values that its help shows for the arguments.
 
-    Each keyword is a field of the request, with the name of its argument. ``prints`` is a line with such fields in
-    braces, or returns lines for the answer. By default, `paxos_rsm.cli.answers` prints the answer.
+    Each keyword maps a field of the request to the name of its argument. ``prints`` is a line with such fields in
+    braces, or a function that returns the lines for an answer. By default, `paxos_rsm.cli.answers` prints the answer.
     """
 
     def call(settings: GlobalOptions, **given: str) -> None:

@@ -21,7 +21,7 @@ from paxos_rsm.wire.codes import RpcError, StatusCode
 M = TypeVar("M", bound=Message)
 
 ATTEMPT_S = 1.0
-"""Seconds that the first server may be silent if there is another one. Its distance adds to them."""
+"""Seconds that the first server may be silent if there is another one. A distant server gets more."""
 DOUBLINGS_MAX = 6
 LOGINS_MAX = 3
 """Number of attempts at a call that access control refuses."""

@@ -12,12 +12,12 @@ from collections.abc import Sequence
 NEAR_S = 0.005
 """Seconds by which round trips may differ and still count as equal."""
 NEARER_FACTOR = 1.5
-"""Factor by which round trips may differ in addition."""
+"""Factor by which round trips may differ and still count as equal. ``NEAR_S`` is added."""
 SAMPLES_MAX = 8
 SURVEY_S = 300.0
 """Seconds between two surveys of a server that works."""
 RETRY_S = 1.0
-"""Seconds until a server that did not work is surveyed. Doubles with each failure."""
+"""Seconds until a failed server is surveyed again. Doubles with each failure."""
 RETRY_S_MAX = 10.0
 LEADER_SAMPLES_MAX = 2
 LEADER_S_MAX = 2.0
@@ -74,7 +74,7 @@ class Distances:
         self.leader_s = min(*self._leader_samples, LEADER_S_MAX)
 
     def begin_survey(self, endpoint: str, now: float) -> bool:
-        """Returns whether a survey of the server is due. If so, it is not due for other streams."""
+        """Returns whether a survey of the server is due. If so, the caller makes it, and other streams do not."""
         route = self._routes[endpoint]
         if now < route.survey_at:
             return False

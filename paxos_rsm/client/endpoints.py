@@ -56,7 +56,7 @@ class Endpoint(str):
     cluster_id: int
     """The cluster of the client's home, because the URLs of the others may be old. 0: unknown."""
     dialled: list[socket.socket]
-    """A connection to the server that nothing has used yet, or none. The next channel takes it."""
+    """At most one unused connection to the server. The next channel takes it."""
 
     def __new__(
         cls,
@@ -293,7 +293,7 @@ class EndpointRing:
 
     @property
     def choices(self) -> list[str]:
-        """The endpoints among which distance decides. Empty while the client uses its home."""
+        """The endpoints of which the client prefers the nearest. Empty while the client uses its home."""
         return [] if self.current == self.home else [each for each in self._order if each != self.home]
 
     @property

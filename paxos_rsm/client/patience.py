@@ -19,7 +19,7 @@ DOUBLINGS_MAX = 4
 ROUND_TRIPS = 4
 """Number of round trips by which a limit grows: for TCP, TLS, the request, and a lost packet."""
 ROUND_TRIP_S_MAX = 0.75
-"""Maximum seconds of a round trip that count. Assumed for a server that has never answered."""
+"""Maximum seconds that a round trip counts as. Also assumed for a server that has never answered."""
 LEADER_FACTOR = 2
 """Multiple of the leader's measured time by which a limit grows."""
 
@@ -88,7 +88,7 @@ class Lookout:
         self._progress_at = self._heard_at
 
     def look(self, now: float, round_trip_s: float | None = 0.0, leader_s: float = 0.0) -> str:
-        """Checks the server, at the time ``due`` or later. Returns why to leave it; empty to stay.
+        """Checks the server, at the time ``due`` or later. Returns the reason to leave it, or "" to stay.
 
         ``round_trip_s`` is None if it is unknown. See :class:`Distances` for both times.
         """

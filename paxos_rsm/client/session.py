@@ -7,8 +7,8 @@ The first call opens the stream, and the first command registers the session. A 
 waits is replaced at the next call.
 
 A busy server stops reading, and calls wait in the queues. Older servers refuse frames and Reads instead, which counts
-as a loss of the stream. The client first waits for the answers to the accepted requests, because a refusal is faster
-than they are and would end each new stream before its first result.
+as a loss of the stream. The client first waits for the answers to the accepted requests. Otherwise a refusal, which
+arrives before them, would end each new stream before its first result.
 
 At its deadline, a command that was sent fails with UnknownOutcome. Everything else was not executed, and fails with the
 error that says why (``_too_late``).

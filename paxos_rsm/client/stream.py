@@ -35,7 +35,7 @@ WRONG_FOR_EVER = (StatusCode.FAILED_PRECONDITION, StatusCode.INVALID_ARGUMENT)
 STARTING_PAUSE_S = 0.02
 """Seconds between two looks at a server that is starting."""
 SCOUT_PAUSE_S = 1.0
-"""Seconds between two looks for a nearer server."""
+"""Seconds between two checks for a nearer server."""
 MOVE_S_MAX = 2.0
 """Maximum seconds that a move waits for a moment without outstanding responses."""
 
@@ -275,7 +275,7 @@ class ServerStream(abc.ABC, Generic[M]):
 
     async def _approach(self) -> None:
         """Surveys the servers when that is due, and moves to a much nearer one."""
-        await asyncio.sleep(SCOUT_PAUSE_S)  # a client that makes one call has gone by then
+        await asyncio.sleep(SCOUT_PAUSE_S)  # a client that makes only one call has closed by then
         from paxos_rsm.client.survey import survey
 
         loop, ring = asyncio.get_running_loop(), self.ring

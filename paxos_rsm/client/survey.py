@@ -1,6 +1,6 @@
 """Measures the round trips to servers, each over a separate connection. A client in one rack does not need it.
 
-A ping is a Read without queries, which the server answers itself. The time to connect would not do,
+A ping is a Read without queries, which the server answers itself. The time to connect would mislead,
 because a proxy or the kernel of a stopped server also accepts connections.
 """
 

@@ -1,1 +1,1 @@
-"""The ground floor: small modules that every room may use. They know only each other and ``errors``."""
+"""Small modules that all other packages may use. They import only each other and ``errors``."""

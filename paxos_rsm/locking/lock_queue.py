@@ -19,10 +19,10 @@ class QueueStore(Protocol):
     """What a queue needs from the store. A watch may end at any time; the queue then reads again."""
 
     async def read(self, txn: pb.TxnRequest) -> pb.TxnResponse:
-        """Executes queries, at a state that has all writes whose results the caller has received."""
+        """Executes queries on a state that includes every write whose result the caller has received."""
 
     async def candidates(self, name: bytes) -> tuple[Iterable[pb.KeyValue], int]:
-        """Returns keys among which are all places of ``name``, and the revision of the read."""
+        """Returns all places of ``name``, possibly with other keys, and the revision of the read."""
 
     async def until_deleted(self, key: bytes, after: int, own_key: bytes) -> None:
         """Waits until ``key`` is deleted after a revision.
@@ -50,7 +50,7 @@ class LockQueue:
             await self._store.until_deleted(before.key, revision, place.key)
 
     async def is_first(self, place: QueuePlace) -> bool:
-        """Whether no place is before ``place``. Then none will ever be. Raises LeaseLost if its key is gone."""
+        """Whether ``place`` is first. It then stays first. Raises LeaseLost if its key is gone."""
         before, _ = await self._before(place)
         return before is None
 

@@ -214,9 +214,9 @@ CLOCK = -1
 VERSION = -2
 """The timer whose time-outs have the lowest version of all members in ``armed``."""
 NO_VERSION = 0
-"""In the place of a version: a member is not connected, or does not have the machine. Versions start at 1."""
+"""Instead of a version: a member is not connected, or does not have the machine. Versions start at 1."""
 NO_FORM = 0
-"""In the place of the hash of a form: the member does not have the machine, or its release knows no forms."""
+"""Instead of the hash of a form: the member does not have the machine, or its release knows no forms."""
 
 TWIN = 1 << 64
 """Clients choose the numbers of leases, so a lease may have the negative number of an object's timer. Servers know such

@@ -71,7 +71,7 @@ class ChunkRequests:
         if answered is None:
             return False
         self._put_back(SlotRange(last + 1, answered.slots.last))
-        # A request that a whole window has overtaken is lost. A duplicate answer overtakes fewer.
+        # A request counts as lost once a whole window of later ones is answered. Duplicates cannot cause that.
         for lost in [each for each in self._in_flight.values() if each.number < answered.number - CHUNKS_MAX]:
             del self._in_flight[lost.slots.first]
             self._put_back(lost.slots)

@@ -149,7 +149,7 @@ class Decisions:
         core, requests = self._core, self._requests
         if requests is None or sender != requests.peer:
             return
-        self._progress_at = core.now  # also after a duplicate, behind which the requested chunks have waited
+        self._progress_at = core.now  # also for a duplicate, because it has delayed the requested chunks
         if message.entries and not requests.arrived(message.entries, core.now):
             return
         # A near peer gets one request at a time.

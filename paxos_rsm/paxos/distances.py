@@ -40,7 +40,7 @@ class PeerDistances:
         return self._ticks.get(node, 0)
 
     def silence_ticks(self, node: NodeId) -> int:
-        """Returns the ticks of silence after which a member counts as absent. Only its own distance counts."""
+        """Returns the ticks of silence after which a member counts as absent. Other members' distances do not count."""
         if node not in self._ticks:
             return self._settings.election_ticks
         return self._election_ticks(self._ticks[node])

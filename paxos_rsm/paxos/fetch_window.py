@@ -1,7 +1,7 @@
 """Decides how many parts of a snapshot, or chunks of the log, are requested ahead.
 
-A link is full when the parts in flight are those that it carries in one round trip. More parts only wait in queues. The
-window is that number and half as many again, so it grows in each round trip until the link, the sender's rate or the
+A link is full when as many parts are in flight as it carries in one round trip. More parts only wait in queues. The
+window is 1.5 times the parts that arrived in a round trip, so it grows until the link, the sender's rate or the
 disk is the limit. The round trip is the *shortest* wait for a part, because queues lengthen the others. BBR sizes the
 window of TCP in the same way (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016).
 """
@@ -13,7 +13,7 @@ from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.paxos.types import NodeId
 
 WINDOW_PARTS = 4
-"""Parts of a snapshot in the smallest window, which is that of a short or slow link."""
+"""Parts of a snapshot in the smallest window. A short or slow link needs no more."""
 WINDOW_PARTS_MAX = 96
 """Parts of a snapshot in the largest window. They must fit into ``TransportOptions.background_bytes_max``."""
 
@@ -68,8 +68,8 @@ class FetchWindow:
     def timed_out(self, *, has_gap: bool) -> None:
         """Starts again with the smallest window.
 
-        A missing part before received ones shows that the peer's queues have overflowed. Those of earlier releases are
-        short, so the window then stays at half the size that it had.
+        A missing part before received ones shows that the peer's queues have overflowed. Earlier releases have short
+        queues, so the window is then limited to half of its last size.
         """
         if has_gap and self.parts > self.parts_min:  # not simulated: rare
             self.parts_max = self.parts // 2

@@ -6,7 +6,7 @@ with the load.
 The watermark in the next Accept announces decisions. If the same turn sends none, the leader sends a Decide.
 
 A member without clients says in its votes that it can wait. It gets its Decide with the next tick, unless an Accept
-comes first. With one command at a time, that saves the leader a message and the member a turn for each.
+comes first. If commands come one at a time, each of them then costs one message and one turn less.
 """
 
 from collections import deque

@@ -168,7 +168,7 @@ class Preparing:
         return self._core.me in self._covering and not self._unanswered.isdisjoint(nodes)
 
     def is_stalled(self, awaited_bytes: int) -> bool:
-        """Whether no acceptor covered more for two election time-outs plus the time that an answer may take."""
+        """Whether phase 1 has made no progress for two election time-outs plus the time that an answer may take."""
         core = self._core
         answer_ticks = core.ticks_for(awaited_bytes) + core.distances.ticks_for(awaited_bytes)
         return core.now - self._advanced_at > 2 * core.distances.election_ticks + answer_ticks

@@ -31,7 +31,7 @@ class Backlog:
         """Every frame that was queued before this tick is applied, or was dropped with a leadership."""
         self._followed_at = 0
         self._followed_in = NO_BALLOT
-        """The ballot of the leadership whose queue took the followed frame."""
+        """The ballot in which the leader queued the followed frame."""
         self._followed = 0
         """Number of the frame that was the last one in the queue at the tick ``_followed_at``."""
         self._slot: Slot | None = None

@@ -253,7 +253,7 @@ class Transfer:
             self._take_next(fetch, data)
 
     def _take_next(self, fetch: _Fetch, data: bytes) -> None:
-        """Has the part at ``fetch.come`` written."""
+        """Passes the part at ``fetch.come`` to the driver, which writes it."""
         self._tasks.append(WritePart(fetch.slot, fetch.size, fetch.come, data))
         fetch.window.arrived(fetch.come, self.ticks.now)
         fetch.unwritten.append(fetch.come)

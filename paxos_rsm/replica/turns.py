@@ -194,8 +194,8 @@ class Turns:
             self.host.apply(effects)
         if effects.decided:
             self.look_at_configuration()
-        # Nothing was due in these ticks, so their work comes last. After a vote, the storage thread needs the
-        # interpreter. The work then waits for the next turn or the timer.
+        # Nothing was due in these ticks, so their work comes last. After a vote it waits for the next turn or the
+        # timer, because the storage thread needs the interpreter lock now.
         if self.passed_ticks and not effects.sync:
             self._tick()
         next_tick = self.passed_ticks + 1

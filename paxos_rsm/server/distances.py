@@ -8,13 +8,13 @@ from itertools import combinations
 from paxos_rsm._proto import admin_pb2 as pb
 
 ELECTION_ROUND_TRIPS = 3
-"""Round trips below which an election time-out does not outlast a lost packet."""
+"""Minimum round trips in an election time-out. A shorter one expires if a packet is lost."""
 ADVISED_ROUND_TRIPS = 10
 """Round trips in the time-outs that the remedies name."""
 EARLIER_ELECTION_MS = 500
-"""Default election time-out of the releases that neither fit nor report it."""
+"""Default election time-out of earlier releases, which neither adapt nor report it."""
 FAR_LEADER_MS = 50
-"""Milliseconds that another leader must save for each write before it is advised."""
+"""Minimum milliseconds that another leader must save on each write to be recommended."""
 
 
 class ReportedDistances:
@@ -76,7 +76,7 @@ class ReportedDistances:
             text = f"{name} has {timeout}, too short for {distance}"
             remedy = f"Check the network between them. If it is that slow, restart the servers with {flag}"
         elif any(member.round_trip_us for member in server.status.members):
-            return  # this release, of which the doctor has only got the status
+            return  # the server adapts its time-out, but only its status is known
         else:
             text = f"{name} runs an earlier release, whose election time-out does not follow {distance}"
             remedy = f"Upgrade it. Until then, run it with {flag}"

@@ -36,7 +36,7 @@ class Leadership:
 
     @property
     def patience_ms(self) -> int:
-        """Milliseconds for which requests wait for a leader. Each round trip of an election adds to what is set."""
+        """Milliseconds for which requests wait for a leader. It grows with the distance to the farthest member."""
         return PATIENCE_ELECTIONS * (self._least_ms + self._replica.farthest_ms)
 
     def _changed(self, has_leader: bool) -> None:

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 READ_TIMEOUT_S = 1.0
 """Seconds after which a linearizable read counts as failed, if all members are near."""
 READ_ROUND_TRIPS = 4
-"""Round trips to the farthest member that a read may add: two through the leader, and two for an earlier read."""
+"""Extra round trips to the farthest member for a read: two through the leader, and two for an earlier read."""
 
 METRICS_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 

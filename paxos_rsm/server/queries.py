@@ -55,7 +55,7 @@ class PendingQuery(abc.ABC):
         self._queries = queries
         self._serializable = serializable
         self._waits_until = queries.loop.time() + wait_s if wait_s else None
-        """Time from which an empty answer is final. None if the query does not wait, or no longer."""
+        """Time from which an empty answer is final. None if it is final now."""
         self._has_new_time = False
         """Whether the time in the state was renewed for the next execution."""
         self._is_cancelled = False

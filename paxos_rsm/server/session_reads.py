@@ -59,7 +59,7 @@ class ReadSink(Protocol):
     login: Login
 
     def enqueue(self, read: "SessionRead") -> None:
-        """Takes the ``steps`` of a Read when the client has received everything before it."""
+        """Queues a Read. Its ``steps`` run when the client has received everything before it."""
 
     def write(self) -> None:
         """Continues with the steps."""

@@ -12,9 +12,9 @@ Results that accumulate while the client does not read share a message. Reads ar
 
 **Back-pressure.** A message without room stays unread, and so do all behind it. HTTP/2's flow control then stops the
 client on this stream only. A Read has room while little waits for its client. A frame has room while few bytes wait for
-the log. Streams take turns for that room, frame by frame, and a session with very little in flight passes them.
+the log. Streams take turns for that room, frame by frame. A session with very little in flight does not wait.
 
-**Signs of life.** The server cannot answer pings that it does not read. So it regularly sends their answer unasked, and
+**Signs of life.** The server cannot answer pings that it does not read. So it regularly sends a ping's answer, and
 ``Opened`` if it has executed commands meanwhile. Otherwise the client would send everything again to another server.
 Clients whose large frames wait in their :class:`Attachment` get ``Opened``, too. An attached session does not expire.
 
@@ -71,7 +71,7 @@ READ_BYTES = 1024
 FRAMES_SHARE = 0.75
 """Share of the limit for pending bytes that busy sessions can use. The rest is for other sessions and unary calls."""
 READS_SHARE = 0.75
-"""Share of a stream's limit for waiting data up to which it takes Reads. The rest is for the results of commands."""
+"""Share of a stream's limit for waiting data that Reads can use. The rest is for the results of commands."""
 PING_ID = 0
 """Id of the answer to a ping that the server sends unasked. The client library uses it for its pings."""
 SEQ_MAX = 2**63 - 1
@@ -191,7 +191,7 @@ class SessionService:
             asyncio.get_running_loop().call_soon(self._admit)  # a turn may be in progress
 
     def _admit(self) -> None:
-        """Lets the streams in the line read on while there is room. A server that stops refuses their frames."""
+        """Resumes the streams in the line while there is room. A stopping server refuses their frames."""
         self._admission_is_due, has_admitted = False, True
         while has_admitted:
             has_admitted = False

@@ -5,6 +5,7 @@ machine. ``run_seed(n)`` simulates one seed, ``paxos-rsm sim`` many.
 
 Runs of members (``member_run``) and runs of whole programs (``testing/world``) share these modules::
 
+    engine     the event loop, machines, disks and links
     faults     the table of faults, and the random numbers of a seed
     runner     plays runs in separate processes
     campaign   sums up many runs

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from paxos_rsm.transport.transport import Transport
 
 TURNS_MAX = 200
-"""Maximum number of turns in a row that each need a further one."""
+"""Maximum number of turns in a row without a pause. More count as an endless loop."""
 PIECE_BYTES = (100, 400, 3000)
 """Sizes of the pieces in which a new snapshot is written. One of them is drawn for each snapshot."""
 LOOK_S = 15.0
@@ -248,7 +248,7 @@ class CheckedLoop(ReplicaLoop):
             self._host.effect()
             return result
 
-        # The regular looks for lost files are no events, or an idle cluster would use up those of its run.
+        # Regular looks for lost files do not count as events, or an idle cluster would soon end its run.
         self._files.work_on_files(counted if self.works_on_snapshot else work, done)
 
     def _cut(self, slices: Iterator[bytes]) -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""The clocks of a simulated server, apart from that of its ticks, which its machine has.
+"""The time of day and the clock for read leases of a simulated server. Its ticks use the clock of its machine.
 
 The clock for read leases behaves like ``CLOCK_BOOTTIME``. It runs while the server is paused and never goes back within
 a process. The next process may read any value, because the machine may have rebooted. Its speed changes now and then:

@@ -1,7 +1,7 @@
 """The distances between simulated servers, how they change, and what the servers measure of them.
 
 A distance delays every message of a link, in addition to the random delays of the network. Each server judges its
-measurements by the real rules (``transport/round_trips.py``), so it learns of a change late, and not when its peers do.
+measurements by the real rules (``transport/round_trips.py``), so servers notice a change late, and not all at once.
 """
 
 from collections import defaultdict
@@ -58,7 +58,7 @@ class Geography:
         return round_trips.distance_ms
 
     def _draw(self) -> int:
-        """Draws a distance. One in three is none, so that near and distant members occur together."""
+        """Draws a distance. One in three is zero, so that near and distant members occur together."""
         return self._random.randint(0, self._units_max) * (self._random.random() > 1 / 3)
 
     def _change(self) -> None:

@@ -36,7 +36,7 @@ class Host:
         self.rotten = False
         """Whether a snapshot was damaged or lost. It starts, but may have to fetch another."""
         self.lacks_initial = False
-        """Whether its initial state was deleted. No server writes it anew, and one may miss it only much later."""
+        """Whether its initial state was deleted. The server does not restore it, and may notice much later."""
         self.suspect = False
         """Whether its state, or the one on its disk, is wrong (marks.py)."""
         self.wrong = False

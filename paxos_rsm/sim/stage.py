@@ -56,9 +56,8 @@ class Stage:
     def next(self) -> None:
         """Runs the next round of the event loop."""
         self.loop.advance()
-        self.now = int(
-            (self.loop.now - START_S) / UNIT_S + 0.001
-        )  # or a rounding error may yield the unit before
+        # The small addend keeps a rounding error from yielding the previous unit.
+        self.now = int((self.loop.now - START_S) / UNIT_S + 0.001)
         self.perform(self.loop.run_round)
 
     def perform(self, action: Callable[..., None], *args: Any) -> None:

@@ -304,7 +304,7 @@ class SnapshotFetch(_Growing):
         self.slot = slot
         self.size = size
         self._scan: SnapshotScan | None = None
-        """Follows the writes, so that the file is checked while the network is busy."""
+        """Checks the written parts while the next ones arrive."""
         try:
             self._file = files.open(path)
             self.offset = _valid_bytes(self._file, path)

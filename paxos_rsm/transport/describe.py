@@ -28,7 +28,7 @@ LAG_S = 5.0
 """Seconds until the servers that answer must know the new member."""
 PAUSE_S = 0.25
 CALL_S = 3.0
-"""Seconds for a connection and the answer. A server that joins allows as much more each time that it asks again."""
+"""Seconds for a connection and the answer. A joining server adds this time again with each attempt."""
 STRAGGLERS_S = 0.1
 """Seconds for which :func:`newest_description` waits for further answers after the first one."""
 

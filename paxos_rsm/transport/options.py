@@ -16,7 +16,7 @@ STREAMS_PER_CONNECTION_MAX = 8
 """A peer needs one; while it reconnects, two."""
 
 KEEPALIVE_ROUND_TRIPS = 4
-"""Round trips for the answer to a PING: one, and three for which TCP stalls if a packet is lost twice."""
+"""Round trips for the answer to a PING: one, plus three for a packet that is lost twice."""
 
 
 @frozen
@@ -36,7 +36,7 @@ class TransportOptions:
     connect_timeout_ms: int = 10_000
     """Time for a connection, including its TLS handshake. It allows for a long distance and lost packets."""
     redial_ms: int = 750
-    """Time without a connection after which another attempt begins beside the earlier ones."""
+    """Time without a connection after which another attempt begins. Earlier attempts continue."""
     tls_redial_ms: int = 1_500
     """The same for a connection with TLS, including its handshake."""
     backoff_min_ms: int = 100

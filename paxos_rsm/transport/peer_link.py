@@ -233,7 +233,7 @@ class PeerLink:
     async def _connect(self) -> Channel:
         """Returns a connected channel. The first attempt that ends decides. Raises RpcError.
 
-        A distant peer needs a patient attempt. A host that returns needs a new one, because TCP backs off.
+        Attempts overlap. A distant peer needs a long one, and a restarted host a new one, because TCP backs off.
         """
         attempts: dict[asyncio.Task[None], Channel] = {}
         try:

@@ -194,7 +194,7 @@ class _Incoming:
 
 
 class _IncomingSide(_Incoming):
-    """A side stream (``side_streams.py``). Its frames count while the main stream that it began with is open."""
+    """A side stream (``side_streams.py``). Its frames are accepted while its main stream is open."""
 
     __slots__ = ("main",)
 

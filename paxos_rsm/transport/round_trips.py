@@ -1,4 +1,4 @@
-"""Tells the distance to a peer from the latest round trips of one connection (ADR 24)."""
+"""Computes the distance to a peer from the latest round trips of one connection (ADR 24)."""
 
 import math
 from collections import deque
@@ -10,7 +10,7 @@ MEASURE_S = 1.0
 NEAR_S = 0.01
 """Seconds of a round trip below which a peer is near, so that the time-outs stay as they are set."""
 BUSY_S = 0.1
-"""The same for a peer that was near earlier on this connection. Shorter delays are the queues of busy servers."""
+"""Like ``NEAR_S``, for a peer that was near earlier on this connection. Busy servers cause shorter delays."""
 DISTANCE_MS_MAX = 2_000
 """Maximum milliseconds of a round trip that the time-outs follow."""
 

@@ -4,7 +4,7 @@ In a round trip, one TCP connection carries at most its send buffer, some 3 MB o
 that follows it. So if parts of a snapshot or chunks of the log pile up in the outbox, side streams send them, too.
 They carry nothing else. They rely on the handshake of the main stream, and end with it.
 
-A slow link needs none, and gets none: the peer requests only what the link carries (``paxos/fetch_window.py``).
+A slow link gets no side streams, because the peer requests only what the link carries (``paxos/fetch_window.py``).
 """
 
 import asyncio
@@ -23,7 +23,7 @@ SIDE_STREAM_METHOD = "/paxos_rsm.v1.Paxos/SideStream"
 SIDE_STREAMS = 3
 """Number of side streams to one peer."""
 BACKLOG_BYTES = 1 << 20
-"""Bytes of waiting catch-up messages above which side streams are opened. The smallest window has as many."""
+"""Bytes of waiting catch-up messages above which side streams are opened. Equals the smallest fetch window."""
 IDLE_S = 10.0
 """Seconds without a message after which a side stream is closed, and seconds until a failed one is tried again."""
 

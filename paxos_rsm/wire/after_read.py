@@ -1,8 +1,8 @@
 """Saves an iteration of the event loop between a lone input and the work that follows from it.
 
-``call_soon`` lets all inputs of an iteration share that work. If the read of a socket is the last thing in its
-iteration, there is nothing left to share with, so the work can begin as soon as the read ends. It covers the same
-inputs either way.
+``call_soon`` lets all inputs of an iteration share that work. If the read of a socket is the last callback of its
+iteration, no further input can arrive, so the work can begin as soon as the read ends. It covers the same inputs
+either way.
 """
 
 import asyncio

@@ -35,7 +35,7 @@ HEAD_START_S = 0.005
 CONNECT_S = 1.0
 """Maximum seconds to connect."""
 ALIVE_FACTOR = 3
-"""Multiple of the time-out for a live server with no other one near. It may be waiting for a distant leader."""
+"""Extra time-outs for a server that has shown life if no other one is near. It may wait for a distant leader."""
 
 
 def call(

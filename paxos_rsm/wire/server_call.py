@@ -312,7 +312,7 @@ class ServerCall(RpcStream):
         return self.incoming
 
     def put_back(self, message: bytes, *, waits_for_server: bool) -> None:
-        """Leaves the message that ``on_message`` has just got unread, and later ones too, until ``resume``."""
+        """Puts back the message that ``on_message`` is handling. It and all later ones wait for ``resume``."""
         self.on_message, self._is_delayed = None, waits_for_server
         if self._messages is None:
             self._messages = deque()

@@ -145,7 +145,7 @@ class LocalKv:
         return self._machine.lease(number) is not None
 
     async def read(self, txn: pb.TxnRequest) -> pb.TxnResponse:
-        # Without the checks of a client's request, because the queries are the recipe's.
+        # These queries come from the recipe, so they need none of the checks for a client's request.
         result = self._machine.read(cast(Txn, request_from_pb(txn)))
         return cast(pb.TxnResponse, result_to_pb(result))
 

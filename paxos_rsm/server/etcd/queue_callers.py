@@ -1,7 +1,7 @@
 """Callers that wait on this server in the queue of a lock or an election. ``locking`` has the recipe.
 
-The queue is read from the local state, which may be outdated. That cannot hide an older key, but it can hide the end of
-the caller's own key. So a read index confirms a place that has become first.
+The queue is read from the local state, which may be outdated. That cannot hide an older key, but it can hide the
+deletion of the caller's own key. So a read index confirms a place that has become first.
 
 **Repeated calls.** A caller that has lost a response repeats its call, at any server. Its lease keeps its place, but
 the call writes the key again and so *takes it over* from the earlier call.

@@ -1,4 +1,4 @@
-"""The engine under everything that is simulated: the protocol (``sim``) and whole programs (``testing.world``).
+"""The engine for both kinds of runs: members (``sim``) and whole programs (``testing.world``).
 
 In reading order::
 

@@ -43,7 +43,7 @@ class Disk:
         self.files.lies = True
 
     def fill(self, *, copies_on_write: bool) -> None:
-        """Leaves no space for new files. A file system that copies on write also has none for the log's open file."""
+        """Leaves no space for new files. With ``copies_on_write``, the log cannot write to its open file either."""
         # An empty file may still fit.
         self.files.capacity_bytes = (
             0 if copies_on_write else self.files.used_bytes - self._random.randint(0, 1)
