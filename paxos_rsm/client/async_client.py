@@ -1,7 +1,7 @@
 """AsyncClient, the client for asyncio.
 
-Calls that are made in the same turn of the event loop share a message. They take effect in the order in which they were
-made.
+Calls that are made in the same iteration of the event loop share a message. They take effect in the order in which they
+were made.
 
 After InvalidArgument, Unavailable, ResourceExhausted and DeadlineExceeded a change was *not* made. After UnknownOutcome
 and SessionExpired it may have been. A cancelled caller (``asyncio.timeout``, ``wait_for``) does not learn the outcome;

@@ -1,7 +1,7 @@
 """The stream that carries a client's commands and queries.
 
-Everything that is queued in one turn of the event loop is sent at its end. Under load a message has everything that was
-queued while the socket was full. Calls have no timers; one *alarm* rings at the earliest deadline.
+Everything that is queued in one iteration of the event loop is sent at its end. Under load a message has everything
+that was queued while the socket was full. Calls have no timers; one *alarm* rings at the earliest deadline.
 
 The first call opens the stream, and the first command registers the session. A stream that is lost while no caller
 waits is replaced at the next call.

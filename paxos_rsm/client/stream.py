@@ -2,7 +2,7 @@
 
 One task, the *runner*, exists while the stream is needed. It connects, waits until the stream is lost, and connects
 to the next server. Messages need no task: received ones go to ``_take`` at once, and ``_wake`` sends everything that
-was queued in one turn of the event loop at its end.
+was queued in one iteration of the event loop at its end.
 
 A second task, the *scout*, exists only while the server is overdue or far away. It looks for a better server. A move
 is like a loss, except that it does not count as a failure.
@@ -173,7 +173,7 @@ class ServerStream(abc.ABC, Generic[M]):
             )
 
     def _wake(self) -> None:
-        """Sends what is queued, at the end of this turn of the event loop."""
+        """Sends what is queued, at the end of this iteration of the event loop."""
         if self._call is not None:
             if not self._write_is_due:
                 self._write_is_due = True

@@ -7,8 +7,8 @@
 
 A *link* is a listening port and the port to which it forwards. It has two *ways*: forward, from the dialing side, and
 reverse. :mod:`paxos_rsm.local.links` sends requests as lines of JSON on standard input, and each is answered by a line
-on standard output once it is in force. All changes of a request are made in one turn of the event loop, so a partition
-starts on all links at once.
+on standard output once it is in force. All changes of a request are made in one iteration of the event loop, so a
+partition starts on all links at once.
 
 **Held** works like an unplugged cable. Nothing passes, and neither side is notified. The proxy keeps the data that
 arrives, up to ``HELD_BYTES_MAX`` per connection, and delivers it when the way is free again, because a protocol must

@@ -1,7 +1,7 @@
 """The server's own sessions, which execute unary calls exactly once, even if the leader changes.
 
 The outcome is unknown only if this server dies before it answers, or if the cluster has expired the session. All
-commands of one turn of the event loop share a frame, in the session with the fewest commands in flight::
+commands of one iteration of the event loop share a frame, in the session with the fewest commands in flight::
 
     turn 1:  put a, put b, put c   ->  frame (session 3: seq 7, 8, 9)
     turn 2:  put d                 ->  frame (session 5: seq 4)

@@ -1,4 +1,4 @@
-"""Spreads long work over the turns of the event loop."""
+"""Spreads long work over the iterations of the event loop."""
 
 import asyncio
 

@@ -82,7 +82,7 @@ class SessionReads:
     slow: SlowRequests
     cluster_id: int
     recent: dict[bytes, _LargeResult]
-    """Large results that a state machine has made in one piece in this turn of the event loop, by query."""
+    """Large results that a state machine has made in one piece in this iteration of the event loop, by query."""
 
     def keep(self, request: bytes, result: bytes, has_old_time: bool) -> None:
         """Keeps a large result for equal queries that are due now."""

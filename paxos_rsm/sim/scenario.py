@@ -309,12 +309,12 @@ def _check(name: str, value: Any) -> None:
     declared = Scenario.__dataclass_fields__
     if name not in MEMBER_FAULTS and name not in declared:
         raise ConfigError(
-            f"a simulated world has no parameter {name!r}; it has {', '.join([*declared, *MEMBER_FAULTS])}"
+            f"a scenario has no parameter {name!r}; it has {', '.join([*declared, *MEMBER_FAULTS])}"
         )
     hint: Any = Share if name in MEMBER_FAULTS else declared[name].type
     kind, *bounds = get_args(hint) if get_origin(hint) is Annotated else (get_origin(hint) or hint,)
     if not _is_a(kind, value):
-        raise ConfigError(f"{name} of a simulated world must be of the type {kind.__name__}, not {value!r}")
+        raise ConfigError(f"{name} of a scenario must be of the type {kind.__name__}, not {value!r}")
     if name == "settings":
         value.validate()
     elif name == "rates":
@@ -339,4 +339,4 @@ def _is_a(kind: Any, value: Any) -> bool:
 
 def _within(name: str, value: Any, least: float, most: float) -> None:
     if not (_is_a(float, value) and least <= value <= most):
-        raise ConfigError(f"{name} of a simulated world is {value!r}; it must be from {least} to {most}")
+        raise ConfigError(f"{name} of a scenario is {value!r}; it must be from {least} to {most}")

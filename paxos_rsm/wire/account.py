@@ -89,7 +89,7 @@ class Holding:
         return self.has_room
 
     def queue(self, size_bytes: int, go_on: Callable[[], None], kept_bytes: int) -> None:
-        """Like :meth:`ask`, but always waits for a later turn of the event loop. Goes first if it has room already."""
+        """Like :meth:`ask`, but always waits for the event loop to iterate. Goes first if it has room already."""
         is_next = self.has_room
         self.release()
         self.ledger.line_up(self, size_bytes, go_on, kept_bytes + HOLDING_BYTES, is_next=is_next)
@@ -252,7 +252,7 @@ class Ledger:
             self._loop.call_soon(self._admit)
 
     def _admit(self) -> None:
-        """Admits one item in each turn of the event loop, so that other work continues in between."""
+        """Admits one item in each iteration of the event loop, so that other work continues in between."""
         self._is_admitting = False
         if self.line and self.fits((place := self.line[0]).size_bytes):
             self._leave_line(place)

@@ -9,7 +9,7 @@ from paxos_rsm.wire.unix_sockets import SocketFile
 BACKLOG = 4096
 """Connections that the kernel queues until we accept them. Thousands of clients may reconnect at once."""
 ACCEPTED_AT_ONCE = 32
-"""Connections accepted in one turn of the event loop. Each has a file descriptor before we can refuse it."""
+"""Connections accepted in one iteration of the event loop. Each has a file descriptor before we can refuse it."""
 WILDCARDS = frozenset(["", "0.0.0.0", "::"])
 
 

@@ -338,7 +338,7 @@ class Channel:
             if self._closed:
                 raise RpcError(StatusCode.CANCELLED, "this channel is closed", never_processed=True)
             if self._first_write is not None and self._connecting is None:
-                # Callers that waited for the connection send their calls in this turn of the event loop.
+                # Callers that waited for the connection send their calls in this iteration of the event loop.
                 asyncio.get_running_loop().call_soon(self._first_write.leave)
                 self._first_write = None
             end = self._end
@@ -461,7 +461,7 @@ class Channel:
         self._room.set()
 
     def abandon(self) -> None:
-        """Cancels every call, and closes the connections in the next turn of the event loop."""
+        """Cancels every call, and closes the connections in the next iteration of the event loop."""
         self._closed = True
         if self._connecting is not None:
             self._connecting.cancel()

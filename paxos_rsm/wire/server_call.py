@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 STREAM_WINDOW_BYTES = 256 * KIB
 """Bytes that a client may send on a stream before its large messages wait for room."""
 UNPACK_BYTES = 128 * KIB
-"""Bytes of small messages that are unpacked for one connection in one turn of the event loop."""
+"""Bytes of small messages that are unpacked for one connection in one iteration of the event loop."""
 BOMB_SHARE = 4
 """Services refuse requests above this fraction of ``message_bytes_max``. Only those count as bombs."""
 PACKED_GUESS_BYTES = MIB

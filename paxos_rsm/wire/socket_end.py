@@ -1,6 +1,6 @@
 """Connects the HTTP/2 core to a transport of the event loop.
 
-**Writing.** Everything produced in one turn of the event loop leaves in one write. A connection with a single call
+**Writing.** Everything produced in one iteration of the event loop leaves in one write. A connection with a single call
 writes each message immediately, because nothing else is likely to follow in the same turn.
 
 **Dead peers.** After ``ping_after_s`` without received bytes we send a PING. Bytes that the peer accepts from us count

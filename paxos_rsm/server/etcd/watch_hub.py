@@ -13,7 +13,7 @@ turn of the replica advances it at once. Watches that start in the past wait as 
 It reads the history in slices, in turn with other cohorts, and joins the head when it has caught up. Each watch ignores
 revisions before its own next one, so no event is lost or repeated.
 
-**Slices.** Records, deliveries and their bytes in one turn of the event loop are limited. A large revision takes
+**Slices.** Records, deliveries and their bytes in one iteration of the event loop are limited. A large revision takes
 several turns: first its records are assigned to their watches, then the watches get them, some in each turn. Each watch
 gets all of its events at once. Meanwhile some watches are ahead of the cursor of their cohort. So progress is reported
 only when the head has read everything (``is_behind``).

@@ -8,8 +8,8 @@ has applied::
                                                      v
     client <-- sender <------------- [ created | events of watch 0 | events of watch 1 | canceled | ... ]
 
-All streams share one sender. In each turn of the event loop it serves some of the streams that have responses, so a
-write that many watches see does not delay other work.
+All streams share one sender. In each iteration of the event loop it serves some of the streams that have responses,
+so a write that many watches see does not delay other work.
 
 **Order.** ``created`` comes before the events of a watch, ``canceled`` after them. One response has all events of a
 revision, or several fragments if the client accepts them. Events are added to the response of their watch that is still
@@ -73,7 +73,7 @@ FILTERS_MAX = 1_000
 WRITE_BYTES = 16 * 1024
 """Maximum counted size of responses that are sent together, in one frame of HTTP/2. A single one may be larger."""
 STREAMS_AT_ONCE = 50
-"""Maximum number of streams that are served in one turn of the event loop. This takes about 1 ms."""
+"""Maximum number of streams that are served in one iteration of the event loop. This takes about 1 ms."""
 PROGRESS_JITTER = 0.1
 """Random share of the interval, so that watches that were created together do not get progress together."""
 

@@ -174,13 +174,13 @@ def test_invalid_usage():
     check_refused(
         {
             "sim --trace": "--trace, --minimize and --pin need --seed",
-            "sim --seed 1 --set crash=1.5": "crash of a simulated world is 1.5; it must be from 0 to 1",
-            "sim --seed 1 --set servers=true": "servers of a simulated world must be of the type int, not True",
+            "sim --seed 1 --set crash=1.5": "crash of a scenario is 1.5; it must be from 0 to 1",
+            "sim --seed 1 --set servers=true": "servers of a scenario must be of the type int, not True",
             "sim --seed 1 --set loss": "'loss' is not NAME=VALUE, with a number, true or false",
             "sim --seed 1 --set loss=much": "'loss=much' is not NAME=VALUE",
             "sim --seed 1 --set lost=0.1": "no parameter 'lost'; it has servers, ",
             "sim --seed 1 --minimize --set =1": "no parameter ''",
-            "sim --seed 1 --set settings=1": "settings of a simulated world must be of the type",
+            "sim --seed 1 --set settings=1": "settings of a scenario must be of the type",
             "sim --seeds 1 --jobs 1 --set lost=0.1": "no parameter 'lost'",
             "sim --program shop": "--program shop: write package.module:function",
             "sim --program no_shop:main": "--program no_shop:main: there is no module 'no_shop'",

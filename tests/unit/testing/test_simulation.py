@@ -221,7 +221,7 @@ WRONG_ARGUMENTS = [
     ({"hash_seeds": (-1,)}, "hash_seeds has -1; PYTHONHASHSEED is a whole number from 0 to 4294967295"),
     ({"hash_seeds": (1 << 32,)}, "hash_seeds has 4294967296; PYTHONHASHSEED"),
     ({"changes": 5}, "changes is 5; give names and values"),
-    ({"changes": {"crash": 2}}, "crash of a simulated world is 2; it must be from 0 to 1"),
+    ({"changes": {"crash": 2}}, "crash of a scenario is 2; it must be from 0 to 1"),
     ({"trace": 5}, "trace is 5; give the path of a file"),
     ({"trace": "/nonexistent/x"}, "there is no directory /nonexistent; make it first"),
     ({"trace": "/"}, "that is a directory; name a file in it"),
