@@ -1,4 +1,4 @@
-"""Takes snapshots, fetches them from peers, and installs them. The :class:`SnapshotHost` is a server or the simulator.
+"""Takes snapshots, fetches them from peers, and installs them. The :class:`SnapshotHost` is the ``ReplicaLoop``.
 
 The host does the work on files in small pieces, between which the server continues to vote and to apply slots. While a
 fetched snapshot is restored, the server still votes. Linearizable reads wait, and other reads see the old state if the
@@ -48,7 +48,7 @@ class _Pause:
 
 
 Job: TypeAlias = Coroutine[Callable[[Done], None], Any, None]
-"""A coroutine that awaits only a pause. So it needs no asyncio, and the simulator can run it, too."""
+"""A coroutine that awaits only a pause. So it needs no asyncio."""
 
 
 class SnapshotHost(Protocol):
