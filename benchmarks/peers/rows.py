@@ -8,7 +8,7 @@ from benchmarks.peers.fixed_rates import calls_at_rate
 from benchmarks.peers.imports import client_import
 from benchmarks.peers.servers import idle, system_calls
 from benchmarks.peers.table import PERCENTS, Figure, Goal, Row
-from benchmarks.peers.unary import unary_calls
+from benchmarks.peers.unary import follower_puts, unary_calls
 from benchmarks.peers.visibility import events, stale_reads
 
 __all__ = ["ROWS"]
@@ -100,7 +100,8 @@ ROWS = {
         events_row(tls=True),
         unary_row(64, 1.6, 1.4, cpu_us=70),
         unary_row(256, 1.6, 1.4),
-        unary_row(1, 0.8, 0.9),
+        unary_row(1, 0.9, 0.9),
+        Row("follower-1", [Figure("put", "puts/s at a follower, 1 in flight", at_least(0.9))], follower_puts),
         unary_row(64, 1.6, 1.4, tls=True),
         unary_row(256, 1.6, 1.4, tls=True),
         Row(

@@ -51,6 +51,10 @@ class Store:
             time.sleep(POLL_INTERVAL_S)
         raise RuntimeError(f"{self.name} has had no leader for {TIMEOUT_S:g} s")
 
+    def leader_and_follower(self) -> tuple[str, str]:
+        leader = self.leader()
+        return leader, next(endpoint for endpoint in self.pids if endpoint != leader)
+
     def _is_leader(self, endpoint: str) -> bool:
         with self.channel(endpoint) as channel:
             status = channel.unary_unary(

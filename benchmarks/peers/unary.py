@@ -1,4 +1,4 @@
-"""Measures unary puts and linearizable reads of one key at the leader, with ``h2load`` as the client.
+"""Measures unary puts and linearizable reads of one key, with ``h2load`` as the client.
 
 Like etcd's Go client, ``h2load`` sends all calls over one connection. But it ignores ``grpc-status`` and counts failed
 calls as successes. So each load is verified afterwards: puts by the store's revision, and reads by the number of bytes
@@ -16,7 +16,7 @@ from benchmarks.peers.table import Samples, Settings
 from benchmarks.run import cpu_s
 from paxos_rsm._proto import kv_pb2
 
-__all__ = ["put_load", "unary_calls"]
+__all__ = ["follower_puts", "put_load", "unary_calls"]
 
 KEY = b"bench/key"
 VALUE = b"v" * 200
@@ -108,7 +108,7 @@ LOADS = {"put": put_load, "range": range_load}
 
 
 def unary_calls(in_flight: int, tls: bool, settings: Settings) -> dict[str, Samples]:
-    """Measures calls per second, and the leader's processor time per call in µs."""
+    """Measures calls per second at the leader, and its processor time per call in µs."""
     streams = f"-m{in_flight}"
 
     def measure(store: Store) -> dict[str, float]:
@@ -125,4 +125,17 @@ def unary_calls(in_flight: int, tls: bool, settings: Settings) -> dict[str, Samp
     with both_stores(tls=tls) as stores:
         for store in stores:
             put_load(store, store.leader(), streams, lasting(WARM_UP_S))
+        return take_turns(settings.rounds, stores, measure)
+
+
+def follower_puts(settings: Settings) -> dict[str, Samples]:
+    """Measures puts per second at a follower, one at a time."""
+
+    def measure(store: Store, seconds: float = settings.seconds) -> dict[str, float]:
+        _, follower = store.leader_and_follower()
+        return {"put": put_load(store, follower, "-m1", lasting(seconds)).calls_per_s}
+
+    with both_stores() as stores:
+        for store in stores:
+            measure(store, WARM_UP_S)
         return take_turns(settings.rounds, stores, measure)

@@ -39,11 +39,6 @@ async def connected(store: Store, *endpoints: str) -> AsyncIterator[list[Channel
         yield channels
 
 
-def leader_and_follower(store: Store) -> tuple[str, str]:
-    leader = store.leader()
-    return leader, next(endpoint for endpoint in store.pids if endpoint != leader)
-
-
 async def put(channel: Channel) -> int:
     """Returns the revision of the put."""
     answer = await channel.unary("/etcdserverpb.KV/Put", PUT)
@@ -63,7 +58,7 @@ async def watch(channel: Channel) -> Arrivals:
 
 async def event_latencies(store: Store, seconds: float) -> dict[str, float]:
     """Returns percentiles in milliseconds, from the start of a put to its event, and the client's own costs."""
-    leader, follower = leader_and_follower(store)
+    leader, follower = store.leader_and_follower()
     took_ms: dict[str, list[float]] = {"leader": [], "follower": []}
     async with (
         asyncio.timeout(seconds + TIMEOUT_S),
@@ -98,7 +93,7 @@ async def stale_share(store: Store, seconds: float) -> dict[str, float]:
     reads = stale = 0
     async with (
         asyncio.timeout(seconds + TIMEOUT_S),
-        connected(store, *leader_and_follower(store)) as (writer, reader),
+        connected(store, *store.leader_and_follower()) as (writer, reader),
     ):
         await put(writer)
         end_s = perf_counter() + seconds
