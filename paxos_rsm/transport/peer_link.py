@@ -23,7 +23,7 @@ from paxos_rsm.transport.handshake import Hello, Refusal, RefusalReason
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.options import TransportOptions, wire_limits
 from paxos_rsm.transport.outbox import PeerOutbox
-from paxos_rsm.transport.peer_frames import decode_reply, encode_durable_record, encode_hello
+from paxos_rsm.transport.peer_frames import Packed, decode_reply, encode_durable_record, encode_hello
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.transport.round_trips import RoundTrips
 from paxos_rsm.transport.side_streams import SideStreams
@@ -83,7 +83,7 @@ class PeerLink:
     """Gets an exception raised by a callback, after which the link is dead."""
     log: RepeatLog
     outbox: PeerOutbox = field(init=False)
-    """Takes the messages for the next :meth:`flush`, while ``node`` is set."""
+    """The messages that wait for :meth:`flush`."""
     node: NodeId | None = None
     traffic: PeerTraffic = field(default_factory=PeerTraffic)
     refusal: Refusal | None = None
@@ -106,6 +106,23 @@ class PeerLink:
         """Begins to connect. Needs a running event loop."""
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"peer-link {self.url}")
 
+    def send(self, messages: list[Packed]) -> None:
+        """Sends the messages of a turn, while ``node`` is set. One small message on an idle link skips the queue."""
+        call, first = self._call, messages[0]
+        is_lone = (
+            len(messages) == 1 and len(first.data) <= self.options.frame_bytes_max and not first.is_catch_up
+        )
+        if (
+            is_lone
+            and call is not None
+            and not (self.outbox.waiting_bytes or call.has_unsent or call.is_over)
+        ):
+            self._write(call, first.data)
+            return
+        for packed in messages:
+            self.outbox.put(packed)
+        self.flush()
+
     def flush(self) -> None:
         """Writes queued messages to the socket until it is full. The rest follows when it has room."""
         call = self._call
@@ -115,15 +132,18 @@ class PeerLink:
         outbox = self.outbox
         self._is_writing = True
         while outbox.waiting_bytes and not (call.has_unsent or call.is_over):
-            frame = outbox.next_frame() + encode_durable_record(self.durable_record())
-            self.traffic.sent_bytes += len(frame)
-            call.write_nowait(frame)
+            self._write(call, outbox.next_frame())
         self._is_writing = False
         if outbox.catch_up_bytes and self._sides is not None:
             self._sides.help(self.traffic.latest.distance_ms)
 
     def _count_sent(self, size_bytes: int) -> None:
         self.traffic.sent_bytes += size_bytes
+
+    def _write(self, call: ChannelCall, messages: bytes) -> None:
+        frame = messages + encode_durable_record(self.durable_record())
+        self.traffic.sent_bytes += len(frame)
+        call.write_nowait(frame)
 
     def _measure(self, call: ChannelCall) -> None:
         """Measures the time of a round trip now and regularly."""

@@ -54,7 +54,7 @@ from paxos_rsm.transport.lookout import (
     is_not_reached,
 )
 from paxos_rsm.transport.options import TransportOptions, wire_limits
-from paxos_rsm.transport.peer_frames import pack
+from paxos_rsm.transport.peer_frames import Packed, pack
 from paxos_rsm.transport.peer_link import PeerLink, PeerTraffic
 from paxos_rsm.transport.peer_port import peer_server
 from paxos_rsm.transport.peer_service import SERVICE, PeerService
@@ -211,9 +211,9 @@ class Transport:
     def send(self, envelopes: Iterable[Envelope]) -> None:
         """Sends messages to connected peers. Never blocks. Call it once a turn, so that each peer gets one frame."""
         message = packed = None
+        due: dict[NodeId, list[Packed]] = {}
         for envelope in envelopes:
-            link = self._by_node.get(envelope.to)
-            if link is None:
+            if envelope.to not in self._by_node:
                 self._count_unsent(envelope.to)
                 continue
             kind = type(envelope.message)
@@ -223,12 +223,11 @@ class Transport:
                 message = envelope.message
                 packed = pack(message)
             if len(packed.data) <= self.options.message_bytes_max:
-                link.outbox.put(packed)
+                due.setdefault(envelope.to, []).append(packed)
             else:
                 self._say_too_large(kind.__name__, len(packed.data))
-        for link in self._by_node.values():
-            if link.outbox.waiting_bytes:
-                link.flush()
+        for node, messages in due.items():
+            self._by_node[node].send(messages)
 
     def _count_unsent(self, node: NodeId) -> None:
         for member in self._members.values():
