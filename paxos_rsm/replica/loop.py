@@ -34,6 +34,7 @@ from paxos_rsm.replica.comparison import Difference, StateVerdict, told
 from paxos_rsm.replica.entry_times import EntryTimes
 from paxos_rsm.replica.file_watch import FileWatch
 from paxos_rsm.replica.local_sessions import Attachment
+from paxos_rsm.replica.mailbox import Mailbox
 from paxos_rsm.replica.replica import Effects
 from paxos_rsm.replica.snapshot_keeper import Outcome
 from paxos_rsm.replica.snapshot_thread import SnapshotThread
@@ -109,12 +110,13 @@ class ReplicaLoop:
         self._log = blueprint.directory.log
         self._marking: asyncio.Task[None] | None = None
         """Records in the data directory that it was refused as a copy."""
+        self._mailbox = Mailbox(self._loop)
         self.network = connect(self)
         self.writer = open_log(self)
         self.turns = blueprint.build(self.network, clock or Clock(blueprint.settings.tick_ms), self)
         self.replica, self.snapshots = self.turns.replica, self.turns.snapshots
         self.file_watch = FileWatch(
-            blueprint.directory, self.writer, self.turns, self._from_thread, self.failed
+            blueprint.directory, self.writer, self.turns, self._mailbox.post, self.failed
         )
         self.files_lost = self.file_watch.lost
 
@@ -122,6 +124,7 @@ class ReplicaLoop:
 
     async def start(self) -> None:
         """Restores the snapshot, replays the log after it into the state machine, and connects to the peers."""
+        self._mailbox.open()
         await asyncio.to_thread(self._restore)
         for _ in self.turns.start():
             await asyncio.sleep(0)
@@ -169,6 +172,7 @@ class ReplicaLoop:
         if self._marking is not None:
             await self._marking
         await in_thread(self.writer.close)
+        self._mailbox.close()
         if not self.failed.done():
             self.failed.cancel()
 
@@ -308,15 +312,15 @@ class ReplicaLoop:
 
     def on_durable(self, batch: int) -> None:
         """Called by the storage thread when all batches up to ``batch`` are durable."""
-        self._from_thread(self._durable, batch)
+        self._mailbox.post(self._durable, batch)
 
     def on_storage_failure(self, error: BaseException) -> None:
         """Called once by the storage thread when the log can no longer be written."""
-        self._from_thread(self.on_failed, error)
+        self._mailbox.post(self.on_failed, error)
 
     def on_storage_full(self, is_full: bool) -> None:
         """Called by the storage thread when the log has started or stopped waiting for disk space."""
-        self._from_thread(self._full, is_full)
+        self._mailbox.post(self._full, is_full)
 
     def _full(self, is_full: bool) -> None:
         was_full, self._disk_full = self._disk_full, is_full and not self._log.obstacle
@@ -332,14 +336,8 @@ class ReplicaLoop:
             self.replica.node.resign()
             self.ask_turn()
 
-    def _from_thread(self, callback: Callable[..., None], *arguments: Any) -> None:
-        try:
-            self._loop.call_soon_threadsafe(callback, *arguments)
-        except RuntimeError:
-            log.debug("ignored a report of the storage thread: the event loop is closed")
-
     def _durable(self, batch: int) -> None:
-        self.times.durable(self._loop.time(), batch)
+        self.times.durable(self.turns.clock.now(), batch)
         self._feed(self.turns.durable, batch)
 
     def on_messages(self, sender: NodeId, messages: Sequence[Message]) -> None:

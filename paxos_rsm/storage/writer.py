@@ -113,22 +113,27 @@ class StorageThread:
         batches = [self._queue.get()]
         while batches[-1] is not None and not self._queue.empty():
             batches.append(self._queue.get())
+        if len(batches) == 1 and isinstance(batches[0], tuple):
+            self._commit(*batches[0])
+            return True
         group = [batch for batch in batches if isinstance(batch, tuple)]
         if group:
-            last_number, writes, must_sync = as_group(group)
-            self._log.append(writes)
-            if must_sync:
-                began = self._sync_began = time.perf_counter()
-                self._log.sync()
-                self._sync_began = 0.0
-                self.syncs.add(time.perf_counter() - began)
-            self._end_waiting()
-            self._on_durable(last_number)
+            self._commit(*as_group(group))
         if len(group) < len(batches):
             for work in filter(callable, batches):
                 work()
             self._end_waiting()
         return batches[-1] is not None
+
+    def _commit(self, last_number: int, writes: Sequence[Write], must_sync: bool) -> None:
+        self._log.append(writes)
+        if must_sync:
+            began = self._sync_began = time.perf_counter()
+            self._log.sync()
+            self._sync_began = 0.0
+            self.syncs.add(time.perf_counter() - began)
+        self._end_waiting()
+        self._on_durable(last_number)
 
     def _end_waiting(self) -> None:
         if self._is_full:

@@ -12,7 +12,7 @@ from contextvars import copy_context
 
 
 class _Reading(threading.local):
-    """The read of a socket that is in progress in a thread."""
+    """The read of a socket or pipe that is in progress in a thread."""
 
     callbacks: list[Callable[[], None]] | None = None
     """The callbacks to run at the end of the read. None if no socket is being read."""
