@@ -32,14 +32,14 @@ def decode_frame(data: bytes) -> Frame | BadFrame:
         list(message.commands),
         register,
         expire,
-        tuple(
-            [
-                NewForm(each.timer, each.armed, each.form) if each.form else Timeout(each.timer, each.armed)
-                for each in message.timeouts
-            ]
-        ),
+        tuple(map(_timeout_from_pb, message.timeouts)),
         caller,
     )
+
+
+def _timeout_from_pb(message: pb.Timeout) -> Timeout:
+    timer, armed, form = message.timer, message.armed, message.form
+    return NewForm(timer, armed, form) if form else Timeout(timer, armed)
 
 
 def encode_frame(frame: Frame) -> bytes:

@@ -34,22 +34,22 @@ class MemberRequests:
     def __init__(self, node: Node, patience_ticks: int) -> None:
         self._node = node
         self._patience = patience_ticks
-        self._waiting: dict[int, _WaitingChange] = {}
+        self.waiting: dict[int, _WaitingChange] = {}
         self._seen: Configuration | None = None
 
     def ask(self, request_id: int, change: Change, done: ChangeDone) -> None:
         """Requests a change, and repeats the request until it is finished or forgotten. Calls ``done`` once."""
-        self._waiting[request_id] = _WaitingChange(change, done, self._node.ticks.now)
+        self.waiting[request_id] = _WaitingChange(change, done, self._node.ticks.now)
         self._node.reconfiguration.ask(request_id, change)
 
     def forget(self, request_id: int) -> None:  # not simulated: only services use it
         """Stops repeating a request. The change may still be carried out."""
-        self._waiting.pop(request_id, None)
+        self.waiting.pop(request_id, None)
 
     def tick(self) -> None:
         """Repeats requests without an answer."""
         now = self._node.ticks.now
-        for request_id, waiting in self._waiting.items():
+        for request_id, waiting in self.waiting.items():
             if not waiting.is_decided and now - waiting.asked_at >= self._patience:
                 waiting.asked_at = now
                 self._node.reconfiguration.ask(request_id, waiting.change)
@@ -57,26 +57,24 @@ class MemberRequests:
     def answered(self, answers: list[ChangeAnswer]) -> None:
         """Handles answers of the leader."""
         for request_id, refusal, reason in answers:
-            waiting = self._waiting.get(request_id)
+            waiting = self.waiting.get(request_id)
             if waiting is None or reason == Reason.UNAVAILABLE:
                 continue  # tick() repeats the request
             if reason == Reason.DONE:
                 waiting.is_decided = True
                 self._seen = None
             else:
-                del self._waiting[request_id]
+                del self.waiting[request_id]
                 waiting.done(MembershipRefused(refusal, reason))
 
     def decided(self) -> None:
         """Finishes the changes that the latest decided configuration includes."""
-        if not self._waiting:
-            return
         configuration = self._node.configuration
         if configuration is None or configuration is self._seen:
             return
         self._seen = configuration
-        for request_id in [n for n, w in self._waiting.items() if _is_in(configuration, n, w)]:
-            self._waiting.pop(request_id).done(configuration)
+        for request_id in [n for n, w in self.waiting.items() if _is_in(configuration, n, w)]:
+            self.waiting.pop(request_id).done(configuration)
 
 
 def _is_in(configuration: Configuration, request_id: int, waiting: _WaitingChange) -> bool:

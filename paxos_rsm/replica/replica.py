@@ -349,7 +349,8 @@ class Replica:
             self._expiry.dropped(ready.dropped_frames)
         if ready.change_replies:
             self.member_requests.answered(ready.change_replies)
-        self.member_requests.decided()
+        if self.member_requests.waiting:
+            self.member_requests.decided()
         if ready.fetch_snapshot is not None:
             if self._rebuild_from:
                 self._fetch_state(ready.fetch_snapshot[0])
@@ -362,7 +363,7 @@ class Replica:
         if ready.writes or ready.with_marks:
             self._batch += 1
             effects.batch = self._batch
-            effects.sync = ready.with_marks or any(type(w) not in _UNSYNCED for w in ready.writes)
+            effects.sync = ready.with_marks or not _UNSYNCED.issuperset(map(type, ready.writes))
             if effects.sync:
                 self._must_be_durable = self._batch
                 if node.acceptor.promised != (
@@ -393,7 +394,7 @@ class Replica:
             local.resend_all()
         if not local.outgoing and not self._time_is_due:
             return
-        if route is None or not self._may_notify():
+        if route is None or (self.notices is not None and not self._may_notify()):
             # The frames stay with their sessions, and are sent again when the route or the state is known.
             self._frames_sent_by, self._full = route, False
             local.outgoing = []
@@ -406,15 +407,15 @@ class Replica:
         self._full = taken < len(local.outgoing)
         del local.outgoing[:taken]
 
-    def _may_notify(self) -> bool:
-        """Whether this server can make a notice, or needs none.
+    def _may_notify(self) -> bool:  # not simulated: the store has no versions
+        """Whether this server can make a notice.
 
         The first one in a cluster begins a form of a class, and stops servers that do not have it. So a server that
         starts or joins first reads what the others have decided.
         """
-        if self.notices is None or self.has_caught_up:
+        if self.has_caught_up:
             return True
-        if not self._reads and not self._new_reads:  # not simulated: the store has no versions
+        if not self._reads and not self._new_reads:
             self.read(lambda _applied: None)
         return False
 

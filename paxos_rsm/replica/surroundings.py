@@ -2,9 +2,10 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Protocol
 
+from paxos_rsm.ground.loop_clock import clock_of
 from paxos_rsm.ground.steady_clock import steady_s
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.paxos.messages import Envelope
@@ -45,7 +46,7 @@ class Clock:
     def __init__(self, tick_ms: int) -> None:
         self.tick = tick_ms / 1000
         """Seconds between two ticks."""
-        self.now: Callable[[], float] = asyncio.get_running_loop().time
+        self.now = clock_of(asyncio.get_running_loop())
         """Returns the time of the event loop, in seconds."""
 
     def read_us(self) -> int:

@@ -175,18 +175,18 @@ class Turns:
 
     def take(self) -> Effects:
         """Takes a turn. Raises RefusedByCluster after a removal, and MachineFailed if the state is wrong repeatedly."""
-        replica, ticks = self.replica, self.passed_ticks
+        replica, node, ticks = self.replica, self.replica.node, self.passed_ticks
         if ticks >= self.idle_ticks:
             self._tick()
         if self.held_batch and not self.snapshots.saving:
             replica.durable(self.held_batch)
             self.held_batch = 0
-        reads = replica.node.reads
+        reads = node.reads
         if self.now >= self.polls_all_at:
             self.polls_all_at = math.inf
             if reads.unconfirmed == self.unconfirmed:
-                replica.node.poll_all()
-        effects = replica.turn(self.clock.read_us())
+                node.poll_all()
+        effects = replica.turn(self.clock.read_us() if node.acceptor.holds.need_clock else None)
         # The others come first, so that they work at the same time. A client that has its answer, and then reads at
         # another server, usually finds its write there.
         self.perform(effects)
@@ -203,7 +203,7 @@ class Turns:
             self.idle_ticks = replica.idle_ticks
         elif self.idle_ticks > next_tick and replica.idle_ticks == 1:
             self.idle_ticks = next_tick
-        if self.polls_all_at == math.inf and reads.unconfirmed:
+        if reads.polls and self.polls_all_at == math.inf and reads.unconfirmed:
             self.unconfirmed = reads.unconfirmed
             self.polls_all_at = self.now + self.confirm_delay
         due = min(self.ticked_at + self.idle_ticks * self.clock.tick, self.polls_all_at)

@@ -24,6 +24,7 @@ from enum import Enum, auto
 from typing import Any
 
 from paxos_rsm.ground.histogram import Histogram
+from paxos_rsm.ground.loop_clock import clock_of
 from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, LOOK_S, TOO_SLOW, Account, Holding
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -136,6 +137,10 @@ class ServerCalls:
     not read the whole response yet. It returns a function to call when the response was sent."""
     report_from_s: float = math.inf
     loop: asyncio.AbstractEventLoop = field(default_factory=asyncio.get_running_loop)
+    now: Callable[[], float] = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.now = clock_of(self.loop)
 
     def accept(self, connection: Connection, stream_id: int) -> "ServerCall":
         """Returns the stream for a new request."""
@@ -224,7 +229,7 @@ class ServerCall(RpcStream):
         method = self.method = calls.methods.get(headers.path)
         if method is not None:
             method.started += 1
-            self.began_at = calls.loop.time()
+            self.began_at = calls.now()
         if headers.refusal is not None:
             self._finish(*headers.refusal)
         elif method is None:
@@ -457,7 +462,7 @@ class ServerCall(RpcStream):
         self.is_over = True
         method, seconds = self.method, 0.0
         if method is not None:
-            seconds = self.calls.loop.time() - self.began_at
+            seconds = self.calls.now() - self.began_at
             method.seconds.add(seconds)
             if code:
                 method.failed[code] += 1
@@ -676,7 +681,7 @@ class ServerCall(RpcStream):
 
     def time_remaining(self) -> float | None:
         """Seconds until the client's deadline; None if there is none."""
-        return None if self.deadline is None else max(0.0, self.deadline - self.calls.loop.time())
+        return None if self.deadline is None else max(0.0, self.deadline - self.calls.now())
 
     def invocation_metadata(self) -> Metadata:
         """Metadata of the request."""

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable
 from typing import TypeAlias, cast
 
+from paxos_rsm.ground.loop_clock import clock_of
 from paxos_rsm.wire.after_read import reading, run_after_read
 from paxos_rsm.wire.handshake import mismatch
 from paxos_rsm.wire.header_blocks import Head
@@ -85,6 +86,7 @@ class SocketEnd(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._loop = asyncio.get_running_loop()
+        self._now = clock_of(self._loop)
         self.space = _space.buffer
         self.transport = cast(asyncio.Transport, transport)
         # Data that the kernel does not accept stays in the streams, where a small message can overtake a large one.
@@ -98,7 +100,7 @@ class SocketEnd(asyncio.BufferedProtocol):
             return
         if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
             raw.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, NOT_SENT_BYTES)
-        self._strikes_since = self._heard_at = self._loop.time()
+        self._strikes_since = self._heard_at = self._now()
         if self.core.is_client:
             self._start()
         else:
@@ -110,7 +112,7 @@ class SocketEnd(asyncio.BufferedProtocol):
     def buffer_updated(self, size: int) -> None:
         data = bytes(self.space[:size])
         self.received_bytes += size
-        self._heard_at = self._loop.time()
+        self._heard_at = self._now()
         if self._is_pinged:
             self._look_again()
         if not self._is_started:
@@ -254,7 +256,7 @@ class SocketEnd(asyncio.BufferedProtocol):
             HttpStream(self.core, call, self.transport).begin(self._fallback(), head, ended)
 
     def _weigh_strikes(self) -> None:
-        now, limits = self._loop.time(), self.core.limits
+        now, limits = self._now(), self.core.limits
         if now - self._strikes_since < limits.strikes_s:
             self.core.go_away(ErrorCode.ENHANCE_YOUR_CALM, "too many pings, resets or empty frames")
             self.core.lost("the peer sent too many pings, resets or empty frames")
@@ -281,7 +283,7 @@ class SocketEnd(asyncio.BufferedProtocol):
             return
         self._untaken_bytes = transport.get_write_buffer_size()
         is_idle = self.core.is_client and not self.core.streams and not transport.is_closing()
-        silent_s = self._loop.time() - self._heard_at
+        silent_s = self._now() - self._heard_at
         if self._untaken_bytes < before or is_idle:
             self._look_again()
         elif self._is_pinged:

@@ -93,8 +93,8 @@ PROMISES = (
     Mutant(
         name="vote-not-synced",
         at="replica.replica:Replica.turn",
-        old="type(w) not in _UNSYNCED",
-        new="hasattr(w, 'ballot') and not hasattr(w, 'slot')",
+        old="not _UNSYNCED.issuperset(map(type, ready.writes))",
+        new="any(hasattr(w, 'ballot') and not hasattr(w, 'slot') for w in ready.writes)",
         rule="rule 4",
         why="only promises are synced; a vote is acknowledged from the system's cache",
     ),

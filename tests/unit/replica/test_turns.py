@@ -35,7 +35,8 @@ class Stage:
         self.node.reconfiguration = SimpleNamespace(joined=self.done.append)
         self.node.distances = PeerDistances(settings)
         self.distances_ms = {}
-        self.node.reads = SimpleNamespace(unconfirmed=0)
+        self.node.reads = SimpleNamespace(unconfirmed=0, polls={1: None})
+        self.node.acceptor = SimpleNamespace(holds=SimpleNamespace(need_clock=False))
         self.node.pass_ticks = lambda ticks: None
         self.node.poll_all = lambda: self.done.append("all are asked")
         replica = SimpleNamespace(

@@ -1,0 +1,10 @@
+"""The clock of an event loop, for code that reads it for every message."""
+
+import asyncio
+import time
+from collections.abc import Callable
+
+
+def clock_of(loop: asyncio.AbstractEventLoop) -> Callable[[], float]:
+    """Returns a function that is equivalent to ``loop.time``, without asyncio's wrapper around the system's clock."""
+    return time.monotonic if type(loop).time is asyncio.BaseEventLoop.time else loop.time
