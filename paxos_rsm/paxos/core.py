@@ -34,6 +34,11 @@ class Outbox:
         return not (self.ready or self._accepted)
 
     @property
+    def has_votes(self) -> bool:
+        """Whether this node has voted in this turn."""
+        return bool(self._accepted)
+
+    @property
     def has_only_answers(self) -> bool:
         """Whether the Ready would have nothing but messages and reads that wait for no write."""
         ready = self.ready
@@ -70,15 +75,15 @@ class Outbox:
         """Lets a read of this server be served at ``index``. None: it must be asked again."""
         self.ready.reads.append(ReadGranted(read_id, index))
 
-    def take(self, log: SlotLog) -> Ready:
-        """Returns the Ready with the entries that the log releases, and empties the outbox."""
+    def take(self, log: SlotLog, *, releases: bool = True) -> Ready:
+        """Returns the Ready, if ``releases`` with the entries that the log releases. Empties the outbox."""
         ready, self.ready = self.ready, Ready()
         if self._accepted:
             for (to, ballot), slots in self._accepted.items():
                 votes = Accepted(ballot, tuple(slots), self.can_wait)
                 ready.messages_after_writes.append(Envelope(to, votes))
             self._accepted.clear()
-        if log.released_through < log.decided_through and not log.waits_for_state:
+        if releases and log.released_through < log.decided_through and not log.waits_for_state:
             ready.decided = log.release()
         return ready
 

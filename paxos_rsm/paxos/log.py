@@ -6,6 +6,11 @@ from paxos_rsm.errors import InvariantViolation
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch, Entry, Slot
 
+FEW_SLOTS = 7
+SMALL_BATCH_BYTES = 1024
+"""Maximum number and size of entries that a follower without clients leaves for a later turn. More would make that turn
+long, and delay the next vote."""
+
 
 def entry_bytes(entry: Entry) -> int:
     """Returns the approximate size of an entry in a message, in bytes."""
@@ -150,6 +155,14 @@ class SlotLog:
         if self.max_slot - first <= 2 * len(self.slots):
             return range(first, self.max_slot + 1)
         return sorted([slot for slot in self.slots if slot >= first])
+
+    @property
+    def has_little_to_release(self) -> bool:
+        """Whether only a few entries wait to be applied, and the last of them is a small batch."""
+        if not 0 < self.decided_through - self.released_through <= FEW_SLOTS:
+            return False
+        entry = self.slots[self.decided_through].entry
+        return type(entry) is Batch and len(entry.data) <= SMALL_BATCH_BYTES
 
     def release(self) -> list[tuple[Slot, Entry]]:
         """Returns the entries that may be applied, in order and each one once (rule 7)."""

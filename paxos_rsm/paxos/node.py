@@ -296,7 +296,7 @@ class Node:
         self.decisions.lost(node)
 
     def set_clients(self, has_clients: bool) -> None:
-        """Records whether this server has clients. Without any, it lets the leader delay decisions (leading.py)."""
+        """Records whether this server has clients. Without any, it may learn (leading.py) and apply decisions later."""
         self._core.out.can_wait = not has_clients
 
     def propose(self, frames: Sequence[bytes]) -> int:
@@ -345,6 +345,11 @@ class Node:
             self._propose_and_confirm(proposer.leading)
         elif proposer.preparing and proposer.preparing.has_missed_a_change:
             self._start_over()
+        elif core.out.can_wait and core.out.has_votes and core.log.has_little_to_release:
+            # No client waits here. The vote reaches the disk sooner, and a later turn applies several entries together.
+            if core.log.marked_through < core.log.released_through:
+                self.decisions.mark()
+            return core.out.take(core.log, releases=False)
         if core.out.ready.writes:
             self.decisions.mark()
         return core.out.take(core.log)

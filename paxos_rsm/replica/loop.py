@@ -386,6 +386,13 @@ class ReplicaLoop:
 
     # ---- for the services --------------------------------------------------------------------------------------
 
+    def set_clients(self, has_clients: bool) -> None:
+        """See :meth:`paxos_rsm.paxos.node.Node.set_clients`. A new client finds all known decisions applied."""
+        node = self.replica.node
+        node.set_clients(has_clients)
+        if has_clients and node.log.released_through < node.log.decided_through:
+            self.ask_turn()
+
     def owner_of(self, session: int) -> str | None:
         """Returns the user to whom a session belongs. None: to a server, or access control was off."""
         return self.replica.machine.owner_of(session)

@@ -318,7 +318,7 @@ class Server:
         return server
 
     def _note_clients(self, replica: ReplicaLoop, connections: int) -> None:
-        replica.replica.node.set_clients(connections > 0 or self._is_used_directly)
+        replica.set_clients(connections > 0 or self._is_used_directly)
 
     def object(self, cls: type[T], name: str = "", *, serializable: bool = False) -> "AsyncObject[T]":
         """Returns a replicated object of this server's cluster, as :meth:`AsyncClient.object` does.
@@ -331,7 +331,7 @@ class Server:
             raise ConfigError("the server has not been started")
         if self._embedded is None:
             self._is_used_directly = True
-            self._replica.replica.node.set_clients(True)
+            self._replica.set_clients(True)
             self._embedded = EmbeddedCalls(self._etcd.queries, self.config.tuning)
             if self._stopping is not None:
                 self._embedded.close()
