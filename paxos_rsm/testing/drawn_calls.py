@@ -102,7 +102,8 @@ def _drawn(rnd: Random, kind: Any, depth: int) -> Any:
         case inspect.TupleType(item_types=items):
             return tuple(_drawn(rnd, item, depth + 1) for item in items)
         case inspect.CustomType(cls=cls) if issubclass(cls, Encoding):
-            return _drawn(rnd, _described(cls), depth)
+            drawn = _drawn(rnd, _described(cls), depth)
+            return cls.cls(drawn) if cls.cls in ELEMENTS else drawn  # a union goes by the class of its value
         case inspect.DictType(key_type=key, value_type=value):
             return {each: _drawn(rnd, value, depth + 1) for each in some(key)}
         case inspect.DataclassType() | inspect.StructType() | inspect.NamedTupleType():

@@ -2,6 +2,7 @@
 
 import datetime
 import enum
+from collections import deque
 from dataclasses import dataclass
 from random import Random, random
 from typing import Literal
@@ -33,6 +34,7 @@ class Everything(Replicated):
         when: datetime.datetime | None,
         numbers: dict[str, set[int]],
         pair: tuple[float, bytes],
+        mixed: tuple[bytes | str, ...] | deque[bytes | str] | None,
     ) -> None: ...
 
 
@@ -57,7 +59,7 @@ class Agenda(Replicated):
 
 
 def test_dates_can_be_simulated():
-    simulate(Agenda, seeds=2)
+    simulate(Agenda, seeds=1, events=300, hash_seeds=(0, 1))
 
 
 class Till(Replicated):
