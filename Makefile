@@ -28,10 +28,12 @@ MANY_CASES := $(addprefix tests/,fuzz/test_fuzz.py model/test_machine.py sim/tes
     unit/checker/test_linearizability.py unit/wire/test_beside_h2.py unit/storage/test_crash_images.py \
     unit/storage/test_recovery.py unit/storage/test_repair.py \
     unit/storage/test_snapshot_files.py unit/storage/test_verify.py \
-    unit/machines/test_object_folder.py unit/machines/kv/test_large_deletion.py campaigns/test_worlds.py)
+    unit/machines/test_object_folder.py unit/machines/kv/test_large_deletion.py \
+    unit/machines/test_any_object.py unit/machines/kv/test_sorted_ranges.py unit/server/etcd/test_watch_hub_model.py \
+    unit/sim/test_client.py unit/sim/test_slow_disks.py unit/objects/test_stubs.py unit/objects/test_encodings.py)
 # The same for real servers, which never repeat exactly.
 MANY_SERVERS := tests/integration/test_bursts.py tests/integration/test_troubled_servers.py \
-    tests/integration/test_mixed_versions.py tests/unit/client/test_interrupted.py
+    tests/unit/client/test_interrupted.py
 
 # What calls other packages, so that their versions may make a difference.
 PACKAGE_TESTS := $(addprefix tests/,unit/cli unit/client unit/codec unit/server unit/transport unit/wire unit/test_package.py \
@@ -49,6 +51,9 @@ PYTHON_TESTS := $(addprefix tests/,pythons test_private_names.py compatibility u
 MANUAL_TESTS := $(patsubst %,tests/integration/test_%.py,reader application_page discovery_page operations_page \
     security_page alerts container kubernetes prometheus systemd units validators)
 
+# What changes the release, the class or the certificates of real servers, one after the other.
+UPGRADE_TESTS := $(patsubst %,tests/integration/test_%.py,mixed_versions class_changes tls)
+
 NOT_FOREIGN := $(ETCD_TESTS:%=--ignore %) --ignore tests/interop --ignore tests/kubernetes
 
 # What the style tools look at; folders that are not there (yet) are left out.
@@ -62,7 +67,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test test-manual test-unit test-integration test-long test-cases test-lowest test-pythons test-etcd test-interop \
+.PHONY: help setup demo test test-manual test-upgrades test-unit test-integration test-long test-cases test-lowest test-pythons test-etcd test-interop \
         test-kubernetes campaigns sim worlds model fuzz mutants crash-images chaos bench bench-peers docs check lint types floors check-gen fmt gen hooks build release clean distclean
 
 help: ## list the targets
@@ -79,10 +84,13 @@ test: $(STAMP) ## the tests of the code (PYTEST_WORKERS=1: one after the other; 
 	@test -d tests/__pycache__ || { echo "compiling the tests: once, up to two minutes without output"; \
 	    find tests -name 'test_*.py' | sort | xargs -n 90 -P 2 $(BIN)/pytest -q --collect-only >/dev/null 2>&1; } || true
 	@echo "collecting the tests: up to a minute until the first dot, and then one for each test"
-	$(PYTEST) $(TESTS) $(NOT_FOREIGN) $(MANUAL_TESTS:%=--ignore %)
+	$(PYTEST) $(TESTS) $(NOT_FOREIGN) $(addprefix --ignore ,$(MANUAL_TESTS) $(UPGRADE_TESTS))
 
 test-manual: $(STAMP) ## types the commands of the manual, and starts the files of deploy/
 	$(PYTEST) $(MANUAL_TESTS)
+
+test-upgrades: $(STAMP) ## changes real servers one by one under load: from each release, to other classes, to TLS
+	$(PYTEST) $(UPGRADE_TESTS)
 
 test-unit: $(STAMP) ## the tests that start no server processes
 	$(PYTEST) tests $(NOT_FOREIGN) -m 'not integration'

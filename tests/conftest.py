@@ -34,6 +34,9 @@ if "PYTEST_XDIST_WORKER" in os.environ and os.getpgrp() != os.getpid():
 # gRPC's core prints lost connections on stderr. Many tests cause them on purpose.
 os.environ.setdefault("GRPC_VERBOSITY", "NONE")
 
+# With Python's default of 700 new objects, the garbage collector takes a tenth of the time.
+gc.set_threshold(50_000)
+
 watch_sockets()
 watch_loops()
 

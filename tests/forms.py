@@ -20,7 +20,7 @@ def of_form(short: T, long: T) -> T:
 def long_only(test: T) -> T:
     """Marks a test that only runs in the long form."""
     return pytest.mark.slow(
-        pytest.mark.skipif(not LONG, reason="takes a minute; make test-long runs it")(test)
+        pytest.mark.skipif(not LONG, reason="only in the long form; make test-long runs it")(test)
     )
 
 

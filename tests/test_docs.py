@@ -63,29 +63,18 @@ def test_only_the_readme_says_how_to_install_the_package():
     assert saying == ["README.md"]
 
 
-def test_examples_import_and_define_what_they_use():
+def test_examples_import_and_define_what_they_use(tmp_path):
     """The blocks of a page are one program, in their order."""
-    undefined = []
-    for page in PAGES:
+    for number, page in enumerate(PAGES):
         programs = [
             block.text
             for block in all_blocks(page.read_text(encoding="utf-8"))
             if block.language == "python" and not is_excerpt(block)
         ]
-        check = [
-            sys.executable,
-            "-m",
-            "ruff",
-            "check",
-            "--isolated",
-            "--select=F821",
-            "--output-format=concise",
-            "-",
-        ]
-        source = "\n".join(map(textwrap.dedent, programs))
-        said = subprocess.run(check, input=source, capture_output=True, text=True).stdout
-        undefined += [f"{page.name}: {line}" for line in said.splitlines() if "F821" in line]
-    assert undefined == []
+        (tmp_path / f"{number}_{page.stem}.py").write_text("\n".join(map(textwrap.dedent, programs)))
+    check = "check", "--isolated", "--no-cache", "--select=F821", "--output-format=concise", tmp_path
+    said = subprocess.run([sys.executable, "-m", "ruff", *check], capture_output=True, text=True).stdout
+    assert [line for line in said.splitlines() if "F821" in line] == []
 
 
 def test_each_block_of_the_manual_is_run_or_the_table_says_why_not():

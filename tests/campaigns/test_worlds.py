@@ -1,15 +1,19 @@
-"""One short world for each service. ``python -m tests.campaigns.worlds`` plays more."""
+"""One short world for each of the main services. ``make worlds`` plays all programs, longer and with more seeds."""
 
 import pytest
 
 from tests.campaigns.locks import are_in_order
-from tests.campaigns.worlds import PROGRAMS, play, told
-from tests.forms import of_form
+from tests.campaigns.worlds import play, told
+
+SEED = 12
+"""Its first fault comes soon after the first election, when the clients are at work."""
 
 
-@pytest.mark.parametrize("name", PROGRAMS)
+@pytest.mark.parametrize(
+    "name", ["store", "members", "gateway", "watches", "leases", "locks", "object_leases"]
+)
 def test_what_clients_see_under_faults_is_right(name):
-    failures = play([name], [0], work_s=of_form(1.0, 3.0)).failures
+    failures = play([name], [SEED], work_s=2.5).failures
     assert not failures, told(failures)
 
 

@@ -9,7 +9,7 @@ import pytest
 from paxos_rsm.codec.kv import PUT_TAG
 from paxos_rsm.codec.messages import MalformedMessage
 from paxos_rsm.machines.kv.types import Put
-from tests.forms import of_form
+from tests.forms import long_only, of_form
 from tests.fuzz import mutate, targets_calls
 from tests.fuzz.runner import Failure, check, run_chunk, shrunk
 from tests.fuzz.target import Answered, Target, require
@@ -37,12 +37,13 @@ def test_whole_calls():
     assert len({method for method, code in outcomes if code is not None}) > 25, outcomes
 
 
+@long_only
 @pytest.mark.parametrize("name", [name for name, target in TARGETS.items() if target.blows_up])
 def test_lists_without_an_end(name):
     """Thirty thousand elements instead of a few. The memory must stay proportional to the input."""
     target = TARGETS[name]
     rng = Random(5)
-    for _ in range(of_form(1, 2)):
+    for _ in range(2):
         data = mutate.blown(rng, target.make(rng)[1])
         check(target, data if target.mend is None else target.mend(data), weigh=True)
 

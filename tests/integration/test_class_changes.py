@@ -14,7 +14,7 @@ from paxos_rsm.local.cluster import server_command
 from tests.campaigns.class_versions import FIRST, SAFE, TEXT
 from tests.compatibility.record import unpack_package
 from tests.integration.conftest import ROOT
-from tests.integration.load import Load
+from tests.integration.load import PAUSE_S, Load
 
 RELEASE = "41cd1283"
 """A release that has replicated objects, and does not compare their classes."""
@@ -48,7 +48,7 @@ def adding(cluster, cls, place):
 
         return run
 
-    load = Load(*[worker(client, server.endpoint) for client, server in enumerate(cluster)], pause_s=0.02)
+    load = Load(*[worker(client, server.endpoint) for client, server in enumerate(cluster)])
     with load:
         yield load
 
@@ -61,6 +61,13 @@ def adding(cluster, cls, place):
     asyncio.run(check())
 
 
+def until_compared(load):
+    """Writes quickly until the servers have compared their states, which they do after 64 slots."""
+    load.pause_s = 0.02
+    load.wait_for(70)
+    load.pause_s = PAUSE_S
+
+
 def upgrade(cluster, load, names="n1 n2 n3", **environment):
     for server in map(cluster.__getitem__, names.split()):
         server.terminate()
@@ -68,7 +75,7 @@ def upgrade(cluster, load, names="n1 n2 n3", **environment):
         server.environment |= environment
         server.start()
         cluster.wait_until(lambda: cluster.leader(everyone=True), "leader that all follow")
-        load.wait_for(70)  # the servers compare their states after 64 slots
+        until_compared(load)
 
 
 async def called(endpoints, cls, place, command, *arguments):
@@ -101,11 +108,11 @@ def test_an_upgrade_from_a_release_that_does_not_compare_classes(older_cluster, 
     new = installed(tmp_path / "new", SAFE["another attribute and command"])
     cluster = older_cluster(place)
     with adding(cluster, old, place) as load:
-        load.wait_for(70)
+        until_compared(load)
         upgrade(cluster, load, PYTHONPATH=f"{tmp_path / 'old'}:{ROOT}")
         upgrade(cluster, load, PYTHONPATH=f"{tmp_path / 'new'}:{ROOT}")
         assert asyncio.run(called(cluster.endpoints, new, place, new.mark, 9, 1)) == 1
-        load.wait_for(70)
+        until_compared(load)
     assert all(server.running for server in cluster)
 
 
@@ -114,13 +121,13 @@ def test_the_class_may_change_together_with_the_release(older_cluster, tmp_path)
     new = installed(tmp_path / "new", SAFE["another attribute and command"])
     cluster = older_cluster("")
     with adding(cluster, old, "") as load:
-        load.wait_for(70)
+        until_compared(load)
         upgrade(cluster, load, "n1", PYTHONPATH=f"{tmp_path / 'new'}:{ROOT}")
         for server in cluster:
             with pytest.raises(InvalidArgument, match="mark"):
                 asyncio.run(called(server.endpoint, new, "", new.mark, 9, 1))
-        load.wait_for(70)
+        until_compared(load)
         upgrade(cluster, load, "n2 n3", PYTHONPATH=f"{tmp_path / 'new'}:{ROOT}")
         assert asyncio.run(called(cluster.endpoints, new, "", new.mark, 9, 1)) == 1
-        load.wait_for(70)
+        until_compared(load)
     assert all(server.running for server in cluster)

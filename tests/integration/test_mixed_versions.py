@@ -14,14 +14,13 @@ from paxos_rsm.client import Client
 from paxos_rsm.local.cluster import server_command
 from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION
 from tests.compatibility.record import unpack_package
-from tests.forms import long_only, of_form
 from tests.integration.clients import DEADLINE_S, at_each_server, check_written, writer
 from tests.integration.conftest import ROOT
 from tests.integration.load import Load
 from tests.integration.raw import Calls
 from tests.integration.waiting import eventually, same_state, status_now
 
-RELEASES = of_form(("6b8f794", "69337e1c"), ("6b8f794", "41cd1283", "69337e1c"))
+RELEASES = "6b8f794", "41cd1283", "69337e1c"
 """Commits of releases. Servers of the first one connect to each other with ``grpc.aio``."""
 RELEASE_VERSION = "a release"
 """The version that its servers report here."""
@@ -103,7 +102,6 @@ def test_an_upgrade_server_by_server(new_cluster, release, older):
     eventually(lambda: same_state(cluster), "equal states")
 
 
-@long_only
 @pytest.mark.parametrize("release", ["5a6b26f5"])
 def test_a_server_goes_back_until_the_rules_of_the_store_begin(new_cluster, older):
     cluster = new_cluster(3, options=SHORT_LOG)

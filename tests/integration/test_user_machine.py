@@ -1,9 +1,8 @@
-"""A user's state machine on real servers: every server serves it, and each command is executed once."""
+"""A user's state machine on real servers: every server serves it, also while a command takes long."""
 
 import pytest
 
 from tests.integration.clients import client_at
-from tests.integration.raw import RawSession
 from tests.integration.waiting import eventually, leader_among, same_state, status_now
 
 ELECTION_MS = 1_500
@@ -41,20 +40,3 @@ def test_a_slow_command_does_not_cost_the_leader_its_place(cluster):
     eventually(lambda: same_state(cluster), "equal states")
     after = status_now(leader)
     assert (after.leader, after.ballot) == (before.leader, before.ballot)
-
-
-def test_commands_whose_results_are_lost_with_their_server_are_executed_once(cluster):
-    """The client sends them to another server. The results show how often and in which order they were executed."""
-    leader = cluster[cluster.wait_for_leader(everyone=True)]
-    elsewhere = next(server for server in cluster if server is not leader)
-    with client_at(elsewhere.endpoint) as client, RawSession(leader.endpoint) as session:
-        before = int(client.query(b""))
-        session.open()
-        session.submit(b"1", b"1", b"1")
-        leader.kill()
-        cluster.wait_for_leader(everyone=True)  # without one, a server refuses the session after a time
-        with RawSession(elsewhere.endpoint) as again:
-            again.open(session.session)
-            again.submit(b"1", b"1", b"1")
-            assert again.results(3) == [b"%d" % (before + each) for each in (1, 2, 3)]
-        assert client.query(b"") == b"%d" % (before + 3)

@@ -6,7 +6,7 @@ from paxos_rsm.sim.member_run import MemberRun
 from tests.forms import of_form
 
 EVENTS = 5000
-SEEDS = of_form(4, 48)
+SEEDS = of_form(2, 48)
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects import Events, Packing, Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.testing.drawn_calls import DrawnCalls
+from tests.forms import of_form
 from tests.unit.machines.helpers import Member
 
 
@@ -115,7 +116,7 @@ def next_version(cls):
     return type(cls.__name__, (cls,), body)
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", range(of_form(8, 25)))
 def test_every_object_survives_crashes_snapshots_and_an_upgrade(seed):
     rnd = Random(seed)
     old = class_with([*(drawn_type(rnd) for _ in range(rnd.randint(1, 4))), deque[Part]])

@@ -249,7 +249,7 @@ def drawn_entry(rnd, calls, armed, slot):
     return [], [called() for _ in range(rnd.randint(1, 3))]
 
 
-@pytest.mark.parametrize("seed", range(of_form(14, 40)))
+@pytest.mark.parametrize("seed", range(of_form(6, 40)))
 def test_servers_have_the_same_objects_after_crashes_and_snapshots(seed):
     rnd, calls, armed = Random(seed), DrawnCalls(Cart), []
     servers = [Member(store) for _ in range(3)]

@@ -16,6 +16,7 @@ from paxos_rsm.objects import Events, Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing import simulate
+from tests.forms import long_only
 from tests.raised import raised
 
 
@@ -110,6 +111,7 @@ def test_a_call_with_lists_in_lists_without_end_is_refused():
     assert ObjectMachine(Jobs()).apply(call, Position(1, 0))[0] == Outcome.REFUSED
 
 
+@long_only
 def test_such_classes_can_be_simulated():
     simulate(Jobs, seeds=1, events=300, hash_seeds=(0, 1))
 

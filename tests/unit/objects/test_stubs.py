@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.forms import long_only
+
 ROOT = Path(__file__).resolve().parents[3]
 
 PROGRAM = """
@@ -109,6 +111,7 @@ def inside() -> None:
 """
 
 
+@long_only
 def test_mypy_finds_exactly_the_wrong_calls(tmp_path):
     program = tmp_path / "program.py"
     program.write_text(PROGRAM)

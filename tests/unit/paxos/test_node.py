@@ -230,7 +230,7 @@ def test_a_relay_does_not_vouch_for_a_leader_that_has_long_been_busy():
     assert cluster.node(3).leader_age_ticks is None
 
 
-@pytest.mark.parametrize("seed", range(of_form(10, 60)))
+@pytest.mark.parametrize("seed", range(of_form(4, 60)))
 def test_chance_finds_nothing(seed):
     """``python -m tests.unit.paxos.fuzz FIRST LAST`` plays more seeds."""
     play(seed)

@@ -10,6 +10,7 @@ from paxos_rsm.sim import simulation as simulation_module
 from paxos_rsm.sim.scenario import TICK_UNITS
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.sim.workload import KvWorkload
+from tests.forms import of_form
 from tests.unit.sim.helpers import answered, broken, busy, follower, formed, play, quiet, the_leader, until
 
 
@@ -77,7 +78,7 @@ class TestGoingElsewhere:
         simulation, client = started(in_flight_max=12, frame_commands_max=3)
         session = client.window.session
         homes = []
-        for _ in range(12):
+        for _ in range(of_form(4, 12)):
             until(simulation, lambda: len(client.window.in_flight) > 3, "something is in flight")
             server = client._server
             homes.append(server.number)

@@ -3,11 +3,12 @@
 import pytest
 
 from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_S
+from tests.forms import of_form
 from tests.unit.sim.helpers import answered, busy, the_leader, until
 
 TIMEOUT_UNITS = ELECTION_TICKS * TICK_UNITS
-SYNCS = [0.2, 1, 3.3, 16]
-"""Average duration of a sync, in election time-outs of 600 ms: 0.1, 0.6, 2 and 10 seconds."""
+SYNCS = of_form([0.2, 3.3], [0.2, 1, 3.3, 16])
+"""Average duration of a sync, in election time-outs of 600 ms: from 0.1 to 10 seconds."""
 
 
 def slowed(timeouts, *, slow, servers=3):

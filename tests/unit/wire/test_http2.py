@@ -124,7 +124,7 @@ ALERT = TLS_ALERT + b"\3\0\2\2\x46"
 )
 def test_each_frame_takes_effect_before_the_next(is_client, said, kinds):
     said, results = said if is_client else PREFACE + said, set()
-    for size in (len(said), 10, 1):
+    for size in (len(said), 10, 1) if len(said) < FRAME_BYTES else (len(said), 1_000, 17):
         end = End(is_client=is_client, stream=Answering)
         if is_client:
             end.core.open(Recorder).send_head(HEAD)

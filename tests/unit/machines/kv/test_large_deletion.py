@@ -69,7 +69,7 @@ def everything(store):
     return log, base, list(map(store.previous, log)), store.changes(store.compacted_revision + 1, 10_000)
 
 
-@pytest.mark.parametrize("seed", range(of_form(20, 60)))
+@pytest.mark.parametrize("seed", range(of_form(8, 60)))
 def test_it_shows_in_no_answer(seed, monkeypatch):
     # Some records must remain for later.
     monkeypatch.setattr("paxos_rsm.machines.kv.store.TIDY_RECORDS", 1)

@@ -13,6 +13,7 @@ import pytest
 from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
 from paxos_rsm.server.etcd.watch_hub import Gate, HubWatch, KeyEvent, WatchHub
+from tests.forms import of_form
 from tests.unit.server.etcd.test_watch_hub import Store, settled
 
 KEYS = [b"a", b"ab", b"b", b"ba"]
@@ -147,7 +148,7 @@ def command(draw, revision):
     return Compact(draw.randint(1, revision + 2))
 
 
-@pytest.mark.parametrize("block", range(4))
+@pytest.mark.parametrize("block", range(of_form(1, 4)))
 async def test_every_watch_is_given_what_it_should_be(block):
     for seed in range(block * 40, block * 40 + 40):
         try:
