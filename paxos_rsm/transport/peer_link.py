@@ -135,7 +135,7 @@ class PeerLink:
             self._write(call, outbox.next_frame())
         self._is_writing = False
         if outbox.catch_up_bytes and self._sides is not None:
-            self._sides.help(self.traffic.latest.distance_ms)
+            self._sides.help(self.traffic.latest.distance_ms, self.traffic.sent_bytes)
 
     def _count_sent(self, size_bytes: int) -> None:
         self.traffic.sent_bytes += size_bytes
@@ -325,6 +325,7 @@ class PeerLink:
             self.new_channel,
             is_proved=lambda side: self._check_identity(theirs, side) is None,
             on_sent=self._count_sent,
+            on_failed=self.on_failed,
         )
         self._say(logging.INFO, f"connected to member {theirs.member.name!r} at {self.url}")
         try:

@@ -4,11 +4,12 @@ In a round trip, one TCP connection carries at most its send buffer, some 3 MB o
 that follows it. So if parts of a snapshot or chunks of the log pile up in the outbox, side streams send them, too.
 They carry nothing else. They rely on the handshake of the main stream, and end with it.
 
-A slow link gets no side streams, because the peer requests only what the link carries (``paxos/fetch_window.py``).
+A narrow link gets no side streams. The main stream would keep only a quarter of it, so heartbeats would be late.
 """
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Callable
 
 from paxos_rsm.paxos.types import NodeId
@@ -23,7 +24,14 @@ SIDE_STREAM_METHOD = "/paxos_rsm.v1.Paxos/SideStream"
 SIDE_STREAMS = 3
 """Number of side streams to one peer."""
 BACKLOG_BYTES = 1 << 20
-"""Bytes of waiting catch-up messages above which side streams are opened. Equals the smallest fetch window."""
+"""Bytes of waiting catch-up messages above which side streams are opened."""
+WIDE_BYTES = 1 << 20
+"""Bytes that the link must carry within one period before side streams are opened. At a quarter of that rate, a
+heartbeat waits less than a period in the socket."""
+PERIOD_ROUND_TRIPS = 3
+"""Round trips in a period. The election time-out for a distant member has more."""
+PERIOD_S_MIN = 0.5
+"""Minimum seconds of a period."""
 IDLE_S = 10.0
 """Seconds without a message after which a side stream is closed, and seconds until a failed one is tried again."""
 
@@ -39,6 +47,7 @@ class SideStreams:
         new_channel: Callable[[], Channel],
         is_proved: Callable[[ChannelCall], bool],
         on_sent: Callable[[int], None],
+        on_failed: Callable[[Exception], None],
     ) -> None:
         """``is_proved`` judges the certificate of the other end. ``on_sent`` gets the size of each frame."""
         self._me = me
@@ -47,16 +56,37 @@ class SideStreams:
         self._new_channel = new_channel
         self._is_proved = is_proved
         self._on_sent = on_sent
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._on_failed = on_failed
+        self._period_ends_at = -math.inf
+        self._sent_before_period_bytes = 0
+        self._tasks: list[asyncio.Task[None]] = []
         self._has_work = asyncio.Event()
 
-    def help(self, distance_ms: int) -> None:
-        """Lets the side streams send the catch-up messages that wait in the outbox. Opens them if many do."""
+    def help(self, distance_ms: int, sent_bytes: int) -> None:
+        """Lets the side streams send the catch-up messages that wait in the outbox. Opens them if many do.
+
+        ``sent_bytes`` is the total that was sent to the peer.
+        """
         self._has_work.set()
-        while distance_ms and self._outbox.catch_up_bytes > BACKLOG_BYTES and len(self._tasks) < SIDE_STREAMS:
-            task = asyncio.create_task(self._run(distance_ms), name="side-stream")
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+        is_wide = self._count_in_period(distance_ms, sent_bytes) >= WIDE_BYTES
+        if distance_ms and is_wide and self._outbox.catch_up_bytes > BACKLOG_BYTES:
+            while len(self._tasks) < SIDE_STREAMS:
+                task = asyncio.create_task(self._run(distance_ms), name="side-stream")
+                self._tasks.append(task)
+                task.add_done_callback(self._ended)
+
+    def _count_in_period(self, distance_ms: int, sent_bytes: int) -> int:
+        """Returns the bytes that were sent in the current period. Begins the next period if that one is over."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._period_ends_at:
+            self._period_ends_at = now + max(PERIOD_S_MIN, PERIOD_ROUND_TRIPS * distance_ms / 1000)
+            self._sent_before_period_bytes = sent_bytes
+        return sent_bytes - self._sent_before_period_bytes
+
+    def _ended(self, task: "asyncio.Task[None]") -> None:
+        self._tasks.remove(task)
+        if not task.cancelled() and isinstance(error := task.exception(), Exception):
+            self._on_failed(error)
 
     async def close(self) -> None:
         """Ends all side streams."""

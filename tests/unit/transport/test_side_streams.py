@@ -1,6 +1,8 @@
 """Further connections to a distant peer that catches up."""
 
+import asyncio
 from contextlib import asynccontextmanager
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -9,9 +11,10 @@ from paxos_rsm.paxos.messages import Accept, CatchUpReply, Envelope, ReadRequest
 from paxos_rsm.paxos.types import Ballot, Batch
 from paxos_rsm.transport import round_trips, side_streams
 from paxos_rsm.transport.options import TransportOptions
+from paxos_rsm.transport.outbox import PeerOutbox
 from paxos_rsm.transport.peer_frames import encode_side_of, pack
 from paxos_rsm.transport.peer_service import _IncomingSide
-from paxos_rsm.transport.side_streams import SIDE_STREAM_METHOD, SIDE_STREAMS
+from paxos_rsm.transport.side_streams import SIDE_STREAM_METHOD, SIDE_STREAMS, SideStreams
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from tests.unit.transport.helpers import free_ports, hello_of, make_peer, start, until, url_of
@@ -54,6 +57,7 @@ def side_frames(monkeypatch):
 @pytest.fixture
 def route(monkeypatch):
     monkeypatch.setattr(proxy, "HELD_BYTES_MAX", 16_384)
+    monkeypatch.setattr(side_streams, "WIDE_BYTES", 0)
 
     @asynccontextmanager
     async def connected(*, is_distant=True):
@@ -94,7 +98,7 @@ async def test_other_messages_keep_their_order_on_the_main_stream(route, side_fr
 @pytest.mark.parametrize(
     ("is_distant", "messages"),
     [(False, PARTS), (True, PARTS[:3]), (True, ACCEPTS)],
-    ids=["near peer", "small window", "proposals"],
+    ids=["near peer", "small backlog", "proposals"],
 )
 async def test_one_connection_is_enough(route, is_distant, messages):
     async with route(is_distant=is_distant) as way:
@@ -102,6 +106,46 @@ async def test_one_connection_is_enough(route, is_distant, messages):
         way.send(messages)
         assert await way.arrivals(len(messages)) == messages
         assert way.link.accepted == accepted
+
+
+class SilentChannel:
+    """A channel that never connects."""
+
+    async def stream(self, _method):
+        await asyncio.Event().wait()
+
+    async def close(self):
+        pass
+
+
+async def send_backlog(distance_ms, bytes_per_s, new_channel, on_failed=None):
+    """Plays ten seconds of a main stream with a backlog."""
+    options = TransportOptions()
+    outbox = PeerOutbox(options)
+    for part in PARTS[:8]:
+        outbox.put(pack(part))
+    sides = SideStreams(1, outbox, options, new_channel, None, None, on_failed)
+    for step in range(200):
+        with patch.object(asyncio.get_running_loop(), "time", return_value=step / 20):
+            sides.help(distance_ms, step * bytes_per_s // 20)
+        await asyncio.sleep(0)
+    await sides.close()
+
+
+@pytest.mark.parametrize(
+    ("distance_ms", "bytes_per_s", "count"),
+    [(20, 1_000_000, 0), (640, 250_000, 0), (20, 5_000_000, SIDE_STREAMS), (640, 1_000_000, SIDE_STREAMS)],
+)
+async def test_a_narrow_link_is_left_to_the_main_stream(distance_ms, bytes_per_s, count):
+    new_channel = Mock(side_effect=SilentChannel)
+    await send_backlog(distance_ms, bytes_per_s, new_channel)
+    assert new_channel.call_count == count
+
+
+async def test_a_bug_in_a_side_stream_is_reported():
+    errors = []
+    await send_backlog(20, 5_000_000, lambda: 1 / 0, errors.append)
+    assert {type(error) for error in errors} == {ZeroDivisionError}
 
 
 async def test_an_older_release_gets_everything_on_the_main_stream(route, monkeypatch):
