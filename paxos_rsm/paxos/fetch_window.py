@@ -51,7 +51,7 @@ class FetchWindow:
         self._requested_at.setdefault(offset, now)
 
     def arrived(self, offset: int, now: int) -> None:
-        """Records the arrival of the part that was expected next."""
+        """Records the arrival of a part."""
         if offset not in self._requested_at:  # not simulated: rare
             return
         waited = now - self._requested_at.pop(offset)

@@ -248,6 +248,9 @@ class Transfer:
         if (message.slot, message.size) != (fetch.slot, fetch.size):
             return
         if message.offset == fetch.come or fetch.come < message.offset < fetch.asked:
+            # Counts now, and not in its order: the link is busy with it, even if an earlier part is late.
+            fetch.window.arrived(message.offset, self.ticks.now)
+            fetch.progress_at = self.ticks.now
             fetch.early[message.offset] = message.data
         while (data := fetch.early.pop(fetch.come, None)) is not None:
             self._take_next(fetch, data)
@@ -255,11 +258,10 @@ class Transfer:
     def _take_next(self, fetch: _Fetch, data: bytes) -> None:
         """Passes the part at ``fetch.come`` to the driver, which writes it."""
         self._tasks.append(WritePart(fetch.slot, fetch.size, fetch.come, data))
-        fetch.window.arrived(fetch.come, self.ticks.now)
         fetch.unwritten.append(fetch.come)
         fetch.come += len(data)
         fetch.asked = max(fetch.asked, fetch.come)  # after a time-out, parts may arrive that were only late
-        fetch.progress_at, fetch.tries, fetch.heard = self.ticks.now, 0, True
+        fetch.tries, fetch.heard = 0, True
 
     def _gone(self, fetch: _Fetch, message: SnapshotChunk) -> None:  # not simulated: rare
         """The peer no longer has that snapshot. Requests another one from the start."""

@@ -6,6 +6,7 @@ import pytest
 
 from paxos_rsm.paxos.core import Ticks
 from paxos_rsm.paxos.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX
+from paxos_rsm.paxos.messages import SnapshotChunk
 from paxos_rsm.replica import transfer
 from paxos_rsm.replica.transfer import PART_BYTES, QUESTIONS_MAX, ReadPart, Transfer, WritePart
 from paxos_rsm.transport.options import TransportOptions, wire_limits
@@ -71,6 +72,37 @@ def test_a_slow_link_has_the_smallest_window(one_way_ticks, parts_per_tick):
     link.run()
     assert link.written == link.size
     assert link.most_in_flight <= WINDOW_PARTS + 1, "one part may be requested twice before the link is known"
+
+
+def fetch_with_a_late_part(ticks_between_parts):
+    """Returns a receiver that has all parts of its window but the first, and what it has requested meanwhile."""
+    receiver = Transfer(Ticks(), RATE, PATIENCE, PART)
+    receiver.want(1, 7)
+    pass_ticks(receiver)
+    receiver.chunk(1, part_at(0))
+    receiver.written(7, PART)
+    receiver.take()
+    for number in range(2, WINDOW_PARTS + 1):
+        for _ in range(ticks_between_parts):
+            pass_ticks(receiver)
+        receiver.chunk(1, part_at(number))
+    return receiver, receiver.take()[0]
+
+
+def part_at(number):
+    return SnapshotChunk(7, PARTS * PART, number * PART, bytes(PART))
+
+
+def test_no_part_is_requested_again_while_others_arrive_that_share_the_link_with_it():
+    _, requests = fetch_with_a_late_part(PATIENCE // 2)
+    assert not requests
+
+
+def test_parts_that_waited_for_a_late_one_do_not_widen_the_window():
+    receiver, _ = fetch_with_a_late_part(5)
+    receiver.chunk(1, part_at(1))
+    receiver.written(7, (WINDOW_PARTS + 1) * PART)
+    assert len(receiver.take()[0]) == WINDOW_PARTS
 
 
 def test_the_window_shrinks_with_the_speed_of_the_link():
