@@ -15,7 +15,7 @@ from contextlib import closing
 from functools import partial
 from typing import Any, Protocol, TypeAlias, TypeVar
 
-from paxos_rsm.errors import DiskFull, InvariantViolation, SnapshotDamaged
+from paxos_rsm.errors import DiskFull, InvariantViolation, MachineFailed, SnapshotDamaged
 from paxos_rsm.paxos.membership import Base
 from paxos_rsm.paxos.types import Slot
 from paxos_rsm.replica.replica import Replica
@@ -299,7 +299,7 @@ class SnapshotKeeper:
             await self._wait_until_taken()
         try:
             info = await self._on_files(partial(self._finish_fetch, task))
-            # If the file is deleted during the restore, the server has no state until the next fetch ends.
+            # If the file turns out damaged during the restore, the server has no state until the next fetch ends.
             await self._install(info)
         except SnapshotDamaged as error:  # not simulated: rare
             self._host.report("a fetched snapshot is damaged", error)
@@ -323,12 +323,21 @@ class SnapshotKeeper:
             return
         replica.node.wait_for_state(True)
         self._begin_installing()
-        await self._on_files(partial(replica.machine.restore, slices))
+        await self._on_files(partial(self._restore_fetched, info, slices))
         replica.installed(Base(meta.slot, meta.changed_in, meta.configuration), info.bytes)
         self.installing = False
         self._host.installing(False)
         replica.answer_from_snapshot()
         self._host.report("installed a snapshot", info)
+
+    def _restore_fetched(self, info: SnapshotInfo, slices: Iterator[bytes]) -> None:
+        """Raises SnapshotDamaged, and sets the file aside, if it has changed since its parts were checked."""
+        try:
+            self._replica.machine.restore(slices)
+        except (MachineFailed, SnapshotDamaged) as error:  # not simulated: rare
+            if sound_snapshot(self._store, info.slot) is None:
+                raise SnapshotDamaged(f"the snapshot {info.path} has changed since it was fetched") from error
+            raise
 
     def _begin_installing(self) -> None:
         if not self.installing:

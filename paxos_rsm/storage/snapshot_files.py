@@ -327,7 +327,7 @@ class SnapshotFetch(_Growing):
         return True
 
     def finish(self) -> SnapshotInfo:
-        """Checks the whole file and makes it durable. If it is invalid, removes it and raises SnapshotDamaged."""
+        """Checks the rest of the file and makes it durable. If it is invalid, removes it and raises SnapshotDamaged."""
         with self._io() as file:
             file.fdatasync()
             scan = self._scan or _scan(file, self._path, self.slot)

@@ -205,6 +205,26 @@ async def test_a_fetched_snapshot_that_is_damaged_is_not_installed(parted, caplo
     assert (late.replica.machine.applied_slot, late.failed.done()) == (before, False)
 
 
+async def test_a_snapshot_that_is_damaged_after_its_check_is_fetched_again(deaf, loops, caplog):
+    leader, late, other = loops
+    deaf.add(late)
+    await write(leader, 20, 40 * KIB)
+    await caught_up(other, leader)
+    slot, finish = await fetched(leader, late)
+    late.snapshots._fetch._file.pwrite(b"damage", 400 * KIB)
+    for loop in (leader, other):
+        await loop.take_snapshot()
+        loop.replica.node.compact(slot)
+    late.snapshots.perform([finish])
+    await until(lambda: "a fetched snapshot is damaged" in caplog.text or late.failed.done())
+    assert not late.failed.done()
+    assert late.snapshots._store.newest() is None
+    deaf.clear()
+    await until(lambda: not late.snapshots.installing)
+    await caught_up(late, leader)
+    assert late.replica.machine.query(b"") == leader.replica.machine.query(b"")
+
+
 async def test_commands_go_on_while_a_snapshot_is_taken_and_do_not_show_in_it(loop):
     await write(loop, 3)
     before = loop.replica.machine.applied_slot
