@@ -30,7 +30,8 @@ MANY_CASES := $(addprefix tests/,fuzz/test_fuzz.py model/test_machine.py sim/tes
     unit/storage/test_snapshot_files.py unit/storage/test_verify.py \
     unit/machines/test_object_folder.py unit/machines/kv/test_large_deletion.py \
     unit/machines/test_any_object.py unit/machines/kv/test_sorted_ranges.py unit/server/etcd/test_watch_hub_model.py \
-    unit/sim/test_client.py unit/sim/test_slow_disks.py unit/objects/test_stubs.py unit/objects/test_encodings.py)
+    unit/sim/test_client.py unit/sim/test_copies.py unit/sim/test_slow_disks.py \
+    unit/objects/test_stubs.py unit/objects/test_encodings.py)
 # The same for real servers, which never repeat exactly.
 MANY_SERVERS := tests/integration/test_bursts.py tests/integration/test_troubled_servers.py \
     tests/unit/client/test_interrupted.py
@@ -49,7 +50,8 @@ PYTHON_TESTS := $(addprefix tests/,pythons test_private_names.py compatibility u
 
 # What starts the commands of the manual and the files of deploy/ as their users do.
 MANUAL_TESTS := $(patsubst %,tests/integration/test_%.py,reader application_page discovery_page operations_page \
-    security_page alerts container kubernetes prometheus systemd units validators)
+    security_page alerts container kubernetes prometheus systemd units validators) \
+    tests/unit/testing/test_testing_page.py
 
 # What changes the release, the class or the certificates of real servers, one after the other.
 UPGRADE_TESTS := $(patsubst %,tests/integration/test_%.py,mixed_versions class_changes tls)

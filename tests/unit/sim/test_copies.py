@@ -3,9 +3,11 @@
 from collections import Counter
 
 from paxos_rsm.sim.simulation import run_seed
+from tests.forms import long_only
 from tests.unit.sim.helpers import quiet
 
 
+@long_only
 def test_copies_of_stopped_and_of_running_servers_are_put_back_and_cloned_and_refused():
     wanted = {
         "old copy put back",

@@ -9,7 +9,7 @@ from paxos_rsm.sim.faults import MEMBER_FAULTS
 from paxos_rsm.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_S
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.storage.memory import MemoryFiles
-from tests.forms import of_form
+from tests.forms import LONG, of_form
 from tests.unit.sim.helpers import answered, calm, follower, formed, is_whole, play, quiet, the_leader, until
 
 
@@ -301,7 +301,8 @@ def test_but_for_disks_that_are_lost():
     assert not server.up
 
 
-@pytest.mark.parametrize("name", MEMBER_FAULTS)
+# A cluster needs 20,000 events to find a wrong state here. test_losses.py has cheaper cases of that fault.
+@pytest.mark.parametrize("name", [name for name in MEMBER_FAULTS if LONG or name != "diverge"])
 def test_every_fault_comes_and_a_cluster_survives_it(name):
     """Each fault alone and at a high rate. Faults of links need five servers to differ from each other."""
     rates = {name: 0.2 if name == "blackout" else 0.3}
