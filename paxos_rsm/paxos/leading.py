@@ -246,12 +246,14 @@ class Leading:
     def announce(self) -> None:
         """Sends the watermark to the members that cannot wait, unless an Accept did.
 
-        All get it after a change of the members and during a hand-over, because this leadership may end then.
+        All get it after a change of the members and during a hand-over, because this leadership may end then. They also
+        get it after a large entry, which would delay their next vote if they applied it then.
         """
-        through = self._core.log.decided_through
+        log = self._core.log
+        through = log.decided_through
         if through > self._announced and through >= self._first:
             others = set(self._core.others)
-            is_urgent = self.is_paused or self._changed_in > self._announced
+            is_urgent = self.is_paused or self._changed_in > self._announced or not log.is_small(through)
             self._announced, self.uninformed = through, others
             if due := others if is_urgent else others - self._without_clients:
                 self._inform(due)

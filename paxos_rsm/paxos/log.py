@@ -159,9 +159,12 @@ class SlotLog:
     @property
     def has_little_to_release(self) -> bool:
         """Whether only a few entries wait to be applied, and the last of them is a small batch."""
-        if not 0 < self.decided_through - self.released_through <= FEW_SLOTS:
-            return False
-        entry = self.slots[self.decided_through].entry
+        last = self.decided_through
+        return 0 < last - self.released_through <= FEW_SLOTS and self.is_small(last)
+
+    def is_small(self, slot: Slot) -> bool:
+        """Whether the entry in this slot is a small batch, which is applied quickly."""
+        entry = self.slots[slot].entry
         return type(entry) is Batch and len(entry.data) <= SMALL_BATCH_BYTES
 
     def release(self) -> list[tuple[Slot, Entry]]:
