@@ -54,7 +54,7 @@ PATH = (
     (FOLLOWER, "synced", SYNCS, "the disk syncs"),
     (FOLLOWER, "to peer", WAKES, "the event loop of the follower votes"),
     (LEADER, "read", WAKES, "the vote arrives at the leader"),
-    (LEADER, "to client", WORKS, "the leader tells the others, executes the put and answers"),
+    (LEADER, "to client", WORKS, "the leader executes the put and answers"),
 )
 """The steps of a put: the server, the call that ends the step, what takes its time, and what happens."""
 VOTE = 7
