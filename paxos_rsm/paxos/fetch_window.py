@@ -1,9 +1,9 @@
 """Decides how many parts of a snapshot, or chunks of the log, are requested ahead.
 
-A link is full when as many parts are in flight as it carries in one round trip. More parts only wait in queues. The
-window is 1.5 times the parts that arrived in a round trip, so it grows until the link, the sender's rate or the
-disk is the limit. The round trip is the *shortest* wait for a part, because queues lengthen the others. BBR sizes the
-window of TCP in the same way (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016).
+A link is full when the parts in flight are those that it carries in one round trip. More parts only wait in queues. The
+window is a multiple of that number, so it grows in each round trip until the link, the sender's rate or the disk is the
+limit. The round trip is the *shortest* wait for a part, because queues lengthen the others. BBR sizes the window of TCP
+in the same way (Cardwell et al., "BBR: Congestion-Based Congestion Control", 2016).
 """
 
 from collections import deque
@@ -12,6 +12,8 @@ from dataclasses import field
 from paxos_rsm.ground.structs import frozen, mutable
 from paxos_rsm.paxos.types import NodeId
 
+GAIN = 3
+"""Round trips' worth of parts in a window. On a lossy link most parts take two, because TCP repeats a packet."""
 WINDOW_PARTS = 4
 """Parts of a snapshot in the smallest window. A short or slow link needs no more."""
 WINDOW_PARTS_MAX = 96
@@ -34,6 +36,7 @@ class FetchWindow:
     """The shortest time from a request to its part. None until a part has arrived."""
     parts_min: int = WINDOW_PARTS
     parts_max: int = WINDOW_PARTS_MAX
+    _gain: float = GAIN
     _requested_at: dict[int, int] = field(default_factory=dict)
     """The time of the first request for each missing part, by offset. A part may answer any of the requests for it."""
     _arrivals: deque[_Arrival] = field(default_factory=deque)
@@ -44,7 +47,9 @@ class FetchWindow:
         """Maximum number of parts that are requested and not written yet."""
         # The recent maximum, because a short pause between two parts says nothing about the link.
         carried = max((each.carried_parts for each in self._arrivals), default=0)
-        return max(self.parts_min, min(carried * 3 // 2 + 1, self.parts_max))
+        # The first and the last of them may be one round trip apart, so a slow link can seem to carry two.
+        wanted = max(carried, int(self._gain * (carried - 1))) + 1
+        return max(self.parts_min, min(wanted, self.parts_max))
 
     def requested(self, offset: int, now: int) -> None:
         """Records a request."""
@@ -68,9 +73,9 @@ class FetchWindow:
     def timed_out(self, *, has_gap: bool) -> None:
         """Starts again with the smallest window.
 
-        A missing part before received ones shows that the peer's queues have overflowed. Earlier releases have short
-        queues, so the window is then limited to half of its last size.
+        A missing part before received ones shows that the peer's queues have overflowed. Those of earlier releases are
+        short, so the window then grows half as fast, and to half the size that it had.
         """
         if has_gap and self.parts > self.parts_min:  # not simulated: rare
-            self.parts_max = self.parts // 2
+            self.parts_max, self._gain = self.parts // 2, GAIN / 2
         self._arrivals.clear()

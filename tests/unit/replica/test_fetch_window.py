@@ -66,6 +66,14 @@ def test_a_fetch_reaches_the_permitted_rate_within_some_round_trips(one_way_tick
     assert link.sent == PARTS
 
 
+def test_the_window_grows_although_lost_packets_delay_most_parts_by_a_round_trip():
+    link = Link(13)
+    link.run(30)  # the first part shows the round trip
+    link.one_way_ticks *= 2
+    link.run()
+    assert link.most_in_flight == WINDOW_PARTS_MAX
+
+
 @pytest.mark.parametrize(("one_way_ticks", "parts_per_tick"), [(0, 0.1), (0, 0.5), (5, 0.05), (13, 0.03)])
 def test_a_slow_link_has_the_smallest_window(one_way_ticks, parts_per_tick):
     link = Link(one_way_ticks, parts_per_tick, parts=30)
@@ -110,7 +118,7 @@ def test_the_window_shrinks_with_the_speed_of_the_link():
     link.run(120)
     assert link.most_in_flight > 30
     link.parts_per_tick = 0.1
-    link.run(600)
+    link.run(10 * WINDOW_PARTS_MAX + 100)
     assert 0 < len(link.requests) + len(link.parts) <= WINDOW_PARTS
 
 
