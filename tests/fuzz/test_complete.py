@@ -54,6 +54,7 @@ NOT_FROM_OUTSIDE = {
     "codec.kv:part_from_pb": "makes a transaction of what the decoders of request_from_pb return",
     "settings.definitions:_id_of": "bytes of a hash",
     "replica.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
+    "replica.snapshot_keeper:SnapshotKeeper._restore_fetched": "passes on the result of SnapshotStore.read",
     "machines.base:SimpleMachine.restore": "joins slices for the user's own load",
     "machines.base:StateMachine.restore": "a Protocol",
     "machines.kv.machine:CommandCodec.decode": "a Protocol",

@@ -10,7 +10,7 @@ from paxos_rsm.paxos.membership import Member
 from paxos_rsm.replica.loop import NO_AGE_MS
 from paxos_rsm.server.admin_service import AdminService
 from paxos_rsm.wire.codes import StatusCode
-from tests.stage import joining, settle, simulated, staged, staged_cluster, until
+from tests.stage import joining, simulated, staged, staged_cluster, until
 from tests.unit.server.fakes import formed
 
 pytestmark = simulated
@@ -25,7 +25,7 @@ async def test_everything_is_said_also_without_a_leader():
         first, second, third = stages
         await first.call("KV/Put key: 'a'")
         await third.crash()
-        await settle()
+        await until(lambda: second.replica.applied_slot == first.replica.applied_slot)
         status, config = await second.call("Admin/Status"), second.config
         assert (status.cluster_id, status.name, status.member_id) == (
             config.cluster_id,
