@@ -24,6 +24,9 @@ METHOD = "/paxos_rsm.v1.Auth/Authenticate"
 STATUS = "/paxos_rsm.v1.Admin/Status"
 """Needs no login, which fails without a leader. That is when the status matters most."""
 
+STATUS_LOGIN_SHARE = 0.8
+"""Fraction of a status call's time limit for the login. A server without a leader delays its refusal of a login."""
+
 LOGIN_S = 60.0
 """Seconds after which a login is given up."""
 
@@ -121,8 +124,12 @@ class UserChannel(Channel):
         self._credentials = credentials
 
     async def stream(self, method: str, *, metadata: Metadata = (), **options: Any) -> ChannelCall:
+        timeout_s = options.get("timeout_s") if method == STATUS else None
         try:
-            token = await self._credentials.token(self)
+            async with asyncio.timeout(timeout_s and timeout_s * STATUS_LOGIN_SHARE):
+                token = await self._credentials.token(self)
+        except TimeoutError:
+            token = ""
         except RpcError as error:
             if method != STATUS or error.code not in MAY_SUCCEED_LATER:
                 raise
