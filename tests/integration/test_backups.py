@@ -6,7 +6,7 @@ import pytest
 
 from tests.forms import long_only
 from tests.integration.clients import client_at
-from tests.integration.command_line import ask, restore, running
+from tests.integration.command_line import ask, restore
 from tests.integration.processes import ended_server
 from tests.integration.waiting import eventually, same_state
 
@@ -62,23 +62,6 @@ def test_a_new_cluster_begins_with_the_state_of_the_old_one(new_cluster, backup)
         assert client.get("key/0049").value == b"value 49"
     status = json.loads(ask(cluster, "snapshot", "status", str(backup), "-w", "json").stdout)
     assert (status["revision"], status["totalKey"]) == (KEYS + 2, KEYS)
-
-
-def test_regular_backups_survive_a_time_without_a_leader(old, backup, tmp_path):
-    regular = ("backup", "--to", str(tmp_path), "--every", "1s", "--keep", "1")
-    with running(*regular, endpoints=old.endpoints) as command:
-        assert command.lines(1) == "saving a backup every 1 s, until Ctrl-C\n"
-        for _ in range(2):
-            assert command.lines(1).startswith(f"Backup saved at {tmp_path}")
-        old["n2"].kill()
-        old["n3"].kill()
-        while "Error: " not in command.lines(1):
-            pass
-        old.start()
-        while "Backup saved" not in command.lines(1):
-            pass
-        assert command.end() == 0
-    assert sorted(path.suffix for path in tmp_path.iterdir()) == ["", ".db"]
 
 
 def test_any_state_machine_is_backed_up(new_cluster, tmp_path):

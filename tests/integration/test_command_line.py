@@ -45,22 +45,6 @@ def test_a_lock_excludes_and_ends_its_command_with_it(cluster, tmp_path):
     assert printed(cluster, *count) == b"0\n"
 
 
-def test_status_shows_dead_members(cluster):
-    cluster["n2"].kill()
-    leader = cluster.wait_for_leader(TIMEOUT_S)
-    rows = json.loads(printed(cluster, "status", "-w", "json", "--endpoints", cluster[leader].endpoint))
-    assert [row["name"] for row in rows] == ["n1", "n2", "n3"]
-    assert [row["error"] for row in rows] == [None, "connection refused", None]
-    assert [row["role"] == "leader" for row in rows].count(True) == 1
-    cluster[leader].kill()
-    left = next(server.endpoint for server in cluster if server.running)
-    for line in (["put", "a", "1", "--command-timeout", "1s"], ["status"]):
-        alone = ask(cluster, *line, "--endpoints", left)
-        assert alone.returncode == 1
-        assert b"no quorum: 1 of 3 members answers, and 2 are needed" in alone.stderr
-        assert b"n2 at 127.0.0.1:" in alone.stderr
-
-
 def test_a_peer_port_is_named_at_once(cluster):
     servers = cluster["n1"].peer_url, cluster["n2"].endpoint
     for line in ("get k", "watch k", "lock l true", "user list", "lease list", "member list", "bench write"):

@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -10,10 +11,16 @@ from pathlib import Path
 import click
 from click.testing import CliRunner
 
+from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.app import cli
+from paxos_rsm.sim.engine.loop import here
+from paxos_rsm.wire.codes import StatusCode
+from tests.stage import settle
 
 ROOT = Path(__file__).resolve().parents[3]
 FAKE_SERVER = Path(__file__).resolve().parents[1] / "local" / "fake_server.py"
+NO_LEADER = StatusCode.UNAVAILABLE, "etcdserver: no leader"
+"""A refusal for ``tap.says``."""
 
 
 def run(*args, stdin=None, env=None):
@@ -35,6 +42,38 @@ def refused(*args, code=128, **more):
     assert result.stderr.startswith("Error: ")
     assert result.stderr.count("\n") == 1
     return result.stderr
+
+
+def interrupted(*args, meanwhile=settle):
+    """Runs a command on the stage. When it has settled, awaits ``meanwhile()`` and then presses Ctrl-C."""
+
+    async def wait():
+        for step in (settle, meanwhile, settle):
+            await step()
+
+    waiting = here().run(wait())
+    waiting.add_done_callback(lambda _: waiting.cancelled() or signal.raise_signal(signal.SIGINT))
+    result = run(*args)
+    if not waiting.cancel():
+        waiting.result()
+    return result
+
+
+def stored(server):
+    """Returns all keys of a server on the stage."""
+    command = pb.KvCommand(range=pb.RangeRequest(key=b"\0", range_end=b"\0"))
+    found = pb.KvResult.FromString(server.machine.query(command.SerializeToString()))
+    return {kv.key: kv for kv in found.range.kvs}
+
+
+def submitted(server):
+    """Returns the commands that clients have sent to a server on the stage."""
+    return [pb.KvCommand.FromString(each) for frame in server.tap.frames for each in frame.commands]
+
+
+def queried(server):
+    """Returns the queries that clients have sent to a server on the stage."""
+    return [pb.KvCommand.FromString(each) for read in server.tap.reads for each in read.requests]
 
 
 def check_refused(expected, **more):

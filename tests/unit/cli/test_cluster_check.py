@@ -1,13 +1,14 @@
 """What the doctor says of a cluster: from recorded overviews, and from servers that answer only in part."""
 
+import asyncio
 import time
 
-import grpc
+import pytest
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
 from paxos_rsm.cli.cluster_check import ask_cluster, differences, other_version
-from tests.unit.cli.fake_servers import Member, serving
+from paxos_rsm.wire.codes import StatusCode
 from tests.unit.server.test_problems import server
 
 NOBODY = "127.0.0.1:1"
@@ -69,60 +70,50 @@ def test_a_machine_with_another_version_than_all_servers():
 # ---- servers that answer in part -------------------------------------------------------------------------
 
 
-class Server(Member):
-    """A server with a recorded overview, or one that refuses to show it."""
+@pytest.fixture
+def asked(start):
+    """Asks one server for each of these answers to Overview, and ``more`` endpoints. Returns the problems."""
 
-    overview = pb.OverviewResponse()
-    refusal = ""
+    def asked(*answers, more=()):
+        stages[:] = stages or start(len(answers))
+        for stage, answer in zip(stages, answers, strict=True):
+            stage.tap.says("Overview", answer)
+        endpoints = [stage.endpoint for stage in stages]
+        return asyncio.run(ask_cluster([*endpoints, *more], 10)).problems
 
-    def Overview(self, request, context):
-        if self.refusal:
-            context.abort(grpc.StatusCode.INVALID_ARGUMENT, self.refusal)
-        return self.overview
-
-
-async def asked(*members, more=()):
-    with serving(*members):
-        return await ask_cluster([*(each.endpoint for each in members), *more], 10)
+    stages = []
+    return asked
 
 
-async def test_the_server_that_sees_most_members_is_believed():
-    cut_off, informed = Server(1), Server(2)
-    cut_off.overview = pb.OverviewResponse(
+def test_the_server_that_sees_most_members_is_believed(asked):
+    cut_off = pb.OverviewResponse(
         servers=[pb.ServerOverview(status=pb.StatusResponse(name="n2"), error="connection refused")],
         problems=[pb.Problem(text="n2 does not answer")],
     )
-    informed.overview = pb.OverviewResponse(servers=recorded(server(1), server(2), server(3)))
-    assert (await asked(cut_off, informed)).problems == []
+    informed = pb.OverviewResponse(servers=recorded(server(1), server(2), server(3)))
+    assert asked(cut_off, informed) == []
 
 
-async def test_an_endpoint_that_is_no_member_known_to_be_down():
-    member = Server(1)
+def test_an_endpoint_that_is_no_member_known_to_be_down(asked):
     silent = pb.ServerOverview(status=pb.StatusResponse(name="n2", member_id=2), error="connection refused")
     servers = recorded(server(1), silent, server(3))
-    member.overview = pb.OverviewResponse(servers=servers)
-    assert texts((await asked(member, more=[NOBODY])).problems) == [
+    assert texts(asked(pb.OverviewResponse(servers=servers), more=[NOBODY])) == [
         f"{NOBODY} does not answer this machine: connection refused"
     ]
     for each in servers[0].status.members:
         each.client_urls.extend([f"http://{NOBODY}"] if each.name == "n2" else [])
-    member.overview = pb.OverviewResponse(servers=servers)
-    assert (await asked(member, more=[NOBODY])).problems == []
+    assert asked(pb.OverviewResponse(servers=servers), more=[NOBODY]) == []
 
 
-async def test_the_clock_of_this_machine():
-    member = Server(1)
+def test_the_clock_of_this_machine(asked):
     late = server(1, at_ms=int(time.time() * 1000) - 100_000)
-    member.overview = pb.OverviewResponse(asked="n1", servers=[late])
-    [problem] = (await asked(member)).problems
+    [problem] = asked(pb.OverviewResponse(asked="n1", servers=[late]))
     assert problem.text.startswith("the clock of this machine differs by 100 s from that of n1")
 
 
-async def test_without_a_user_the_status_says_what_it_can():
-    member = Server(1)
-    member.refusal = "etcdserver: user name is empty"
-    report = await asked(member, more=[NOBODY])
-    assert texts(report.problems) == [
+def test_without_a_user_the_status_says_what_it_can(asked):
+    refusal = StatusCode.INVALID_ARGUMENT, "etcdserver: user name is empty"
+    assert texts(asked(refusal, more=[NOBODY])) == [
         f"{NOBODY} does not answer: connection refused",
         "the servers refuse to tell everything: etcdserver: user name is empty; the cluster has access control, so "
         "give --user or a certificate",
@@ -136,22 +127,18 @@ async def test_no_server_at_all():
     assert report.problems[0].critical
 
 
-async def test_a_member_that_only_the_doctor_reaches_is_cut_off_and_not_down():
+def test_a_member_that_only_the_doctor_reaches_is_cut_off_and_not_down(asked):
     deaf = {("n1", "n3"), ("n2", "n3"), ("n3", "n1"), ("n3", "n2")}
     first, second, third = recorded(server(1), server(2), server(3, leader=""), deaf=deaf)
     silent = pb.ServerOverview(status=pb.StatusResponse(name="n3", member_id=3), error="no response")
-    many, alone = Server(1), Server(3)
-    many.overview = pb.OverviewResponse(servers=[first, second, silent])
-    alone.overview = pb.OverviewResponse(servers=[third])
-    found = (await asked(many, alone)).problems
+    found = asked(pb.OverviewResponse(servers=[first, second, silent]), pb.OverviewResponse(servers=[third]))
     assert found[0].text == "n3 has no leader, so it serves no writes"
     assert all("network" in each.remedy for each in found)
 
 
-async def test_a_silent_member_with_the_name_of_the_asked_one_has_no_clock():
-    substitute = Server(2)
+def test_a_silent_member_with_the_name_of_the_asked_one_has_no_clock(asked):
     replaced = pb.ServerOverview(status=pb.StatusResponse(name="n2", member_id=9), error="no connection")
     starting = server(2, at_ms=time.time_ns() // 1_000_000 + 60_000)
-    substitute.overview = pb.OverviewResponse(asked="n2", servers=[starting, replaced])
-    clocks = [int(each.text.split()[7]) for each in (await asked(substitute)).problems]
+    found = asked(pb.OverviewResponse(asked="n2", servers=[starting, replaced]))
+    clocks = [int(each.text.split()[7]) for each in found]
     assert all(seconds < 3_600 for seconds in clocks), "only the substitute's own clock counts"

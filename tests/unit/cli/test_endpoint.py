@@ -1,16 +1,15 @@
+import asyncio
 import re
 
 import pytest
 
-from tests.unit.cli.fake_servers import Member, serving
-from tests.unit.cli.helpers import refused, run, shown, spawn
+from paxos_rsm._proto.kv_pb2 import RangeRequest
+from tests.unit.cli.helpers import NO_LEADER, refused, run, shown, spawn
 
 
 @pytest.fixture
-def members():
-    found = [Member(1), Member(2)]
-    with serving(*found):
-        yield found
+def members(start):
+    return start(2)
 
 
 def test_health_of_all(members):
@@ -19,7 +18,7 @@ def test_health_of_all(members):
     for line, member in zip(result.stdout.splitlines(), members, strict=True):
         pattern = rf"{member.endpoint} is healthy: successfully committed proposal: took = [\d.]+(ms|µs|s)"
         assert re.fullmatch(pattern, line)
-        assert not member.asked[0].serializable
+        assert not member.tap.requests(RangeRequest)[0].serializable
 
 
 def test_the_time_of_a_call_does_not_include_imports():
@@ -42,11 +41,11 @@ def test_the_time_of_a_call_does_not_include_imports():
 def test_the_whole_cluster_by_way_of_one(members):
     for line in (["endpoint", "health", "--cluster"], ["endpoint", "--cluster", "health"]):
         rows = shown(*line, "--endpoints", members[1].endpoint)
-        assert [row["endpoint"] for row in rows] == [each.endpoint for each in members]
+        assert sorted(row["endpoint"] for row in rows) == [each.endpoint for each in members]
 
 
 def test_health_without_a_leader_or_a_server(members, nobody):
-    members[1].no_leader = True
+    members[1].tap.says("Range", NO_LEADER)
     endpoints = f"{members[0].endpoint},{members[1].endpoint},{nobody}"
     result = run("endpoint", "health", "--endpoints", endpoints)
     assert (result.exit_code, result.stderr) == (1, "Error: unhealthy cluster\n")
@@ -68,39 +67,45 @@ def test_health_without_a_leader_or_a_server(members, nobody):
 
 
 def test_status(members):
-    one = ("endpoint", "status", "--endpoints", members[0].endpoint)
-    assert run(*one, "--cluster").stdout == "".join(
-        f"{member.endpoint}, {member.number}, 3.5.0, 20 kB, {leads}, false, 3, 12, 11, \n"
-        for member, leads in zip(members, ("true", "false"), strict=True)
-    )
-    (row,) = shown(*one)
-    numbers = {"leader": 1, "raftIndex": 12, "raftTerm": 3, "raftAppliedIndex": 11}
-    header = {"cluster_id": 9, "member_id": 1, "revision": 5, "raft_term": 3}
-    assert row == {
-        "Endpoint": members[0].endpoint,
-        "Status": {"header": header, "version": "3.5.0", "dbSize": 20480, **numbers},
-    }
-    fields = run(*one, "-w", "fields").stdout
+    line = ("endpoint", "status", "--endpoints", members[0].endpoint)
+    told = asyncio.run(members[0].call("Maintenance/Status"))
+    term, slot = told.raftTerm, told.raftIndex
+    printed = sorted(run(*line, "--cluster").stdout.splitlines())
+    for row, member, leads in zip(printed, members, ("true", "false"), strict=True):
+        name = f"{member.endpoint}, {member.config.member_id:x}, {told.version}"
+        assert re.fullmatch(rf"{name}, [\d.]+ k?B, {leads}, false, {term}, {slot}, {slot}, ", row)
+    (row,) = shown(*line)
+    ids = {"cluster_id": told.header.cluster_id, "member_id": told.leader}
+    assert row["Endpoint"] == members[0].endpoint
+    assert row["Status"]["header"] == {**ids, "revision": 1, "raft_term": term}
+    for name in ("version", "dbSize", "leader", "raftIndex", "raftTerm", "raftAppliedIndex"):
+        assert row["Status"][name] == getattr(told, name)
+    fields = run(*line, "-w", "fields").stdout
     assert fields.endswith(f'"Errors" : []\n"Endpoint" : "{members[0].endpoint}"\n\n')
-    assert "raft applied index" in run(*one, "-w", "table").stdout
+    assert "raft applied index" in run(*line, "-w", "table").stdout
 
 
-def test_hashkv(members):
-    endpoint = members[0].endpoint
-    assert run("endpoint", "hashkv", "--endpoints", endpoint).stdout == f"{endpoint}, 77\n"
-    rows = shown("endpoint", "hashkv", "--rev", "4", "--endpoints", endpoint)
-    assert (rows[0]["HashKV"]["hash"], rows[0]["HashKV"]["compact_revision"]) == (77, -1)
-    assert [request.revision for request in members[0].asked] == [0, 4]
-    fields = run("endpoint", "hashkv", "-w", "fields", "--endpoints", endpoint).stdout
-    assert fields.endswith(f'"RaftTerm" : 3\n"Endpoint" : "{endpoint}"\n"Hash" : 77\n\n')
-    assert "│   77 │" in run("endpoint", "hashkv", "-w", "table", "--endpoints", endpoint).stdout
+def test_hashkv(server):
+    def hashed():
+        return asyncio.run(server.call("Maintenance/HashKV"))
+
+    revision, before = server.put(b"a"), hashed()
+    server.put(b"b")
+    line, now = ("endpoint", "hashkv", "--endpoints", server.endpoint), hashed().hash
+    assert run(*line).stdout == f"{server.endpoint}, {now}\n"
+    (row,) = shown(*line, "--rev", str(revision))
+    assert row["HashKV"]["hash"] == before.hash != now
+    assert row["HashKV"]["compact_revision"] == -1
+    end = f'"RaftTerm" : {before.header.raft_term}\n"Endpoint" : "{server.endpoint}"\n"Hash" : {now}\n\n'
+    assert run(*line, "-w", "fields").stdout.endswith(end)
+    assert f" {now} │" in run(*line, "-w", "table").stdout
 
 
-def test_one_that_does_not_answer_is_named_and_makes_it_an_error(members, nobody):
+def test_one_that_does_not_answer_is_named_and_makes_it_an_error(server, nobody):
     for what in ("status", "hashkv"):
-        result = run("endpoint", what, "--endpoints", f"{members[0].endpoint},{nobody}")
+        result = run("endpoint", what, "--endpoints", f"{server.endpoint},{nobody}")
         assert result.exit_code == 1
-        assert result.stdout.startswith(members[0].endpoint)
+        assert result.stdout.startswith(server.endpoint)
         assert result.stderr.startswith(f"Error: no answer from 1 of 2 endpoints ({nobody}: ")
         alone = run("endpoint", what, "--endpoints", nobody)
         assert (alone.exit_code, alone.stdout) == (2, "")

@@ -7,33 +7,38 @@ import pytest
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.kv import bounds_of, complete_key, get
 from paxos_rsm.cli.options import GlobalOptions
-from paxos_rsm.errors import UnknownOutcome
-from tests.unit.cli.fake_servers import Member, serving
-from tests.unit.cli.helpers import check_refused, completed, refused, run, shown
+from tests.unit.cli.helpers import (
+    check_refused,
+    completed,
+    queried,
+    refused,
+    run,
+    shown,
+    stored,
+    submitted,
+)
 
-HEADER = {"cluster_id": 11, "member_id": 22, "raft_term": 33}
 
-
-def as_json(*line, stdin=None):
-    """Returns the output of a command with ``-w json``. Checks the header and keeps only its revision."""
-    answer = shown(*line, stdin=stdin)
+def as_json(*line):
+    """Returns the output of a command with ``-w json``. Checks that the header is complete, and keeps its revision."""
+    answer = shown(*line)
     header = answer.pop("header")
-    assert {name: header[name] for name in HEADER} == HEADER
+    assert header.keys() == {"cluster_id", "member_id", "raft_term", "revision"}
+    assert all(header.values())
     return {"revision": header["revision"], **answer}
 
 
 @pytest.fixture
-def filled(client):
-    for key, value in (("a", "1"), ("b/1", "2"), ("b/2", "3"), ("c", "4")):
-        assert run("put", key, value).exit_code == 0
-    client.calls.clear()
-    return client
+def filled(server):
+    for key, value in ((b"a", b"1"), (b"b/1", b"2"), (b"b/2", b"3"), (b"c", b"4")):
+        server.put(key, value)
+    return server
 
 
 # ---- put -------------------------------------------------------------------------------------------------
 
 
-def test_put_keeps_the_bytes_of_a_value(client):
+def test_put_keeps_the_bytes_of_a_value(server):
     for line, stdin, value in (
         (("k", "hello"), None, b"hello"),
         (("k",), b"\x00\xff\n", b"\x00\xff\n"),
@@ -42,11 +47,11 @@ def test_put_keeps_the_bytes_of_a_value(client):
     ):
         result = run("put", *line, stdin=stdin)
         assert (result.exit_code, result.stdout) == (0, "OK\n")
-        assert client.stored()[b"k"].value == value
-    assert client.calls[-1] == ("close", {})
+        assert stored(server)[b"k"].value == value
+    assert server.tap.closes == 4, "each command closes its session"
 
 
-def test_put_prints_what_was_there_before(client):
+def test_put_prints_what_was_there_before(server):
     assert run("put", "--prev-kv", "k", "old").stdout == "OK\n"
     assert run("put", "--prev-kv", "k", "new").stdout == "OK\nk\nold\n"
     assert as_json("put", "k", "x") == {"revision": 4}
@@ -56,22 +61,22 @@ def test_put_prints_what_was_there_before(client):
     assert run("put", "--prev-kv", "--hex", "n", "z").stdout == "OK\n\\x6e\n\\x79\n"
 
 
-def test_put_and_its_lease(client):
+def test_put_and_its_lease(server):
     assert "lease 00000000000000ff granted" in run("lease", "grant", "100", "--id", "ff").stdout
     assert run("put", "k", "v", "--lease", "ff").stdout == "OK\n"
     assert run("put", "k", "w", "--ignore-lease").stdout == "OK\n"
-    assert (client.stored()[b"k"].lease, client.stored()[b"k"].value) == (255, b"w")
+    assert (stored(server)[b"k"].lease, stored(server)[b"k"].value) == (255, b"w")
     assert run("put", "k", "--ignore-value").stdout == "OK\n"
-    assert (client.stored()[b"k"].lease, client.stored()[b"k"].value) == (0, b"w")
+    assert (stored(server)[b"k"].lease, stored(server)[b"k"].value) == (0, b"w")
     unknown = refused("put", "k", "v", "--lease", "0xfe", code=1)
     assert unknown == "Error: etcdserver: requested lease not found\n"
     assert refused("put", "n", "--ignore-value", code=1) == "Error: etcdserver: key not found\n"
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="arguments are bytes on Linux only")
-def test_an_argument_that_is_no_utf8_comes_through(client):
+def test_an_argument_that_is_no_utf8_comes_through(server):
     run("put", b"k\xff".decode("utf-8", "surrogateescape"), "v")
-    assert list(client.stored()) == [b"k\xff"]
+    assert list(stored(server)) == [b"k\xff"]
     assert run("get", b"k\xff".decode("utf-8", "surrogateescape")).stdout_bytes == b"k\xff\nv\n"
 
 
@@ -101,7 +106,7 @@ def test_get_of_many(filled):
 
 def test_get_hands_its_options_on(filled):
     run("get", "a", *("--rev", "3", "--order", "descend", "--sort-by", "modify", "--consistency", "s"))
-    (request,) = filled.commands()
+    (request,) = queried(filled)
     assert request.range == pb.RangeRequest(
         key=b"a",
         revision=3,
@@ -123,9 +128,9 @@ def test_what_nothing_bounds_is_read_in_pages(filled):
         "--prefix b/ --consistency s": False,
         "--prefix b/ --sort-by VALUE": False,
     }.items():
-        filled.calls.clear()
+        filled.tap.received.clear()
         assert run("get", *line.split()).exit_code == 0
-        (request,) = filled.commands()
+        (request,) = queried(filled)
         assert (request.range.limit > 1) is paged, line
     shown = as_json("get", "--prefix", "b/")
     assert (shown["revision"], shown["count"], "more" in shown) == (5, 2, False)
@@ -142,12 +147,16 @@ def test_get_as_json(filled):
     assert ["value" in kv for kv in keys] == [False, False]
     assert as_json("get", "--prefix", "b/", "--count-only") == {"revision": 6, "count": 2}
     stale = as_json("get", "a", "--consistency", "s")
-    assert (stale["applied_slot"], stale["leader_age_ms"]) == (7, 20)
+    assert stale["applied_slot"] == filled.replica.status().applied_slot
+    assert 0 <= stale["leader_age_ms"] < 1_000
 
 
 def test_get_in_the_other_formats(filled):
     lines = run("get", "a", "-w", "fields").stdout.splitlines()
-    assert lines[:2] == ['"ClusterID" : 11', '"MemberID" : 22']
+    assert lines[:2] == [
+        f'"ClusterID" : {filled.config.cluster_id}',
+        f'"MemberID" : {filled.config.member_id}',
+    ]
     table = run("get", "--prefix", "b/", "-w", "table").stdout
     assert "create revision" in table
     assert "b/2" in table
@@ -171,7 +180,7 @@ def test_bounds():
         assert bounds_of(flags) == (key, end), flags
 
 
-def test_invalid_usage(client):
+def test_invalid_usage(server):
     check_refused(
         {
             "get": "Missing argument 'KEY'",
@@ -185,7 +194,7 @@ def test_invalid_usage(client):
             "put k v --ignore-lease --lease 1": "--lease cannot be given",
         }
     )
-    assert not client.calls
+    assert not server.tap.calls
 
 
 # ---- del, cas, compaction --------------------------------------------------------------------------------
@@ -195,7 +204,7 @@ def test_del_prints_the_count_and_what_was_there(filled):
     assert run("del", "a").stdout == "1\n"
     assert run("del", "a").stdout == "0\n"
     assert run("del", "--prev-kv", "b/", "c").stdout == "2\nb/1\n2\nb/2\n3\n"
-    assert list(filled.stored()) == [b"c"]
+    assert list(stored(filled)) == [b"c"]
     shown = as_json("del", "--prev-kv", "c")
     assert (shown["deleted"], [kv["value_text"] for kv in shown["prev_kvs"]]) == (1, ["4"])
     assert as_json("del", "c") == {"revision": 8}
@@ -217,20 +226,20 @@ def test_on_a_terminal_an_empty_key_needs_a_yes(filled, monkeypatch):
     assert refusal.exit_code == 1
     assert "Delete all keys? [y/N]:" in refusal.stderr
     assert refusal.stderr.endswith("Error: nothing was deleted\n")
-    assert len(filled.stored()) == 4
+    assert len(stored(filled)) == 4
     assert run("del", "--prefix", "b/", stdin="").stdout == "2\n"
     assert run("del", "--prefix", "", stdin="y\n").stdout.endswith("2\n")
-    assert filled.stored() == {}
+    assert stored(filled) == {}
 
 
-def test_cas(client):
+def test_cas(server):
     assert run("cas", "--absent", "owner", "me").stdout == "OK\n"
     assert run("cas", "owner", "me", "you").stdout == "OK\n"
-    assert client.stored()[b"owner"].value == b"you"
+    assert stored(server)[b"owner"].value == b"you"
     assert run("cas", "owner", "you", "me", "-w", "fields").stdout == '"Succeeded" : true\n'
 
 
-def test_cas_that_does_not_match_exits_1_with_a_sentence(client):
+def test_cas_that_does_not_match_exits_1_with_a_sentence(server):
     run("put", "owner", "nobody")
     for line, reason in (
         (("cas", "owner", "me", "you"), "does not have the value 'me'"),
@@ -238,13 +247,13 @@ def test_cas_that_does_not_match_exits_1_with_a_sentence(client):
     ):
         assert refused(*line, code=1) == f"Error: nothing was written: 'owner' {reason}\n"
         assert shown(*line, code=1) == {"succeeded": False}
-        assert client.stored()[b"owner"].value == b"nobody"
+        assert stored(server)[b"owner"].value == b"nobody"
 
 
 def test_compaction(filled):
     assert run("compaction", "3").stdout == "compacted revision 3\n"
     assert as_json("compaction", "4", "--physical") == {"revision": 5}
-    assert [(each.compact.revision, each.compact.physical) for each in filled.commands()] == [
+    assert [(each.compact.revision, each.compact.physical) for each in submitted(filled)] == [
         (3, False),
         (4, True),
     ]
@@ -255,31 +264,16 @@ def test_compaction(filled):
 # ---- what goes wrong -------------------------------------------------------------------------------------
 
 
-def test_an_unknown_outcome_is_an_error_in_the_servers_words(client):
-    client.failure = UnknownOutcome("it may have been executed")
-    assert refused("put", "a", "b", code=1) == "Error: it may have been executed\n"
-
-
-def test_settings_reach_the_client(client):
-    run("get", "a", "--endpoints", "http://a:1,b:2", "--command-timeout", "250ms")
-    assert client.calls[0] == ("client", {"endpoints": ("a:1", "b:2"), "timeout_s": 0.25})
+def test_an_unknown_outcome_is_an_error_after_the_time_limit(server):
+    server.tap.reply = lambda message: server.hold() if message.HasField("submit") else None
+    loop = server.process.loop
+    began = loop.now
+    sentence = refused("put", "a", "b", "--command-timeout", "250ms", code=1)
+    assert "may or may not have been executed" in sentence
+    assert 0.25 <= loop.now - began < 1, "simulated seconds"
 
 
 # ---- completion ------------------------------------------------------------------------------------------
-
-
-class Store(Member):
-    """A server with some keys."""
-
-    def Range(self, request, context):
-        self.asked.append(request)
-        keys = [b"app/x", b"app/y", b"two words", b"\xff", b"b"]
-        found = [
-            key
-            for key in keys
-            if request.key <= key and (request.range_end == b"\0" or key < request.range_end)
-        ]
-        return pb.RangeResponse(kvs=[pb.KeyValue(key=key) for key in found])
 
 
 def completions(endpoint, incomplete):
@@ -287,13 +281,13 @@ def completions(endpoint, incomplete):
     return [item.value for item in complete_key(context, get.params[0], incomplete)]
 
 
-def test_keys_are_completed():
-    store = Store(1)
-    with serving(store):
-        assert completions(store.endpoint, "app/") == ["app/x", "app/y"]
-        assert completions(store.endpoint, "") == ["app/x", "app/y", "b"]  # without the keys that need quotes
-        assert completed("del --prefix b", PAXOS_RSM_ENDPOINTS=store.endpoint) == {"b"}
-    request = store.asked[0]
+def test_keys_are_completed(server):
+    for key in (b"app/x", b"app/y", b"two words", b"\xff", b"b"):
+        server.put(key)
+    assert completions(server.endpoint, "app/") == ["app/x", "app/y"]
+    assert completions(server.endpoint, "") == ["app/x", "app/y", "b"]  # without the keys that need quotes
+    assert completed("del --prefix b", PAXOS_RSM_ENDPOINTS=server.endpoint) == {"b"}
+    request = server.tap.received[0]
     assert (request.serializable, request.keys_only, request.limit) == (True, True, 100)
 
 

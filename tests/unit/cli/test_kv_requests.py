@@ -1,10 +1,11 @@
 import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.cli.kv_requests import ask_store, execute, range_to_pb
+from paxos_rsm.cli.kv_requests import ask_store, range_to_pb
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client import KeyValue, RangeResult
 from paxos_rsm.errors import InvalidArgument
+from tests.unit.cli.helpers import queried, submitted
 
 READ = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
 WRITE = pb.RequestOp(request_put=pb.PutRequest(key=b"k"))
@@ -14,7 +15,7 @@ def within(op):
     return pb.RequestOp(request_txn=pb.TxnRequest(failure=[op]))
 
 
-async def test_a_read_is_a_query_and_a_write_a_command(client):
+def test_a_read_is_a_query_and_a_write_a_command(server):
     for kind, request, how in (
         ("range", pb.RangeRequest(key=b"k"), "query"),
         ("put", pb.PutRequest(key=b"k"), "submit"),
@@ -24,20 +25,21 @@ async def test_a_read_is_a_query_and_a_write_a_command(client):
         ("txn", pb.TxnRequest(success=[within(WRITE)]), "submit"),
         ("txn", pb.TxnRequest(success=[within(within(WRITE))]), "submit"),
     ):
-        answer = await execute(client("h:1"), kind, request)
-        assert answer.header.revision >= 1
-        assert client.calls[-1][0] == how, request
+        server.tap.received.clear()
+        assert ask_store(GlobalOptions(), kind, request).header.revision >= 1
+        sent = {"query": queried(server), "submit": submitted(server)}
+        assert sent == {"query": [], "submit": [], how: [pb.KvCommand(**{kind: request})]}
 
 
-async def test_what_the_store_refuses_is_raised_in_its_words(client):
+def test_what_the_store_refuses_is_raised_in_its_words(server):
     with pytest.raises(InvalidArgument, match="etcdserver: key is not provided"):
-        await execute(client("h:1"), "put", {"key": b""})
+        ask_store(GlobalOptions(), "put", {"key": b""})
 
 
-def test_a_header_is_completed_where_it_is_shown(client):
-    for write_out, member in (("json", 22), ("fields", 22), (None, 0), ("table", 0)):
+def test_a_header_is_completed_where_it_is_shown(server):
+    for write_out, is_shown in (("json", True), ("fields", True), (None, False), ("table", False)):
         answer = ask_store(GlobalOptions(write_out=write_out), "put", {"key": b"k"})
-        assert answer.header.member_id == member, write_out
+        assert answer.header.member_id == (server.config.member_id if is_shown else 0), write_out
 
 
 def test_what_the_client_read_is_again_what_was_on_the_wire():

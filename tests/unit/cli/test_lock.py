@@ -1,50 +1,60 @@
-import sys
+import asyncio
+import json
 
 import pytest
 
-from paxos_rsm.errors import LeaseLost
-from tests.unit.cli.helpers import refused, run, shown
+from tests.unit.cli.helpers import interrupted, refused, run, stored, submitted
 
 
-def test_the_exit_code_of_the_command_is_ours(client, capfd):
-    code = "import os, sys; print(os.environ['ETCD_LOCK_KEY'], os.environ['PAXOS_RSM_LOCK_REV']); sys.exit(7)"
-    result = run("lock", "--ttl", "5", "l", sys.executable, "-c", code)
+def granted(server):
+    """Returns the request for the only lease."""
+    (request,) = (each.lease_grant for each in submitted(server) if each.HasField("lease_grant"))
+    return request
+
+
+def test_the_exit_code_of_the_command_is_ours(server, programs, capfd):
+    result = run("lock", "--ttl", "5", "l", "sh", "-c", "echo $ETCD_LOCK_KEY $PAXOS_RSM_LOCK_REV; exit 7")
     assert (result.exit_code, result.stdout, result.stderr) == (7, "", "")
-    assert capfd.readouterr().out == "l/7b 2\n"
-    assert ("lock", {"name": b"l", "ttl_s": 5}) in client.calls
-    assert [what for what, _ in client.calls[-2:]] == ["released", "close"]
+    assert capfd.readouterr().out == f"l/{granted(server).ID:x} 2\n"
+    assert granted(server).TTL == 5
+    assert (stored(server), server.tap.closes) == ({}, 1)
 
 
-def test_the_lock_is_released_if_the_command_cannot_run_on(client):
+def test_the_lock_is_released_if_the_command_cannot_run(server, programs):
     sentence = refused("lock", "l", "no-such-command-anywhere", code=1)
     assert sentence == "Error: no-such-command-anywhere: No such file or directory\n"
-    assert not client.stored()
-    client.lost = LeaseLost("the lease of the lock has ended")
-    sentence = refused("lock", "l", sys.executable, "-c", "import time; time.sleep(600)", code=1)
-    assert sentence == "Error: the lease of the lock has ended\n"
+    assert not stored(server)
 
 
-@pytest.mark.parametrize(
-    ("line", "output", "call"),
-    [
-        (["lock", "l"], "l/7b\n\n", ("lock", {"name": b"l", "ttl_s": 10})),
-        (["elect", "--ttl", "3", "e", "me"], "e/7b\nme\n", ("election", {"name": b"e", "ttl_s": 3})),
-    ],
-)
-def test_the_key_is_printed_and_held_until_ctrl_c(client, line, output, call):
-    client.interrupted = True
-    result = run(*line)
-    assert (result.exit_code, result.stdout, result.stderr.strip()) == (5, output, "Error: interrupted")
-    assert {"released", call[0]} <= {what for what, _ in client.calls}
-    assert call in client.calls
-    assert not client.stored()
+def test_a_lost_lock_ends_the_command(server, monkeypatch):
+    async def run_command(command, environment):
+        await server.call(f"Lease/LeaseRevoke ID: {granted(server).ID}")
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("paxos_rsm.cli.lock.run_command", run_command)
+    sentence = refused("lock", "l", "sleep", "600", code=1)
+    assert sentence.startswith(f"Error: lease {granted(server).ID:x} is lost: ")
+
+
+@pytest.mark.parametrize(("line", "value", "ttl_s"), [("lock l", "", 10), ("elect --ttl 3 l me", "me", 3)])
+def test_the_key_is_printed_and_held_until_ctrl_c(server, line, value, ttl_s):
+    async def look():
+        assert len(stored(server)) == 1
+
+    result = interrupted(*line.split(), meanwhile=look)
+    assert (result.exit_code, result.stderr.strip()) == (5, "Error: interrupted")
+    assert result.stdout == f"l/{granted(server).ID:x}\n{value}\n"
+    assert ttl_s == granted(server).TTL
+    assert not stored(server)
 
 
 @pytest.mark.parametrize("line", [["elect", "e"], ["elect", "e", "me", "--listen"]])
-def test_each_new_leader_is_printed(client, line):
-    client.leaders = [b"me", b"you"]
-    assert run(*line).stdout == "e/1\nme\ne/2\nyou\n"
-    assert not client.stored()
-    client.leaders = [b"me"]
-    answer = shown(*line)
-    assert (answer["header"]["revision"], answer["kvs"][0]["value_text"]) == (11, "me")
+def test_each_new_leader_is_printed(server, line):
+    for lease, value in ((1, "me"), (2, "you")):
+        asyncio.run(server.call(f"Lease/LeaseGrant ID: {lease} TTL: 100"))
+        asyncio.run(server.call(f"KV/Put key: 'e/{lease}' value: '{value}' lease: {lease}"))
+    result = interrupted(*line, meanwhile=lambda: server.call("KV/DeleteRange key: 'e/1'"))
+    assert result.stdout == "e/1\nme\ne/2\nyou\n"
+    assert not submitted(server)
+    answer = json.loads(interrupted(*line, "-w", "json").stdout)
+    assert (answer["header"]["revision"], answer["kvs"][0]["value_text"]) == (4, "you")

@@ -1,9 +1,10 @@
 import pytest
 
+from paxos_rsm.machines.base import StateMachine
 from tests.unit.cli.helpers import run, shown
 
 
-class Echo:
+class Echo(StateMachine):
     """A state machine other than the store."""
 
     def apply(self, command, at):
@@ -12,22 +13,26 @@ class Echo:
     def query(self, request):
         return request * 2
 
+    def snapshot(self):
+        return []
 
-@pytest.fixture(autouse=True)
-def _another_machine(client):
-    client.machine = Echo()
+    def restore(self, slices):
+        pass
 
 
-def test_a_command_is_submitted_as_it_is(client):
+@pytest.fixture
+def server(start):
+    return start(1, make_machine=Echo)[0]
+
+
+def test_a_command_is_submitted_as_it_is(server):
     assert run("submit", "increment").stdout == "did increment\n"
     assert run("submit", stdin=b"\x00\n").stdout_bytes == b"did \x00\n\n"
-    assert ("submit", {"command": b"\x00\n"}) in client.calls
 
 
-def test_a_query_in_each_format(client):
+def test_a_query_in_each_format(server):
     assert run("query", "total").stdout == "totaltotal\n"
-    assert ("query", {"request": b"total", "serializable": False}) in client.calls
     assert run("query", "a", "--consistency", "s", "-w", "fields").stdout == '"Result" : "aa"\n'
-    assert ("query", {"request": b"a", "serializable": True}) in client.calls
+    assert [each.serializable for each in server.tap.reads] == [False, True]
     assert shown("query", "ü") == {"result": "üü"}
     assert shown("query", stdin=b"\xff") == {"result": "//8=", "result_encoding": "base64"}

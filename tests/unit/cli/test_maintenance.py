@@ -1,57 +1,50 @@
-from paxos_rsm._proto import maintenance_pb2
-from tests.unit.cli.fake_servers import Member, serving
-from tests.unit.cli.helpers import run, shown
+import asyncio
+
+from tests.stage import until
+from tests.unit.cli.helpers import NO_LEADER, run, shown
 
 
-def test_no_alarm_of_ours_can_be_disarmed_and_it_is_said_how_each_ends():
-    with serving(member := Member(1)):
-        at = ("--endpoints", member.endpoint)
-        assert run("alarm", "list", *at).stdout == "memberID:255 alarm:CORRUPT \n"
-        assert shown("alarm", "list", *at)["alarms"] == [{"memberID": 255, "alarm": 2}]
-        member.alarms.append(maintenance_pb2.AlarmMember(memberID=7, alarm=maintenance_pb2.NOSPACE))
-        done = run("alarm", "disarm", *at)
-        assert (done.exit_code, done.stdout) == (0, "")
-        assert done.stderr == (
-            "memberID:255 alarm:CORRUPT is still active: it ends automatically when that member has fetched the state "
-            "of the others\n"
-            "memberID:7 alarm:NOSPACE is still active: it ends automatically when deletions and a compaction "
-            "have freed space\n"
-        )
-        told = shown("alarm", "disarm", *at)
-        assert told.get("alarms", []) == []
-        assert told["header"]["member_id"] == 1
+def test_no_alarm_of_ours_can_be_disarmed_and_it_is_said_how_each_ends(start):
+    (server,) = start(1, quota_backend_bytes=600)
+    asyncio.run(until(lambda: server.machine.quota_bytes == 600))
+    member_id = server.config.member_id
+    server.show_status(divergent=(server.node.me,))
+    assert run("alarm", "list").stdout == f"memberID:{member_id} alarm:CORRUPT \n"
+    assert shown("alarm", "list")["alarms"] == [{"memberID": member_id, "alarm": 2}]
+    server.put(b"k", bytes(600))
+    done = run("alarm", "disarm")
+    assert (done.exit_code, done.stdout) == (0, "")
+    assert done.stderr == (
+        f"memberID:{member_id} alarm:NOSPACE is still active: it ends automatically when deletions and a compaction "
+        "have freed space\n"
+        f"memberID:{member_id} alarm:CORRUPT is still active: it ends automatically when that member has fetched the "
+        "state of the others\n"
+    )
+    told = shown("alarm", "disarm")
+    assert told.get("alarms", []) == []
+    assert told["header"]["member_id"] == member_id
 
 
-def test_what_a_server_disarms_is_printed():
-    member = Member(1)
-    member.alarms.append(maintenance_pb2.AlarmMember(memberID=7, alarm=maintenance_pb2.NOSPACE))
-    member.disarms = True
-    with serving(member):
-        done = run("alarm", "disarm", "--endpoints", member.endpoint)
-        assert (done.exit_code, done.stderr) == (0, "")
-        assert done.stdout == "memberID:255 alarm:CORRUPT \nmemberID:7 alarm:NOSPACE \n"
-        disarm = maintenance_pb2.AlarmRequest.DEACTIVATE
-        asked = [(each.memberID, each.alarm) for each in member.asked if each.action == disarm]
-        assert asked == [(255, maintenance_pb2.CORRUPT), (7, maintenance_pb2.NOSPACE)], "one for each alarm"
-        again = run("alarm", "disarm", "--endpoints", member.endpoint)
-        assert (again.exit_code, again.output) == (0, ""), "no alarm is left"
+def test_what_a_server_disarms_is_printed(server):
+    for alarm in ("memberID: 7 alarm: NOSPACE", "memberID: 255 alarm: CORRUPT"):
+        asyncio.run(server.call(f"Maintenance/Alarm action: ACTIVATE {alarm}"))
+    done = run("alarm", "disarm")
+    assert (done.exit_code, done.stderr) == (0, "")
+    assert done.stdout == "memberID:7 alarm:NOSPACE \nmemberID:255 alarm:CORRUPT \n"
+    again = run("alarm", "disarm")
+    assert (again.exit_code, again.output) == (0, ""), "no alarm is left"
 
 
-def test_defrag():
-    members = [Member(1), Member(2)]
-    with serving(*members):
-        done = run("defrag", "--cluster", "--endpoints", members[0].endpoint)
-        assert done.exit_code == 0
-        assert done.stdout == "".join(
-            f"Finished defragmenting etcd member[{member.endpoint}]\n" for member in members
-        )
-        members[1].no_leader = True
-        part = run("defrag", "--cluster", "--endpoints", members[0].endpoint)
-        assert part.exit_code == 1
-        assert part.stdout == f"Finished defragmenting etcd member[{members[0].endpoint}]\n"
-        assert part.stderr == (
-            f"Failed to defragment etcd member[{members[1].endpoint}] (etcdserver: server stopped)\n"
-            "Error: 1 of 2 servers did not answer the request\n"
-        )
-        rows = shown("defrag", "--endpoints", members[0].endpoint)
-        assert rows == [{"endpoint": members[0].endpoint, "error": None}]
+def test_defrag(start):
+    first, second = start(2)
+    finished = [f"Finished defragmenting etcd member[{each.endpoint}]" for each in (first, second)]
+    done = run("defrag", "--cluster")
+    assert (done.exit_code, sorted(done.stdout.splitlines())) == (0, finished)
+    second.tap.says("Defragment", NO_LEADER)
+    part = run("defrag", "--cluster")
+    assert (part.exit_code, part.stdout) == (1, f"{finished[0]}\n")
+    assert part.stderr == (
+        f"Failed to defragment etcd member[{second.endpoint}] (etcdserver: no leader)\n"
+        "Error: 1 of 2 servers did not answer the request\n"
+    )
+    assert shown("defrag", "--endpoints", first.endpoint) == [{"endpoint": first.endpoint, "error": None}]

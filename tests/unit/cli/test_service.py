@@ -8,7 +8,6 @@ from paxos_rsm.cli.service import as_owner, repair_config
 from paxos_rsm.config import ServerConfig, load_config
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.storage.files import RealFiles
-from tests.unit.cli.fake_servers import Member, serving
 from tests.unit.cli.helpers import run
 from tests.unit.storage.helpers import backup_bytes
 from tests.unit.storage.test_owners import OWNER, directory_of_owner
@@ -86,11 +85,8 @@ def test_a_backup_of_root_is_restored_for_the_owner_of_the_folder_above(theirs, 
     assert (os.geteuid(), os.getegid()) == (0, os.getgid())
 
 
-def test_a_backup_by_root_does_not_lock_the_service_out(theirs):
-    member = Member(1)
-    member.blobs = [BACKUP[:-32]]
-    with serving(member):
-        assert run("backup", "--to", str(theirs), "--endpoints", member.endpoint).exit_code == 0
+def test_a_backup_by_root_does_not_lock_the_service_out(server, theirs):
+    assert run("backup", "--to", str(theirs)).exit_code == 0
     assert owners(theirs) == {OWNER}
 
 

@@ -1,34 +1,21 @@
 """On a server's machine, the commands for repairs find the cluster in the settings of the service."""
 
-import pytest
-
 from paxos_rsm import config
 from paxos_rsm.cli import service_endpoints
-from tests.unit.cli.fake_servers import Member, serving
 from tests.unit.cli.helpers import run
 
 USING = "using the cluster of the service"
 
 
-@pytest.fixture
-def member(tmp_path, monkeypatch):
-    """The running server of the service."""
-    running = Member(1)
-    with serving(running):
-        file = tmp_path / "paxos-rsm"
-        file.write_text(
-            f"PAXOS_RSM_DATA_DIR={tmp_path}\nPAXOS_RSM_LISTEN_CLIENT_URLS=http://{running.endpoint}\n"
-        )
-        monkeypatch.setattr("paxos_rsm.ground.system.SERVICE_SETTINGS", str(file))
-        monkeypatch.setattr(service_endpoints, "_is_listening", lambda timeout_s: False)
-        yield running
-
-
-def test_the_service_is_asked_unless_endpoints_are_given(member):
+def test_the_service_is_asked_unless_endpoints_are_given(server, tmp_path, monkeypatch):
+    file = tmp_path / "paxos-rsm"
+    file.write_text(f"PAXOS_RSM_DATA_DIR={tmp_path}\nPAXOS_RSM_LISTEN_CLIENT_URLS=http://{server.endpoint}\n")
+    monkeypatch.setattr("paxos_rsm.ground.system.SERVICE_SETTINGS", str(file))
+    monkeypatch.setattr(service_endpoints, "_is_listening", lambda timeout_s: False)
     found = run("status")
     assert USING in found.stderr
-    assert member.endpoint in found.stdout
-    assert USING not in run("status", "--endpoints", member.endpoint).stderr
+    assert server.endpoint in found.stdout
+    assert USING not in run("status", "--endpoints", server.endpoint).stderr
 
 
 def test_the_other_members_are_those_recorded_or_else_those_of_the_settings(tmp_path):

@@ -8,15 +8,13 @@ from contextlib import suppress
 
 import pytest
 
-from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.cli import kv
 from paxos_rsm.cli.app import cli
 from paxos_rsm.cli.shell import Completer, default_history
 from tests.certificates import Authority
 from tests.unit.cli.helpers import ROOT, command, own_environment, refused, run
 
 
-def test_lines_are_commands(client):
+def test_lines_are_commands(server):
     lines = b"put greeting 'hello, world'\n\n# a comment\nget greeting # and another\nexit\nput greeting no\n"
     result = run("shell", stdin=lines)
     assert (result.exit_code, result.stdout, result.stderr) == (0, "OK\ngreeting\nhello, world\n", "")
@@ -24,7 +22,7 @@ def test_lines_are_commands(client):
     assert result.stdout == "SUCCESS\n\nOK\nk\nv\n", "what follows txn is its transaction"
 
 
-def test_errors_do_not_end_it_and_the_last_code_is_its_own(client):
+def test_errors_do_not_end_it_and_the_last_code_is_its_own(server):
     result = run("shell", stdin=b"gte x\nput 'a\nput k v\nget\n")
     assert (result.exit_code, result.stdout) == (128, "OK\n")
     errors = result.stderr.splitlines()
@@ -35,24 +33,27 @@ def test_errors_do_not_end_it_and_the_last_code_is_its_own(client):
     assert "no closing quotation" in refused("shell", stdin=b"put 'a\n")
 
 
-def test_its_options_stand_before_each_line_which_may_say_otherwise(client):
-    line = ["shell", "--endpoints", "a:1,b:2", "--command-timeout", "250ms", "-w", "fields", "--hex"]
-    result = run(*line, stdin=b"get k\nget k -w simple --endpoints c:3\n", env={"PAXOS_RSM_ENDPOINTS": "e:9"})
-    assert result.exit_code == 0
-    assert result.stdout.startswith('"ClusterID" : b\n')
-    clients = [arguments for what, arguments in client.calls if what == "client"]
-    assert [each["endpoints"] for each in clients] == [("a:1", "b:2"), ("c:3",)]
-    assert [each["timeout_s"] for each in clients] == [0.25, 0.25]
+def test_its_options_stand_before_each_line_which_may_say_otherwise(server, nobody):
+    line = ["shell", "--endpoints", server.endpoint, "-w", "fields", "--hex"]
+    lines = f"get k\nget k --count-only -w simple\nget k --endpoints {nobody}\n"
+    result = run(*line, stdin=lines, env={"PAXOS_RSM_ENDPOINTS": "e:9"})
+    assert result.stdout.startswith(f'"ClusterID" : {server.config.cluster_id:x}\n')
+    assert result.stdout.endswith('"Count" : 0\n0\n')
+    assert result.stderr.startswith(f"Error: no server could be reached ({nobody}: connection refused)")
+    server.hold()
+    began = server.process.loop.now
+    refused("shell", "--command-timeout", "250ms", stdin=b"get k\n", code=1)
+    assert 0.25 <= server.process.loop.now - began < 1, "simulated seconds"
 
 
-def test_its_options_for_tls_hold_for_each_line(client, tmp_path):
+def test_its_options_for_tls_hold_for_each_line(start, tmp_path):
     files = Authority(tmp_path).client()
     line = ["shell", "--endpoints", "a:1,http://b:2", "--cacert", str(files.ca_file)]
-    assert run(*line, "--insecure-transport", "false", stdin=b"get k\n").exit_code == 0
-    assert client.calls[0][1]["endpoints"] == ("https://a:1", "b:2")
+    sentence = refused(*line, "--insecure-transport", "false", stdin=b"get k\n", code=2)
+    assert "(b:2: this world has no machine b; https://a:1: this world has no machine a)" in sentence
 
 
-def test_help_and_a_shell_in_a_shell(client):
+def test_help_and_a_shell_in_a_shell(server):
     assert "Usage: paxos-rsm lease grant" in run("shell", stdin=b"help lease grant\n").stdout
     assert refused("shell", stdin=b"shell\n", code=1) == "Error: `shell` cannot be used within the shell\n"
 
@@ -82,12 +83,12 @@ def test_completes_commands_and_flags(line, completions):
     assert Completer(cli, []).completions(line) == completions
 
 
-def test_completes_keys_up_to_where_they_part(monkeypatch):
-    found = [pb.KeyValue(key=key) for key in (b"app/x", b"app/y", b"apple", b"two words")]
-    monkeypatch.setattr(kv, "ask_any", lambda *_, **__: pb.RangeResponse(kvs=found))
-    completer = Completer(cli, ["--endpoints", "a:1"])
+def test_completes_keys_up_to_where_they_part(server):
+    for key in (b"app/x", b"app/y", b"apple", b"a word"):
+        server.put(key)
+    completer = Completer(cli, ["--endpoints", server.endpoint])
     assert completer.completions("get --prefix a") == ["app/", "apple "]
-    assert completer.completions("put app/") == ["app/x ", "app/y ", "apple "]
+    assert completer.completions("put app/") == ["app/x ", "app/y "]
     assert completer.completions("put key a") == []  # the second argument is a value
 
 

@@ -8,9 +8,9 @@ from tests.unit.cli.helpers import refused, run
 
 TAKEN = (
     # (command line, variables, standard input, words of the output)
-    ("get k", {"ENDPOINTS": '"127.0.0.1:1"\r'}, None, "k\nv\n"),
-    ("get k", {"ENDPOINTS": ' "127.0.0.1:1","127.0.0.1:2" '}, None, "k\nv\n"),
-    ("get k --endpoints \u201c127.0.0.1:1\u201d", {}, None, "k\nv\n"),
+    ("get k", {"ENDPOINTS": '"127.0.0.1:2379"\r'}, None, "k\nv\n"),
+    ("get k", {"ENDPOINTS": ' "127.0.0.1:2379","127.0.0.1:2" '}, None, "k\nv\n"),
+    ("get k --endpoints \u201c127.0.0.1:2379\u201d", {}, None, "k\nv\n"),
     ("get k", {"ENDPOINTS": '""', "COMMAND_TIMEOUT": " "}, None, "k\nv\n"),
     ("get k", {"COMMAND_TIMEOUT": "'10s'", "WRITE_OUT": '"simple"', "HEX": '"false"'}, None, "k\nv\n"),
     ("get k --hex=no", {}, None, "k\nv\n"),
@@ -83,9 +83,8 @@ def variables(given):
 
 
 @pytest.fixture
-def store(client):
-    assert run("put", "k", "v").exit_code == 0
-    return client
+def store(server):
+    server.put(b"k", b"v")
 
 
 @pytest.mark.parametrize(("line", "env", "stdin", "words"), TAKEN)
@@ -103,7 +102,7 @@ def test_a_likely_slip_is_noted(store, line, output, words):
 
 
 @pytest.mark.parametrize(("line", "env", "stdin", "words"), REFUSED)
-def test_a_slip_is_named(store, line, env, stdin, words):
+def test_a_slip_is_named(start, line, env, stdin, words):
     message = refused(*shlex.split(line.replace(";", "\\;")), env=variables(env), stdin=stdin)
     assert words in message
 

@@ -1,3 +1,4 @@
+import asyncio
 import errno
 import hashlib
 import os
@@ -5,22 +6,22 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.cli import snapshot as module
+from paxos_rsm._proto.maintenance_pb2 import SnapshotResponse
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import OutputFile
 from paxos_rsm.cli.snapshot import receive
 from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.config import ServerConfig
-from paxos_rsm.errors import Unavailable
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.storage.backup_format import HEAD_BYTES, BackupHead, write_backup
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.files import RealFiles
 from paxos_rsm.storage.identity import read_identity
+from paxos_rsm.testing import InProcessCluster
 from tests.databases import add_access_control, content, database_of, random_store
-from tests.unit.cli.fake_servers import Member, serving
-from tests.unit.cli.helpers import refused, run, shown, spawn
+from tests.unit.cli.helpers import NO_LEADER, refused, run, shown, spawn
 from tests.unit.storage.helpers import backup_bytes
 
 
@@ -34,21 +35,21 @@ async def save_to(file, blobs):
         return await receive(out, blobs)
 
 
-def test_the_first_server_that_answers_is_saved_for_the_owner_alone(tmp_path, nobody):
-    member, file = Member(1), tmp_path / "backup.db"
-    digest = hashlib.sha256(b"state and more").digest()
-    with serving(member):
-        line = ("snapshot", "save", str(file), "--endpoints", f"{nobody},{member.endpoint}")
-        result = run(*line)
-        assert (result.exit_code, result.stdout) == (0, f"Snapshot saved at {file}\n")
-        assert file.read_bytes() == b"state and more" + digest
-        assert file.stat().st_mode & 0o777 == 0o600
-        assert shown(*line) == {
-            "path": str(file),
-            "endpoint": member.endpoint,
-            "size": 46,
-            "sha256": digest.hex(),
-        }
+def test_the_first_server_that_answers_is_saved_for_the_owner_alone(server, tmp_path, nobody):
+    file = tmp_path / "backup.db"
+    line = ("snapshot", "save", str(file), "--endpoints", f"{nobody},{server.endpoint}")
+    result = run(*line)
+    assert (result.exit_code, result.stdout) == (0, f"Snapshot saved at {file}\n")
+    assert file.stat().st_mode & 0o777 == 0o600
+    saved, data = shown(*line), file.read_bytes()
+    digest = hashlib.sha256(data[:-32]).digest()
+    assert data.endswith(digest)
+    assert saved == {
+        "path": str(file),
+        "endpoint": server.endpoint,
+        "size": len(data),
+        "sha256": digest.hex(),
+    }
     assert os.listdir(tmp_path) == ["backup.db"]
 
 
@@ -67,18 +68,17 @@ async def test_only_complete_data_replaces_the_old_file(tmp_path):
     assert file.read_bytes() == whole
 
 
-def test_a_file_that_cannot_be_written_is_named(tmp_path, monkeypatch):
+def test_a_file_that_cannot_be_written_is_named(server, tmp_path, monkeypatch):
     def full(descriptor):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    with serving(member := Member(1)):
-        file = tmp_path / "no" / "b"
-        assert refused("snapshot", "save", str(file), "--endpoints", member.endpoint, code=1) == (
-            f"Error: {file} cannot be written: No such file or directory; no backup was saved\n"
-        )
-        monkeypatch.setattr(os, "fsync", full)
-        sentence = refused("snapshot", "save", str(tmp_path / "b"), "--endpoints", member.endpoint, code=1)
-        assert f"{tmp_path / 'b'} cannot be written: No space left on device" in sentence
+    file = tmp_path / "no" / "b"
+    assert refused("snapshot", "save", str(file), code=1) == (
+        f"Error: {file} cannot be written: No such file or directory; no backup was saved\n"
+    )
+    monkeypatch.setattr(os, "fsync", full)
+    sentence = refused("snapshot", "save", str(tmp_path / "b"), code=1)
+    assert f"{tmp_path / 'b'} cannot be written: No space left on device" in sentence
     assert os.listdir(tmp_path) == []
 
 
@@ -98,41 +98,36 @@ async def test_two_at_once_do_not_mix(tmp_path, monkeypatch):
     assert (tmp_path / "b").read_bytes() == one
 
 
-def test_the_next_server_is_asked_unless_a_pipe_has_a_part(tmp_path, monkeypatch):
-    whole = b"state" + hashlib.sha256(b"state").digest()
+def test_the_next_server_is_asked_unless_a_pipe_has_a_part(start, tmp_path):
+    async def break_off(call):
+        await call.write(SnapshotResponse(blob=b"part" * 20).SerializeToString())
+        raise StatusError(*NO_LEADER)
 
-    async def blobs(endpoint, timeout_s):
-        if endpoint == first.endpoint:
-            yield b"part" * 20
-            raise Unavailable("gone")
-        yield whole
-
-    monkeypatch.setattr(module, "_blobs", blobs)
+    first, second = start(2)
+    first.etcd.maintenance._send_backup = break_off
+    save = ("snapshot", "save", "--endpoints", f"{first.endpoint},{second.endpoint}")
+    assert shown(*save, str(tmp_path / "b"))["endpoint"] == second.endpoint
+    assert run("snapshot", "status", str(tmp_path / "b")).exit_code == 0
     reading, writing = os.pipe()
-    with serving(first := Member(1), second := Member(2)), open(reading, "rb") as pipe:
-        save = ("snapshot", "save", "--endpoints", f"{first.endpoint},{second.endpoint}")
-        assert run(*save, str(tmp_path / "b")).exit_code == 0
-        assert (tmp_path / "b").read_bytes() == whole
+    with open(reading, "rb") as pipe:
         assert "only a part of the backup" in refused(*save, f"/dev/fd/{writing}", code=1)
         os.close(writing)
         assert pipe.read() == b"part" * 20
 
 
-def test_standard_output_gets_the_backup_without_messages():
-    with serving(member := Member(1)):
-        done = spawn("snapshot", "save", "-", "--endpoints", member.endpoint)
-    assert done.stdout == b"state and more" + hashlib.sha256(b"state and more").digest()
+async def test_standard_output_gets_the_backup_without_messages():
+    async with InProcessCluster(1) as cluster:  # another process cannot reach the stage
+        done = await asyncio.to_thread(spawn, "snapshot", "save", "-", "--endpoints", *cluster.endpoints)
+    assert done.stdout[-32:] == hashlib.sha256(done.stdout[:-32]).digest()
     assert (done.returncode, done.stderr) == (0, b"Snapshot saved at /dev/stdout\n")
 
 
-def test_the_reason_of_each_endpoint_is_told(tmp_path, nobody):
-    member = Member(1)
-    member.no_leader = True
-    with serving(member):
-        line = ("snapshot", "save", str(tmp_path / "b"), "--endpoints", f"{member.endpoint},{nobody}")
-        assert refused(*line, code=1) == (
-            f"Error: {member.endpoint}: etcdserver: no leader; {nobody}: connection refused\n"
-        )
+def test_the_reason_of_each_endpoint_is_told(server, tmp_path, nobody):
+    server.tap.says("Snapshot", NO_LEADER)
+    line = ("snapshot", "save", str(tmp_path / "b"), "--endpoints", f"{server.endpoint},{nobody}")
+    assert refused(*line, code=1) == (
+        f"Error: {server.endpoint}: etcdserver: no leader; {nobody}: connection refused\n"
+    )
 
 
 # ---- backup files, without a server ------------------------------------------------------------------------

@@ -1,5 +1,6 @@
 """The parts of a support bundle. tests/integration/test_doctor.py searches a whole one for secrets."""
 
+import asyncio
 import json
 import tarfile
 
@@ -9,7 +10,7 @@ from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.cli import support_bundle
 from paxos_rsm.cli.support_bundle import of_cluster, of_logs, of_machine, without_secrets, write_bundle
 from paxos_rsm.server.logging import fields_text
-from tests.unit.cli.fake_servers import Member, serving
+from paxos_rsm.wire.codes import StatusCode
 
 
 def test_what_is_left_out_of_logs():
@@ -37,8 +38,8 @@ def test_problems_and_versions():
     assert json.loads(files["versions.json"]).keys() >= {"paxos-rsm", "python", "protobuf"}
 
 
-async def test_a_server_that_refuses_is_named_with_its_reason():
-    member = Member(1)
+def test_a_server_that_refuses_is_named_with_its_reason(server):
+    server.tap.says("Settings", (StatusCode.UNIMPLEMENTED, "Method not found!"))
     slow = pb.SlowRequest(method="KV/Put", key=b"hidden", range_end=b"hidden")
     place = pb.Place(value=b"hidden", client=pb.Client(user="ann"))
     overview = pb.OverviewResponse(
@@ -47,14 +48,13 @@ async def test_a_server_that_refuses_is_named_with_its_reason():
         ],
         queues=[pb.Queue(name=b"hidden", places=[place])],
     )
-    with serving(member):
-        files = await of_cluster(overview, [member.endpoint], 10)
+    files = asyncio.run(of_cluster(overview, [server.endpoint], 10))
     assert json.loads(files["overview.json"]) == {
         "servers": [{"slow_requests": [{"method": "KV/Put"}], "busy_keys": [{"reads_per_s": 2.0}]}],
         "queues": [{"places": [{"client": {"user": "ann"}}]}],
     }
-    assert "does not offer Admin.Settings" in files[f"settings/{member.endpoint}.json"].decode()
-    assert f"metrics/{member.endpoint}.txt" in files
+    assert "does not offer Admin.Settings" in files[f"settings/{server.endpoint}.json"].decode()
+    assert f"metrics/{server.endpoint}.txt" in files
 
 
 def test_a_bundle_replaces_an_earlier_one(tmp_path):

@@ -2,38 +2,27 @@
 
 import pytest
 
-from paxos_rsm.client import MemberStatus, Overview, ServerOverview
-from paxos_rsm.client.overview import Place, QueueOverview
-from tests.unit.cli.fake_client import FakeClient
 from tests.unit.cli.helpers import run, shown
-
-OVERVIEW = Overview(
-    "n1",
-    (ServerOverview(MemberStatus("n1", 1, "a:1", "leader", "n1", revision=7), ("n1",)),),
-    queues=(QueueOverview(b"printer", (Place(0xAB, 5, b"\xff"),), 0),),
-)
 
 
 @pytest.fixture(autouse=True)
-def overview(client: type[FakeClient], monkeypatch: pytest.MonkeyPatch) -> None:
-    async def told(self: FakeClient) -> Overview:
-        return OVERVIEW
-
-    monkeypatch.setattr(client, "overview", told)
+def _a_held_lock(server):
+    run("lease", "grant", "100", "--id", "ab")
+    run("put", "printer/ab", "--lease", "ab", stdin=b"\xff")
 
 
-def test_without_a_terminal_it_prints_once_and_without_colours() -> None:
+def test_without_a_terminal_it_prints_once_and_without_colours():
     for line in (("top",), ("top", "--once")):
         result = run(*line)
         assert result.exit_code == 0
-        assert result.stdout.startswith("1 member, n1 leads, revision 7 ")
+        assert result.stdout.startswith("1 member, n1 leads, revision 2 ")
         assert "printer  held by \\xff" in result.stdout
         assert "\x1b" not in result.stdout
 
 
-def test_json_has_everything_with_bytes_as_in_other_commands() -> None:
+def test_json_has_everything_with_bytes_as_in_other_commands():
     told = shown("top")
-    assert told["servers"][0]["status"]["revision"] == 7
+    assert told["servers"][0]["status"]["revision"] == 2
     client = {"address": "", "user": ""}
-    place = {"lease": 171, "revision": 5, "value": "/w==", "client": client}
+    place = {"lease": 171, "revision": 2, "value": "/w==", "client": client}
     assert told["queues"] == [{"name": "cHJpbnRlcg==", "places": [place], "waiting": 0}]

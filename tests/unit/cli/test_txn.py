@@ -5,7 +5,7 @@ import pytest
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli.failures import BadInput
 from paxos_rsm.cli.txn import parse_compare, parse_operation, read_txn
-from tests.unit.cli.helpers import refusal, refused, run
+from tests.unit.cli.helpers import refusal, refused, run, stored
 
 C = pb.Compare
 
@@ -109,10 +109,9 @@ def test_truncated_input_is_no_transaction():
 
 
 @pytest.fixture
-def filled(client):
-    run("put", "a", "1")
-    client.calls.clear()
-    return client
+def filled(server):
+    server.put(b"a", b"1")
+    return server
 
 
 def test_prints_success_and_the_results(filled):
@@ -120,7 +119,7 @@ def test_prints_success_and_the_results(filled):
     assert (result.exit_code, result.stdout) == (0, "SUCCESS\n\nOK\n\na\n2\n")
     result = run("txn", stdin=b'value("a") = "1"\n\nput a 2\n\ndel a --prev-kv\nput b ""\n\n')
     assert (result.exit_code, result.stdout) == (0, "FAILURE\n\n1\na\n2\n\nOK\n")
-    assert [kv.value for kv in filled.stored().values()] == [b""]
+    assert [kv.value for kv in stored(filled).values()] == [b""]
 
 
 def test_interactive_says_what_it_wants(filled):
@@ -131,9 +130,9 @@ def test_interactive_says_what_it_wants(filled):
 
 def test_bytes_come_through(filled):
     assert run("txn", stdin=b'\nput k \xff\nput l "\\xfe"\n\n\n').exit_code == 0
-    assert (filled.stored()[b"k"].value, filled.stored()[b"l"].value) == (b"\xff", b"\xfe")
+    assert (stored(filled)[b"k"].value, stored(filled)[b"l"].value) == (b"\xff", b"\xfe")
 
 
 def test_an_invalid_transaction_exits_3_and_does_nothing(filled):
     refused("txn", stdin=b"\nput a 2\n\n", code=3)
-    assert not filled.calls
+    assert not filled.tap.calls

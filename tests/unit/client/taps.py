@@ -93,17 +93,26 @@ class Tap:
         """Gets each message of a stream, and may return a response. Then the server does not get the message."""
         self.edit = lambda response: None
         """May change a response of a stream, return other bytes for it, or end the stream by raising RpcError."""
-        self._answers = {}
+        self.answers = {}
+        """What :meth:`says` has prepared, by method."""
 
     @property
     def endpoint(self):
         return f"127.0.0.1:{self.port}"
 
     async def start(self, tls=None):
-        calls = _TappedCalls(self._methods, status_of=status_of_error)
-        calls.tap, self._listener = self, RpcServer(calls)
+        self._listener = RpcServer(self._tapped_calls())
         self.port = self._listener.add_port(self.endpoint, tls)
         await self._listener.start()
+
+    async def take_over(self, server):
+        """Taps new connections to the server's own port, instead of opening another port."""
+        server._grpc.calls = self._tapped_calls()
+
+    def _tapped_calls(self):
+        calls = _TappedCalls(self._methods, status_of=status_of_error)
+        calls.tap = self
+        return calls
 
     async def stop(self):
         """Stops at once. ``start`` uses the same port again."""
@@ -112,7 +121,7 @@ class Tap:
     def begin(self, method, call):
         self.calls.append(call)
         self.admit(call)
-        answers = self._answers.get(_name(call))
+        answers = self.answers.get(_name(call))
         if answers is None:
             method.begin(call)
             return
@@ -126,7 +135,7 @@ class Tap:
 
     def says(self, method, *answers):
         """Prepares the answers of a method: messages, statuses, bytes, or None for silence. Repeats the last one."""
-        self._answers[method] = list(answers)
+        self.answers[method] = list(answers)
 
     def hold(self):
         """Answers nothing but pings on streams until :meth:`release`."""
@@ -176,6 +185,9 @@ class Tap:
     def calls_of(self, method):
         return [call for call in self.calls if _name(call) == method]
 
+    def requests(self, kind):
+        return [each for each in self.received if type(each) is kind]
+
     def _parts(self, field, messages=None):
         of_streams = session_pb2.ClientMessage | watch_pb2.WatchRequest
         found = [each for each in messages or self.received if isinstance(each, of_streams)]
@@ -196,4 +208,4 @@ class Tap:
     @property
     def kept_alive(self):
         """The leases, in the order of their keep-alives."""
-        return [each.ID for each in self.received if type(each) is kv_pb2.LeaseKeepAliveRequest]
+        return [each.ID for each in self.requests(kv_pb2.LeaseKeepAliveRequest)]
