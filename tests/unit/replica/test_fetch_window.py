@@ -5,7 +5,7 @@ from collections import deque
 import pytest
 
 from paxos_rsm.paxos.core import Ticks
-from paxos_rsm.paxos.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX
+from paxos_rsm.paxos.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX, FetchWindow
 from paxos_rsm.paxos.messages import SnapshotChunk
 from paxos_rsm.replica import transfer
 from paxos_rsm.replica.transfer import PART_BYTES, QUESTIONS_MAX, ReadPart, Transfer, WritePart
@@ -67,11 +67,13 @@ def test_a_fetch_reaches_the_permitted_rate_within_some_round_trips(one_way_tick
 
 
 def test_the_window_grows_although_lost_packets_delay_most_parts_by_a_round_trip():
-    link = Link(13)
-    link.run(30)  # the first part shows the round trip
-    link.one_way_ticks *= 2
-    link.run()
-    assert link.most_in_flight == WINDOW_PARTS_MAX
+    window, round_trip_ticks, now = FetchWindow(1), 100, 0
+    for _ in range(10):
+        parts = window.parts
+        for _ in range(parts):
+            now += 2 * round_trip_ticks / parts
+            window.count_arrival(now, round_trip_ticks + 1)
+    assert window.parts == WINDOW_PARTS_MAX
 
 
 @pytest.mark.parametrize(("one_way_ticks", "parts_per_tick"), [(0, 0.1), (0, 0.5), (5, 0.05), (13, 0.03)])

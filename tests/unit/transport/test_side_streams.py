@@ -163,8 +163,9 @@ async def test_idle_side_streams_are_closed(route, side_frames, monkeypatch):
     async with route() as way:
         way.send(PARTS)
         await until(lambda: len(set(side_frames)) == SIDE_STREAMS)
-        monkeypatch.setattr(side_streams, "IDLE_S", 0.01)
         await way.arrivals(len(PARTS))
+        monkeypatch.setattr(side_streams, "IDLE_S", 0)
+        way.sender.transport._links[2]._sides.help(distance_ms=1, sent_bytes=0)
         await until(lambda: len(way.link.connections) == 1)
         assert not way.receiver.down
 
