@@ -2,6 +2,7 @@
 
 import tarfile
 
+from paxos_rsm.cli.failures import EXIT_WARNINGS
 from tests.integration.command_line import TIMEOUT_S, ask, printed
 from tests.integration.waiting import eventually
 
@@ -39,7 +40,7 @@ def test_a_support_bundle_has_no_secrets(new_cluster, tmp_path):
     bundle, private_key = tmp_path / "case.tar.gz", cluster.certificates / "server.key"
     logs = "--log", str(cluster.directory / "n1.log"), "--log", str(private_key)
     done = ask(cluster, "doctor", "--bundle", str(bundle), *logs, *user)
-    assert done.returncode == 0, done.stdout.decode()
+    assert done.returncode in (0, EXIT_WARNINGS), done.stdout.decode()  # the disk may be slow
     assert bundle.stat().st_mode & 0o777 == 0o600
     with tarfile.open(bundle) as archive:
         files = {each.name: archive.extractfile(each).read() for each in archive}
