@@ -245,9 +245,8 @@ class Transfer:
             # different bytes.
             self._gone(fetch, message)
             return
-        if (message.slot, message.size) != (fetch.slot, fetch.size):
-            return
-        if message.offset == fetch.come or fetch.come < message.offset < fetch.asked:
+        is_expected = message.offset == fetch.come or fetch.come < message.offset < fetch.asked
+        if message.slot == fetch.slot and is_expected:
             # Counts now, and not in its order: the link is busy with it, even if an earlier part is late.
             fetch.window.arrived(message.offset, self.ticks.now)
             fetch.progress_at = self.ticks.now

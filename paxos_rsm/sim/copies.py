@@ -12,6 +12,8 @@ from paxos_rsm.sim.losses import Losses
 from paxos_rsm.sim.scenario import ELECTION_TICKS
 from paxos_rsm.sim.server import Copy, SimServer
 
+WITNESS_LOOKS = 8
+"""Times that the simulator waits for a witness before it discards a copy."""
 CLONE_STARTS = 3
 """Times that a service manager starts a refused clone."""
 
@@ -47,11 +49,14 @@ class Copies(Losses):
     def _old_copy(self, server: SimServer) -> bool:
         if not server.formed or server.exposure or not self._may_lose(server):
             return False
-        self._stage.schedule(self._ticks(4 * ELECTION_TICKS), self._put_back, server, self._take_copy(server))
+        self._put_back(server, self._take_copy(server), WITNESS_LOOKS)
         return True
 
-    def _put_back(self, server: SimServer, copy: Copy) -> None:
+    def _put_back(self, server: SimServer, copy: Copy, looks: int) -> None:
+        """Puts the copy back as soon as there is a witness."""
         witnesses = [peer for peer in self._peers_of(server, copy) if self._is_witness(peer, server, copy)]
+        if not witnesses and looks:
+            self._stage.schedule(self._ticks(ELECTION_TICKS), self._put_back, server, copy, looks - 1)
         if not witnesses or not self._may_lose(server):
             return
         is_same_process = server.boot_count == copy.boot_count

@@ -334,11 +334,14 @@ class Weather(Copies):
         numbers = {number_of(member.member_id) for member in configuration.members}
         unborn = [server for server in servers if server.number not in numbers]
         few = len(configuration.nodes) < rnd.choice((2, 3, 4))
+        learners = [m for m in members if m.learner and m.incarnation]
+        if learners and rnd.random() < 0.5:
+            return PromoteMember(rnd.choice(learners).member_id)
         draw = rnd.random()
         if unborn and (few or draw < 0.4):
             server = rnd.choice(unborn)
             member_id = self._new_id(server.number)
-            promote = rnd.random() < 0.8
+            promote = rnd.random() < 0.6
             return AddMember(replace(server.introduction, member_id=member_id, promote=promote))
         gone = [m for m in members if self._servers[number_of(m.member_id)].lost]
         if gone and rnd.random() < 0.5:
@@ -354,9 +357,6 @@ class Weather(Copies):
             return ReplaceMember(member.member_id, self._new_id(number_of(member.member_id)))
         if draw < 0.8 and not few:
             return RemoveMember(member.member_id)
-        learners = [m for m in members if m.learner]
-        if learners and draw < 0.9:
-            return PromoteMember(rnd.choice(learners).member_id)
         return UpdateMember(
             member.member_id, f"http://n{number_of(member.member_id)}:{rnd.randint(2380, 2399)}"
         )
