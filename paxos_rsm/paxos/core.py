@@ -76,7 +76,7 @@ class Outbox:
         self.ready.reads.append(ReadGranted(read_id, index))
 
     def take(self, log: SlotLog, *, releases: bool = True) -> Ready:
-        """Returns the Ready, if ``releases`` with the entries that the log releases. Empties the outbox."""
+        """Returns the Ready and empties the outbox. If ``releases`` is false, decided entries wait in the log."""
         ready, self.ready = self.ready, Ready()
         if self._accepted:
             for (to, ballot), slots in self._accepted.items():

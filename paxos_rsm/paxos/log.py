@@ -7,9 +7,9 @@ from paxos_rsm.ground.structs import mutable
 from paxos_rsm.paxos.types import NO_BALLOT, Ballot, Batch, Entry, Slot
 
 FEW_SLOTS = 7
+"""Maximum entries that a follower without clients leaves for a later turn. More would delay the next vote."""
 SMALL_BATCH_BYTES = 1024
-"""Maximum number and size of entries that a follower without clients leaves for a later turn. More would make that turn
-long, and delay the next vote."""
+"""Maximum bytes of a batch that a follower without clients may learn of and apply late."""
 
 
 def entry_bytes(entry: Entry) -> int:
@@ -158,9 +158,9 @@ class SlotLog:
 
     @property
     def has_little_to_release(self) -> bool:
-        """Whether only a few entries wait to be applied, and the last of them is a small batch."""
-        last = self.decided_through
-        return 0 < last - self.released_through <= FEW_SLOTS and self.is_small(last)
+        """Whether only a few entries wait to be applied, and all of them are small batches."""
+        waiting = range(self.released_through + 1, self.decided_through + 1)
+        return 0 < len(waiting) <= FEW_SLOTS and all(map(self.is_small, waiting))
 
     def is_small(self, slot: Slot) -> bool:
         """Whether the entry in this slot is a small batch, which is applied quickly."""
