@@ -7,4 +7,5 @@ from collections.abc import Callable
 
 def clock_of(loop: asyncio.AbstractEventLoop) -> Callable[[], float]:
     """Returns a function that is equivalent to ``loop.time``, without asyncio's wrapper around the system's clock."""
-    return time.monotonic if type(loop).time is asyncio.BaseEventLoop.time else loop.time
+    is_standard = getattr(loop.time, "__func__", None) is asyncio.BaseEventLoop.time
+    return time.monotonic if is_standard else loop.time

@@ -16,3 +16,10 @@ def test_a_loop_with_another_clock_keeps_it():
     loop = Stopped()
     assert clock_of(loop)() == 7.0
     loop.close()
+
+
+def test_a_loop_whose_clock_was_replaced_keeps_that():
+    loop = asyncio.BaseEventLoop()
+    loop.time = lambda: 7.0
+    assert clock_of(loop)() == 7.0
+    loop.close()
