@@ -139,6 +139,7 @@ def status(settings: GlobalOptions, digest: bool, watch: bool) -> None:
 
     A narrow terminal shows fewer columns; -w json and -w fields show all.
     Exits with 2 if no member answers, and with 1 if there is no quorum or the endpoints are of different clusters.
+    With --user, it also exits with 1 if there is no leader.
     """
     use_service(settings)
     if not watch:
@@ -175,3 +176,8 @@ def _show(settings: GlobalOptions, digest: bool, clear: Callable[[], None] = lam
         raise Failure(f"{different}. {DIFFERENT_CLUSTERS_REMEDY}")
     if missing := missing_quorum(rows):
         raise Failure(missing)
+    if settings.user and not any(row.leader for row in rows):
+        # Servers name the members only after a login, so these rows cannot show that a quorum is missing.
+        raise Failure(
+            "there is no leader, and a login needs one. Members may be missing above; name all in --endpoints"
+        )

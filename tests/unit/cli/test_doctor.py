@@ -169,3 +169,6 @@ def test_without_a_leader_a_password_is_no_obstacle(start):
     for command in ("top", "doctor"):
         assert "n1 has no leader" in run(command, *options).stdout
     assert "n1" in run("status", *options).stdout
+    alone = run("status", *options[:-1], first.endpoint)  # n1 names no other member without a login
+    assert (alone.exit_code, "n1" in alone.stdout) == (1, True)
+    assert "there is no leader" in alone.stderr
