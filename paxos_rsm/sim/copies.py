@@ -49,10 +49,10 @@ class Copies(Losses):
     def _old_copy(self, server: SimServer) -> bool:
         if not server.formed or server.exposure or not self._may_lose(server):
             return False
-        self._put_back(server, self._take_copy(server), WITNESS_LOOKS)
+        self._put_back(server, self._take_copy(server))
         return True
 
-    def _put_back(self, server: SimServer, copy: Copy, looks: int) -> None:
+    def _put_back(self, server: SimServer, copy: Copy, looks: int = WITNESS_LOOKS) -> None:
         """Puts the copy back as soon as there is a witness."""
         witnesses = [peer for peer in self._peers_of(server, copy) if self._is_witness(peer, server, copy)]
         if not witnesses and looks:

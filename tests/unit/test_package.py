@@ -63,7 +63,7 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     mine = {name.split(".")[1] for name in with_both if name.startswith("paxos_rsm.")}
     assert mine == {"client", "wire", "_proto", "errors", "ground"}
     ground = {name.split(".")[2] for name in with_both if name.startswith("paxos_rsm.ground.")}
-    assert ground == {"addresses", "key_ranges", "process", "structs", "text_files", "varint"}
+    assert ground == {"addresses", "key_ranges", "loop_clock", "process", "structs", "text_files", "varint"}
 
 
 def test_the_package_runs_as_a_module():

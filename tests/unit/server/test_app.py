@@ -420,13 +420,13 @@ def test_a_damaged_log_is_one_sentence_and_stays_as_it_is(place, here, capsys, c
         async with Server(config):
             client = Client(config)
             for i in range(9):
-                await client.put(b"a%d" % i, b"x" * 100)
+                await client.put(b"the key %d" % i, b"x" * 100)
             await client.channel.close()
 
     asyncio.run(write())
     (segment,) = (config.directory / "log").iterdir()
     data = bytearray(segment.read_bytes())
-    data[data.index(b"a7") + 10] ^= 1
+    data[data.index(b"the key 7") + 20] ^= 1
     segment.write_bytes(data)
     caplog.clear()
     assert run_server(config) == 1
