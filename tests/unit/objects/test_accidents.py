@@ -81,6 +81,13 @@ class Till(Replicated):
         except Exception:
             self.total = -1
 
+    @command
+    def allocate_when_repeated(self) -> None:
+        try:
+            raise MemoryError if is_on_own_stack() else RecursionError
+        except Exception:
+            self.total = -1
+
     @command(raises=KeyError)
     def look_up(self) -> None:
         {}["key"]
@@ -167,10 +174,11 @@ def test_a_command_that_exits_by_itself_only_fails():
     assert machine.object.total == 0
 
 
-def test_a_lack_of_memory_stops_the_server_even_if_the_command_catches_it():
+@pytest.mark.parametrize("name", ["allocate", "allocate_when_repeated"])
+def test_a_lack_of_memory_stops_the_server_even_if_the_command_catches_it(name):
     machine = strict(Till)
     with pytest.raises(MemoryError):
-        call(machine, "allocate")
+        call(machine, name)
     assert machine.object.total == 0
 
 
