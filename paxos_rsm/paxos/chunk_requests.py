@@ -72,7 +72,8 @@ class ChunkRequests:
             return False
         self._put_back(SlotRange(last + 1, answered.slots.last))
         # A request counts as lost once a whole window of later ones is answered. Duplicates cannot cause that.
-        for lost in [each for each in self._in_flight.values() if each.number < answered.number - CHUNKS_MAX]:
+        overtaken = [each for each in self._in_flight.values() if each.number < answered.number - CHUNKS_MAX]
+        for lost in overtaken:  # not simulated: rare
             del self._in_flight[lost.slots.first]
             self._put_back(lost.slots)
         size = sum([entry_bytes(entry) for _, entry in entries])
