@@ -73,7 +73,7 @@ class Leading:
         self._changed_in: Slot = 0
         """The last slot of this leadership that changes the configuration. Later slots wait until it is decided."""
         self._announced: Slot = 0
-        """The highest watermark that was sent to the other members, apart from those in ``uninformed``."""
+        """The latest announced watermark. The members in ``uninformed`` have not been sent it yet."""
         self._without_clients: set[NodeId] = set()
         self.uninformed: set[NodeId] = set()
         """The members without clients that were not sent the latest watermark."""

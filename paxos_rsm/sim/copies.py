@@ -13,7 +13,7 @@ from paxos_rsm.sim.scenario import ELECTION_TICKS
 from paxos_rsm.sim.server import Copy, SimServer
 
 WITNESS_LOOKS = 8
-"""Times that the simulator waits for a witness before it discards a copy."""
+"""Maximum retries to find a peer that would recognise an old copy. Then the simulator discards the copy."""
 CLONE_STARTS = 3
 """Times that a service manager starts a refused clone."""
 

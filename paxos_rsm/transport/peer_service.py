@@ -83,7 +83,7 @@ class PeerService:
             call.fail(StatusCode.INVALID_ARGUMENT, str(error))
 
     def is_proved(self, call: ServerCall, node: NodeId) -> bool:
-        """Whether the caller may speak for ``node``, or for any member if that is 0. If not, the call has failed."""
+        """Whether the caller has the certificate of ``node`` (0: of any member). Fails the call if it does not."""
         why = self.refusal(call.certificate(), node)
         if why:
             host = call.peer().rpartition(":")[0]

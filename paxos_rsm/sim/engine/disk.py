@@ -94,7 +94,7 @@ class Disk:
         self.files = MemoryFiles()
 
     def copy(self) -> MemoryFiles:
-        """Returns a copy of the disk and its page cache, on a disk with enough space."""
+        """Returns a copy of the disk and its page cache. The copy has free space, even if this disk is full."""
         copy = self.files.clone()
         copy.capacity_bytes = None
         return copy
