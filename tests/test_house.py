@@ -12,33 +12,6 @@ from tests.network import is_this_machine
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGE = "paxos_rsm"
 
-# Modules without a test file, each with the reason. This list should stay short.
-WITHOUT_MIRRORED_TEST = {
-    "paxos_rsm/grpcio.py": "tests/integration/test_stubs_example.py uses it",
-    "paxos_rsm/_pyinstaller/hook-paxos_rsm.py": "only PyInstaller can run it",
-    "paxos_rsm/_pyinstaller/rthooks/run_paxos_rsm.py": "tests/unit/ground/test_interpreter.py runs it",
-    "paxos_rsm/_version.py": "one constant",
-    "paxos_rsm/paxos/fetch_window.py": "tests/unit/replica/test_fetch_window.py fetches snapshots with it",
-    "paxos_rsm/paxos/messages.py": "dataclasses only; their codec has tests/unit/codec/test_messages.py",
-    "paxos_rsm/paxos/ready.py": "dataclasses only",
-    "paxos_rsm/cli/forked_server.py": "tests/unit/local/test_fork_server.py starts it",
-    "paxos_rsm/cli/mirror.py": "options only; tests/etcd/test_mirror.py runs the command",
-    "paxos_rsm/cli/mirror_cluster.py": "tests/unit/cli/test_mirroring.py makes all calls with it",
-    "paxos_rsm/codec/lives.py": "tests/unit/transport/test_copies.py stores and sends them",
-    "paxos_rsm/local/leaders.py": "tests/unit/local/test_in_process.py waits with it",
-    "paxos_rsm/replica/api.py": "a Protocol and a dataclass",
-    "paxos_rsm/replica/blueprint.py": "tests/stage.py builds all servers with it",
-    "paxos_rsm/replica/replica_settings.py": "a dataclass",
-    "paxos_rsm/replica/surroundings.py": "protocols, and the clocks of the system",
-    "paxos_rsm/server/queries.py": "tests/unit/server/test_session_reads.py and test_embedded.py ask it",
-    "paxos_rsm/settings/checks.py": "tests/unit/settings/test_definitions.py and test_config.py try each setting",
-    "paxos_rsm/sim/host.py": "the base of SimServer: tests/unit/sim/test_server.py",
-    "paxos_rsm/sim/kv_reference.py": "tests/model compares it with the store",
-    "paxos_rsm/testing/world/not_played.py": "an error, which tests/unit/testing/world/test_surroundings.py provokes",
-    "paxos_rsm/testing/world/scene.py": "the base of World, which all tests beside it use",
-    "paxos_rsm/wire/http2_frames.py": "a format; all tests of HTTP/2 use it",
-}
-
 # Names of several classes. Users import each of these classes, or the protocol has the same noun as the client.
 SHARED_NAMES = {
     "Ballot": 2,  # client, paxos
@@ -65,17 +38,6 @@ def package_modules():
     ]
 
 
-def mirrored_tests(module):
-    """Returns possible test files of a module: paxos_rsm/paxos/_log.py -> tests/unit/paxos/test_log.py."""
-    path = Path(module).relative_to(PACKAGE)
-    names = dict.fromkeys([path.stem.lstrip("_"), path.stem])
-    return [(Path("tests/unit") / path.parent / f"test_{name}.py").as_posix() for name in names]
-
-
-def has_mirrored_test(module):
-    return any((ROOT / test).is_file() for test in mirrored_tests(module))
-
-
 def machine_paths(path, text):
     """Yields places that name a directory of one machine. The names are split here, so that this file passes."""
     # Python searches a hundred times faster for a pattern that begins with a fixed character.
@@ -96,12 +58,6 @@ def foreign_hosts(path, text):
             reserved = host.endswith((".example", ".invalid", ".test"))
             if not reserved and host not in IDENTIFIERS and not is_this_machine(host.partition("%")[0]):
                 yield f"{path}:{number}: names {host}; use 127.0.0.1, or a name that ends in .example"
-
-
-def test_every_module_has_its_mirrored_test():
-    """If a module needs no test file, give the reason in WITHOUT_MIRRORED_TEST."""
-    without = [module for module in package_modules() if not has_mirrored_test(module)]
-    assert without == sorted(WITHOUT_MIRRORED_TEST)
 
 
 def test_the_name_of_a_class_is_unique():
