@@ -123,6 +123,7 @@ class Stage:
         self.process = Process(asyncio.get_running_loop(), self.host.name, self.host)
         await self.process.run(self.server.start())
         self.config, self.machine, self.etcd = self.server.config, self.server._machine, self.server._etcd
+        self.queries, self.identities = self.server._queries, self.server._queries.identities
 
     async def _stop(self):
         await self.channel.close()

@@ -9,7 +9,6 @@ from dataclasses import field
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__
 from paxos_rsm.codec.entries import ballot_to_pb
-from paxos_rsm.config import ServerConfig
 from paxos_rsm.ground import system
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.base import StateMachine
@@ -19,7 +18,7 @@ from paxos_rsm.replica.api import ReplicaStatus
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.identity import Identities
 from paxos_rsm.server.logging import LogLevel
-from paxos_rsm.settings.definitions import settings_to_show
+from paxos_rsm.settings.definitions import ServerConfig, settings_to_show
 from paxos_rsm.storage.identity import Identity
 from paxos_rsm.wire.server_call import ServerCall
 

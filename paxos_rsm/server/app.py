@@ -40,11 +40,12 @@ from paxos_rsm.server import admin_service, health, session_service
 from paxos_rsm.server.admin_service import AdminService, leader_of
 from paxos_rsm.server.assembly import ServerHost, make_replica
 from paxos_rsm.server.audit_log import AuditLog
+from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.embedded import EmbeddedCalls
-from paxos_rsm.server.etcd.rights import check_call
 from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.health import HealthService
 from paxos_rsm.server.http_server import HttpServer
+from paxos_rsm.server.identity import Identities
 from paxos_rsm.server.joining import publish_addresses
 from paxos_rsm.server.listening import client_account, client_server, require_all_free, watch_descriptors
 from paxos_rsm.server.logging import configure_logging, dropped_notice, waiting_for
@@ -57,12 +58,15 @@ from paxos_rsm.server.other_members import record_others
 from paxos_rsm.server.outputs import finish_outputs, spooled_streams
 from paxos_rsm.server.overview import OverviewBuilder, over_http
 from paxos_rsm.server.preparation import prepared
+from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.reflection import ReflectionService
+from paxos_rsm.server.rights import check_native_call
 from paxos_rsm.server.rpc import methods_of
 from paxos_rsm.server.samples import Sampler
 from paxos_rsm.server.service_manager import ServiceManager
 from paxos_rsm.server.session_service import SessionService
 from paxos_rsm.server.signals import on_hang_up, show_on_signal
+from paxos_rsm.server.signed_tokens import signed_tokens
 from paxos_rsm.server.slow_requests import SlowRequests
 from paxos_rsm.server.tls_setup import client_tls, log_security, watch_certificates, watch_revocation_lists
 from paxos_rsm.server.tracing import Tracing, configured_tracing
@@ -185,6 +189,7 @@ class Server:
             self._replica.file_watch.after_repair = partial(self._code.write, stopped=False)
         with waiting_for("the state to be loaded, and the log after it to be executed"):
             await self._replica.start()
+        self._queries.identities.start()
         self._etcd.start()
         await self._grpc.start()
         await self._http.listen(config.listen_http_urls, http_tls)
@@ -261,28 +266,34 @@ class Server:
         config, tuning = self.config, self.config.tuning
         if config.audit_log:
             self._audit = AuditLog(config.audit_log, config.name)
-        etcd = self._etcd = EtcdServices(replica, machine, config, self._audit)
+        has_store = isinstance(machine, KeyValueMachine)
+        identities = Identities(
+            machine, tuning.auth_token_ttl, signed=signed_tokens(tuning.auth_token), audit=self._audit
+        )
+        replica.watch_install(identities.installing)
+        queries = self._queries = Queries(replica, machine, identities)
+        busiest = Busiest(identities.client_of, has_store=has_store)
+        etcd = self._etcd = EtcdServices(queries, machine, config, busiest)
         self._tracing = configured_tracing(config)
         slow = SlowRequests(
-            replica,
-            config.warning_unary_request_ms,
-            has_store=etcd.store is not None,
-            tracing=self._tracing,
+            replica, config.warning_unary_request_ms, has_store=has_store, tracing=self._tracing
         )
-        self._sessions = SessionService(etcd.queries, config, identity.incarnation, slow, etcd.calls.busiest)
+        self._sessions = SessionService(queries, config, identity.incarnation, slow, busiest)
         self._health = HealthService([session_service.SERVICE, admin_service.SERVICE, *etcd.names])
         replica.watch_leader(self._health.set_serving)
         replica.watch_install(self._health.set_installing)
         replica.watch_leader(self._say_leader)
         ours = [name for name in etcd.names if name.startswith("paxos_rsm.")]
         described = [session_service.SERVICE, admin_service.SERVICE, health.SERVICE, *ours]
-        admin = AdminService(replica, machine, config, identity, etcd.identities)
+        admin = AdminService(replica, machine, config, identity, identities)
         account = client_account(tuning)
         samples = self._samples = Sampler(replica, config.directory, etcd.methods, account)
         overview = OverviewBuilder(
             admin,
             replica,
             etcd,
+            identities,
+            busiest,
             samples,
             self._certificate_ends,
             slow.latest,
@@ -293,8 +304,8 @@ class Server:
         methods = {
             **self._sessions.methods(),
             **etcd.methods,
-            **methods_of([admin_service.SERVICE], admin, partial(check_call, etcd.calls)),
-            **methods_of([admin_service.SERVICE], overview, partial(check_call, etcd.calls)),
+            **methods_of([admin_service.SERVICE], admin, partial(check_native_call, queries)),
+            **methods_of([admin_service.SERVICE], overview, partial(check_native_call, queries)),
             **methods_of([health.SERVICE], self._health),
             **ReflectionService(described).methods(),
         }
@@ -332,7 +343,7 @@ class Server:
         if self._embedded is None:
             self._is_used_directly = True
             self._replica.set_clients(True)
-            self._embedded = EmbeddedCalls(self._etcd.queries, self.config.tuning)
+            self._embedded = EmbeddedCalls(self._queries, self.config.tuning)
             if self._stopping is not None:
                 self._embedded.close()
         return AsyncObject(self._embedded, cls, name, serializable)
@@ -435,7 +446,7 @@ class Server:
             # Before anything is refused or ended: clients that try again at once must not do it here.
             await clients.drain(DRAIN_S)
         self._etcd.stop()
-        self._etcd.queries.waiting.close()
+        self._queries.waiting.close()
         draining = [self._sessions.drain(grace_s), self._etcd.drain(grace_s)]
         if self._embedded is not None:
             draining.append(self._embedded.drain(grace_s))

@@ -22,11 +22,11 @@ from threading import Thread
 from typing import Any
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.ground.home import with_home
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv import access_commands as access
 from paxos_rsm.machines.kv import types as kv
 from paxos_rsm.server.outputs import AppendedFile
-from paxos_rsm.settings.definitions import with_home
 
 WAITING_MAX = 100_000
 """Maximum number of lines that wait for the disk."""

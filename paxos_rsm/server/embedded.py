@@ -4,11 +4,11 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable
 
-from paxos_rsm.config import Tuning
 from paxos_rsm.errors import DeadlineExceeded, Unavailable, UnknownOutcome
 from paxos_rsm.replica.own_sessions import OwnSessions, fail
 from paxos_rsm.server.identity import SERVER
 from paxos_rsm.server.queries import PendingQuery, Queries
+from paxos_rsm.settings.definitions import Tuning
 
 TIMEOUT_S = 5.0
 TICKS = 16

@@ -12,8 +12,7 @@ from typing import TypeAlias
 
 from paxos_rsm._proto import health_pb2 as pb
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 SERVICE = "grpc.health.v1.Health"

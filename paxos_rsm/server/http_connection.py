@@ -19,9 +19,8 @@ import h11
 from paxos_rsm.ground.structs import frozen
 from paxos_rsm.ground.text_files import listed
 from paxos_rsm.server.http_responses import Response
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.account import TOO_SLOW, Account, Holding
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.inner_channel import InnerChannel, OpenChannel
 from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.socket_end import peer_name

@@ -40,10 +40,9 @@ from paxos_rsm.machines.kv.access_commands import (
 )
 from paxos_rsm.machines.kv.machine import NOBODY, KeyValueMachine
 from paxos_rsm.machines.kv.types import Command, KvError
-from paxos_rsm.server.audit_log import AuditLog
-from paxos_rsm.server.rpc import StatusError
+from paxos_rsm.server.observers import Auditor
 from paxos_rsm.server.signed_tokens import SignedTokens, SignedUser
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from paxos_rsm.wire.metadata import Metadata
 from paxos_rsm.wire.server_call import ServerCall
 
@@ -126,7 +125,7 @@ class Identities:
         ttl_s: float = 300.0,
         clock: Callable[[], float] = time.monotonic,
         signed: SignedTokens | None = None,
-        audit: AuditLog | None = None,
+        audit: Auditor | None = None,
     ) -> None:
         # Another state machine has no access control. It is off in an empty store.
         self._machine = machine if isinstance(machine, KeyValueMachine) else KeyValueMachine(KvCodec())
@@ -272,14 +271,16 @@ class Identities:
 
     # ---- changes -------------------------------------------------------------------------------------------
 
-    def end_tokens(self) -> None:
-        """Ends all simple tokens. Call it after replaying the log, which does not tell which have ended since."""
+    def start(self) -> None:
+        """Ends the simple tokens of the replayed log, which does not tell which have expired, and starts the audit."""
         self._tokens.clear()
+        if self.audit is not None:
+            self._machine.on_check = self.audit.command
 
     def installing(self, begins: bool) -> None:
         """Ends all simple tokens when a snapshot has replaced the state, for the same reason."""
         if not begins:
-            self.end_tokens()
+            self._tokens.clear()
             self._tell()
 
     def _changed(self, command: AccessCommand) -> None:

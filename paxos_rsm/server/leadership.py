@@ -8,8 +8,8 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from paxos_rsm.config import Tuning
 from paxos_rsm.replica.loop import ReplicaLoop
+from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.wire.server_call import ServerCall
 
 PATIENCE_ELECTIONS = 3

@@ -23,8 +23,8 @@ from functools import partial
 from typing import Any, TextIO
 
 from paxos_rsm.errors import ConfigError, InvalidArgument
+from paxos_rsm.ground.home import with_home
 from paxos_rsm.server.outputs import AppendedFile, spooled_file
-from paxos_rsm.settings.definitions import with_home
 
 log = logging.getLogger(__name__)
 

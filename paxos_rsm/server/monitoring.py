@@ -32,8 +32,8 @@ from paxos_rsm._version import __version__
 from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION, MINOR_VERSION, MaintenanceService
 from paxos_rsm.server.etcd.service_calls import NO_LEADER
 from paxos_rsm.server.http_responses import Response, json_response
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.server.web_page import page_files
+from paxos_rsm.wire.codes import StatusError
 
 if TYPE_CHECKING:
     from paxos_rsm.server.metrics import Metrics

@@ -26,9 +26,11 @@ from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.machine import NOBODY
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.admin_service import SERVICE, AdminService, spare_voters
+from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.etcd.queue_list import QueueList
 from paxos_rsm.server.etcd.services import EtcdServices
 from paxos_rsm.server.http_responses import Response, json_response
+from paxos_rsm.server.identity import Identities
 from paxos_rsm.server.problems import problems_of
 from paxos_rsm.server.rpc import parse
 from paxos_rsm.server.samples import Sampler
@@ -56,6 +58,8 @@ class OverviewBuilder:
     _admin: AdminService
     _replica: ReplicaLoop
     _etcd: EtcdServices
+    _identities: Identities
+    _busiest: Busiest
     _samples: Sampler
     _certificate_ends: Mapping[str, float]
     """The expiry time of each certificate, by its file."""
@@ -125,8 +129,8 @@ class OverviewBuilder:
             read_lease_ms=self._tuning.read_lease_ms,
             refused=self._refused(),
             slow_requests=self.slow_requests(),
-            busy_keys=etcd.calls.busiest.busy_keys(),
-            busy_clients=etcd.calls.busiest.busy_clients(
+            busy_keys=self._busiest.busy_keys(),
+            busy_clients=self._busiest.busy_clients(
                 etcd.most_watches(WATCHERS_SHOWN), samples.account.largest_clients(HOLDERS_SHOWN)
             ),
             lease_clients=() if store is None else etcd.lease_clients.find(leases),
@@ -146,7 +150,7 @@ class OverviewBuilder:
         ]
 
     async def Overview(self, request: pb.OverviewRequest, call: ServerCall) -> pb.OverviewResponse:
-        caller = self._etcd.identities.caller(call)
+        caller = self._identities.caller(call)
         queues: list[pb.Queue] = []
         more_queues = 0
         if self._queues is not None:

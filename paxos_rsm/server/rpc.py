@@ -18,7 +18,7 @@ from google.protobuf.message_factory import GetMessageClass
 from paxos_rsm import errors
 from paxos_rsm._proto import session_pb2
 from paxos_rsm.codec.services import service_of
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from paxos_rsm.wire.server_call import RpcMethod, ServerCall, check_memory
 
 Methods: TypeAlias = Mapping[str, RpcMethod]
@@ -56,15 +56,6 @@ BUG = "internal server error; see the server log"
 """Message to the client after an unexpected error."""
 
 log = logging.getLogger(__name__)
-
-
-class StatusError(Exception):
-    """Ends a call with exactly this status, for clients that compare codes and messages."""
-
-    def __init__(self, code: StatusCode, details: str) -> None:
-        super().__init__(details)
-        self.code = code
-        self.details = details
 
 
 def parse(message_type: type[M], data: bytes) -> M:

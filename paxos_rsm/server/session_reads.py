@@ -17,9 +17,9 @@ from paxos_rsm.ground.varint import length_delimited, length_prefix
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES
 from paxos_rsm.server.identity import Login
 from paxos_rsm.server.large_answers import Reading, Recipient
+from paxos_rsm.server.observers import LatencyObserver
 from paxos_rsm.server.queries import PendingQuery, Queries
 from paxos_rsm.server.rpc import failure_of
-from paxos_rsm.server.slow_requests import SlowRequests
 from paxos_rsm.wire.server_call import ServerCall
 
 QUERIES_PER_SLICE = 256
@@ -79,7 +79,7 @@ class SessionReads:
     """What the Reads of all streams share."""
 
     queries: Queries
-    slow: SlowRequests
+    slow: LatencyObserver
     cluster_id: int
     recent: dict[bytes, _LargeResult]
     """Large results that a state machine has made in one piece in this iteration of the event loop, by query."""

@@ -37,7 +37,6 @@ from typing import Any
 
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.codec.frames import CALLER_BYTES_MAX, caller_field
-from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import (
     InvalidArgument,
     PaxosRsmError,
@@ -50,15 +49,15 @@ from paxos_rsm.ground.structs import mutable
 from paxos_rsm.ground.varint import length_delimited
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.replica.local_sessions import SMALL_FRAME_BYTES, Attachment, Pending
-from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.identity import Claim, Login, claim_of, status_of
 from paxos_rsm.server.leadership import Leadership
+from paxos_rsm.server.observers import LatencyObserver, RequestSampler
 from paxos_rsm.server.queries import Queries
-from paxos_rsm.server.rpc import Methods, StatusError, by_path, failure_of, parse, status_of_error
+from paxos_rsm.server.rpc import Methods, by_path, failure_of, parse, status_of_error
 from paxos_rsm.server.session_reads import NO_STEPS, ReadPause, SessionRead, SessionReads
-from paxos_rsm.server.slow_requests import SlowRequests
+from paxos_rsm.settings.definitions import ServerConfig
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, Holding
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
@@ -107,7 +106,12 @@ class SessionService:
     """Accepts session streams, and knows the stream of each session."""
 
     def __init__(
-        self, queries: Queries, config: ServerConfig, incarnation: int, slow: SlowRequests, busiest: Busiest
+        self,
+        queries: Queries,
+        config: ServerConfig,
+        incarnation: int,
+        slow: LatencyObserver,
+        busiest: RequestSampler,
     ) -> None:
         replica = self.replica = queries.replica
         self.identities = queries.identities
@@ -532,7 +536,7 @@ class SessionCall:
             self._large.append((first_seq + count, large))
         if handle.postponed:
             service.remind()
-        if self._slow.tracing is not None and submit.traceparents:
+        if self._slow.is_tracing and submit.traceparents:
             traceparents = submit.traceparents[:count]
             self._traceparents[first_seq] = [each for each in traceparents if len(each) <= TRACEPARENT_MAX]
 

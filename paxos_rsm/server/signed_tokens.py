@@ -11,13 +11,12 @@ from dataclasses import field
 from types import ModuleType
 from typing import Any, NamedTuple
 
-from paxos_rsm.config import auth_token_options
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.ground.special_files import open_input
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.ground.units import parse_duration_ms
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.settings.checks import auth_token_options
+from paxos_rsm.wire.codes import StatusCode, StatusError
 
 DEFAULT_TTL = "5m"
 

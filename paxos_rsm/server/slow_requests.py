@@ -66,6 +66,7 @@ class SlowRequests:
         """
         self._threshold_s = threshold_ms / 1000 if threshold_ms else math.inf
         self.tracing = tracing
+        self.is_tracing = tracing is not None
         self._replica = replica.replica
         self._times = replica.times
         self._has_store = has_store

@@ -14,9 +14,9 @@ from typing import Any
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.ground.addresses import is_loopback, is_secure, socket_path
+from paxos_rsm.ground.home import with_home
 from paxos_rsm.ground.tls import Tls, covers, names_of, own_certificate, revocation_lists
 from paxos_rsm.settings.checks import UNSPECIFIED_HOSTS
-from paxos_rsm.settings.definitions import with_home
 from paxos_rsm.transport.log import RepeatLog
 from paxos_rsm.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.wire.tls_listener import PortTls

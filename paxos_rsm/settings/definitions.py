@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.ground.addresses import is_secure, parse_host_address, socket_path
+from paxos_rsm.ground.home import with_home
 from paxos_rsm.ground.structs import frozen
 from paxos_rsm.settings.checks import (
     UNSPECIFIED_HOSTS,
@@ -755,13 +756,3 @@ def settings_to_show(config: ServerConfig) -> dict[str, str]:
             ",".join(value) if isinstance(value, tuple) else str("" if value is None else value)
         )
     return shown
-
-
-def with_home(path: str | Path) -> Path:
-    """Replaces ``~`` at the start of a path. Raises ConfigError if the user has no home directory."""
-    try:
-        return Path(path).expanduser()
-    except RuntimeError:
-        raise ConfigError(
-            f"{path} is in the home directory of a user who has none; give the full path, or set HOME"
-        ) from None

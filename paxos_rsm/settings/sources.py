@@ -14,11 +14,12 @@ from typing import Any, NamedTuple
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.ground import system
+from paxos_rsm.ground.home import with_home
 from paxos_rsm.ground.missing_packages import remedy
 from paxos_rsm.ground.spelling import nearest
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.ground.text_files import listed, open_text, unquoted
-from paxos_rsm.settings.definitions import ENVIRONMENT_PREFIX, OPTIONS, Option, with_home
+from paxos_rsm.settings.definitions import ENVIRONMENT_PREFIX, OPTIONS, Option
 from paxos_rsm.settings.etcd_flags import (
     ETCD_FLAGS,
     NANOSECONDS_IN_YAML,

@@ -29,6 +29,15 @@ PEER_PORT = "this is a port for peers; give the one for clients (--listen-client
 """Details of the status UNIMPLEMENTED with which a peer port refuses the calls of clients."""
 
 
+class StatusError(Exception):
+    """Ends a call with exactly this status, for clients that compare codes and messages."""
+
+    def __init__(self, code: StatusCode, details: str) -> None:
+        super().__init__(details)
+        self.code = code
+        self.details = details
+
+
 class RpcError(Exception):
     """A call ended with a status other than OK.
 

@@ -18,9 +18,8 @@ from paxos_rsm.client.watch_stream import WatchStream
 from paxos_rsm.server.etcd.gateway_calls import _from_json, json_objects, to_json
 from paxos_rsm.server.http_connection import BodyTooLarge, HttpConnection
 from paxos_rsm.server.http_responses import Response
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.account import Account
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from tests.fuzz import values
 from tests.fuzz.target import Answered, Target, require, run, take_with
 

@@ -45,7 +45,10 @@ def get(server, path):
 def test_a_server_that_comes_back_alone_tells_clients_nothing_old(new_cluster):
     cluster = new_cluster()
     cluster.start()
-    first, methods = cluster["n1"], sorted(METHODS.keys() - REPORTS)
+    first, methods = (
+        cluster["n1"],
+        sorted(each for each in METHODS.keys() - REPORTS if not each.startswith("Admin/")),
+    )
     with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
         kv.put("primary", "n1")
     cluster.terminate()

@@ -41,8 +41,7 @@ from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd import passwords
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.identity import SERVER, status_of
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 ACCESS_LEVEL = 2

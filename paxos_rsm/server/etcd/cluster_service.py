@@ -12,7 +12,6 @@ from collections.abc import Sequence
 from typing import Any
 
 from paxos_rsm._proto import cluster_pb2 as pb
-from paxos_rsm.config import url_address
 from paxos_rsm.errors import ConfigError, MembershipRefused
 from paxos_rsm.paxos.configuration_changes import (
     AddMember,
@@ -26,9 +25,9 @@ from paxos_rsm.paxos.configuration_changes import (
 from paxos_rsm.paxos.membership import Configuration, Member
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
-from paxos_rsm.server.rpc import StatusError
+from paxos_rsm.settings.checks import url_address
 from paxos_rsm.settings.definitions import substitute_id_of
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 ID_BITS = 63

@@ -19,8 +19,7 @@ from paxos_rsm.machines.kv.types import Range
 from paxos_rsm.server.etcd.local_kv import LocalKv
 from paxos_rsm.server.etcd.queue_callers import QueueCallers
 from paxos_rsm.server.identity import Login
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 SESSION_EXPIRED = "election: session is expired"

@@ -24,8 +24,7 @@ from paxos_rsm.machines.kv.types import TOO_MANY_OPS
 from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.etcd.services import names_of
 from paxos_rsm.server.identity import status_of
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 
 ROUTES = {
     "kv/range": "KV/Range",

@@ -40,9 +40,9 @@ from paxos_rsm.server.http_responses import (
     error_response,
     json_line,
 )
-from paxos_rsm.server.rpc import StatusError, status_of_error
+from paxos_rsm.server.rpc import status_of_error
 from paxos_rsm.wire.channel import ChannelCall
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from paxos_rsm.wire.inner_channel import InnerChannel
 from paxos_rsm.wire.metadata import Metadata, decode_metadata, decode_timeout, encode_metadata
 

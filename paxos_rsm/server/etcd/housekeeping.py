@@ -15,7 +15,6 @@ import logging
 from typing import Any, TypeAlias
 
 from paxos_rsm.codec.kv import encode_command
-from paxos_rsm.config import Tuning
 from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.machines.kv.autocompaction import AutoCompaction, CompactionMode, parse_retention
 from paxos_rsm.machines.kv.machine import KeyValueMachine
@@ -24,6 +23,7 @@ from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.identity import SERVER
+from paxos_rsm.settings.definitions import Tuning
 
 log = logging.getLogger(__name__)
 

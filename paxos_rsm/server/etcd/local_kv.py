@@ -33,8 +33,7 @@ from paxos_rsm.replica.own_sessions import OwnSessions
 from paxos_rsm.server.etcd.service_calls import STOPPED, EtcdCalls
 from paxos_rsm.server.etcd.watch_hub import HubWatch, KeyEvent, WatchHub
 from paxos_rsm.server.identity import LOG_IN, Login, status_of
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 UNREAD_MAX = 1_000

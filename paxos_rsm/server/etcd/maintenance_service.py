@@ -35,9 +35,8 @@ from paxos_rsm.server.admin_service import is_learner, leader_of
 from paxos_rsm.server.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
 from paxos_rsm.server.etcd.service_calls import NO_LEADER, EtcdCalls
 from paxos_rsm.server.identity import SERVER, status_of
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.storage.backup_format import END, SLICE_HEAD, BackupHead, encode_head, padding
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 ETCD_VERSION = "3.7.1"

@@ -3,8 +3,7 @@
 import asyncio
 from types import ModuleType
 
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 
 BYTES_MAX = 72
 """Maximum size of a password. bcrypt ignores the rest of a longer one, and etcd refuses it."""

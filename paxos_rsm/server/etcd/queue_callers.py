@@ -26,8 +26,7 @@ from paxos_rsm.locking.places import QueuePlace, entered, entry, withdrawal
 from paxos_rsm.machines.kv.types import Put, Range, Txn
 from paxos_rsm.server.etcd.local_kv import LocalKv
 from paxos_rsm.server.identity import Login
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 SESSION_TTL_S = 60

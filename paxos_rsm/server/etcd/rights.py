@@ -1,34 +1,17 @@
-"""What each method of a server needs: a state that is not outdated, and rights once access control is enabled.
+"""What each method of etcd's API needs: a state that is not outdated, and rights once access control is enabled.
 
 A server that starts alone has the state of its last stop. As in etcd, clients get nothing from it until it has caught
 up with the others once. Only what a server reports about itself (:data:`REPORTS`) does not wait.
 
 :func:`check_call` checks this, and USER and ROOT, before a method runs. Methods without a task do so themselves. As in
-etcd, only logging in and asking whether that is necessary need no user. A test compares the table with the descriptors
-of all services, and another one calls every method to make the table in ``docs/SECURITY.md``.
+etcd, only logging in and asking whether that is necessary need no user.
 """
 
-from collections.abc import Callable, Mapping
-from enum import Enum, auto
-
-from paxos_rsm._proto import admin_pb2, maintenance_pb2
-from paxos_rsm.machines.base import Caller
+from paxos_rsm._proto import maintenance_pb2
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
-from paxos_rsm.server.identity import status_of
+from paxos_rsm.server.rights import ANYBODY, CHECKED, ROOT, USER, Need, RightsTable, check_rights
 from paxos_rsm.server.rpc import parse
 from paxos_rsm.wire.server_call import ServerCall
-
-
-class Need(Enum):
-    """USER: any user. ROOT: the role ``root``. CHECKED: the service or the state machine checks."""
-
-    ANYBODY = auto()
-    USER = auto()
-    ROOT = auto()
-    CHECKED = auto()
-
-
-ANYBODY, USER, ROOT, CHECKED = Need
 
 
 def _alarm(request: bytes) -> Need:
@@ -36,12 +19,7 @@ def _alarm(request: bytes) -> Need:
     return USER if alarm.action == maintenance_pb2.AlarmRequest.GET else ROOT
 
 
-def _status(request: bytes) -> Need:
-    """Without a digest, the response says no more than ``/metrics``. The service leaves out the members."""
-    return ROOT if parse(admin_pb2.StatusRequest, request).digest else ANYBODY
-
-
-RIGHTS: Mapping[str, Mapping[str, Need | Callable[[bytes], Need]]] = {
+RIGHTS: RightsTable = {
     "KV": dict.fromkeys(("Range", "RangeStream", "Put", "DeleteRange", "Txn", "Compact"), CHECKED),
     "Watch": {"Watch": CHECKED},
     "Lease": {
@@ -72,37 +50,13 @@ RIGHTS: Mapping[str, Mapping[str, Need | Callable[[bytes], Need]]] = {
         **dict.fromkeys(("RoleAdd", "RoleList", "RoleDelete"), ROOT),
         **dict.fromkeys(("RoleGrantPermission", "RoleRevokePermission"), ROOT),
     },
-    "Session": {"Stream": CHECKED},
-    "Admin": {
-        "Status": _status,
-        "Overview": USER,
-        **dict.fromkeys(("Settings", "TakeSnapshot", "SetLogLevel"), ROOT),
-    },
 }
-"""By service, without its package, and method."""
 
-REPORTS = {"Maintenance/Status", *(f"Admin/{method}" for method in RIGHTS["Admin"])}
+REPORTS = {"Maintenance/Status"}
 
 
 async def check_call(calls: EtcdCalls, call: ServerCall) -> None:
     """Waits until the server has caught up since its start, and then checks the rights. Raises StatusError."""
-    name = call.path.rpartition(".")[2]
-    if name not in REPORTS:
+    if call.path.rpartition(".")[2] not in REPORTS:
         await calls.catch_up(call)
-    if not calls.identities.is_on:
-        return
-    service, _, method = name.partition("/")
-    need = RIGHTS.get(service, {}).get(method, ROOT)
-    if not isinstance(need, Need):
-        need = need(call.request)
-    if need in (ANYBODY, CHECKED):
-        return
-    caller: Caller | None = await calls.caller(call)
-    error = calls.identities.refusal(caller, is_root=need is ROOT)
-    audit = calls.identities.audit
-    # The state machine has the lines for allowed changes of access control.
-    if audit is not None and (error is not None or (need is ROOT and service != "Auth")):
-        user = "" if caller is None else caller.user
-        audit.call(user, call.path, "" if error is None else error.message)
-    if error is not None:
-        raise status_of(error)
+    await check_rights(RIGHTS, calls.identities, calls.caller, call)

@@ -9,9 +9,10 @@ from paxos_rsm.codec.kv import ops_left, part_from_pb
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import TOO_DEEP, TOO_MANY_OPS
 from paxos_rsm.machines.kv.validation import TXN_DEPTH_MAX, TXN_OPS_MAX, check
-from paxos_rsm.server.etcd.rights import ANYBODY, RIGHTS, ROOT
+from paxos_rsm.server.etcd.rights import RIGHTS
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.identity import Claimant, Login, claim_of, status_of
+from paxos_rsm.server.rights import ANYBODY, ROOT
 
 STEP_PARTS = 100
 """Number of conditions and operations in one step, which takes about 2 ms."""

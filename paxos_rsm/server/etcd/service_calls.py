@@ -13,7 +13,6 @@ from functools import partial
 from typing import Any, NamedTuple, TypeAlias, cast
 
 from paxos_rsm.codec.kv import Response, encode_large, encode_response, result_to_pb
-from paxos_rsm.config import Tuning
 from paxos_rsm.errors import (
     InvalidArgument,
     PaxosRsmError,
@@ -26,15 +25,16 @@ from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.large_range import Large, is_large
 from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE, KvError, KvPutResult, KvRangeResult
 from paxos_rsm.replica.own_sessions import OwnSessions
-from paxos_rsm.server.busiest import Busiest
 from paxos_rsm.server.deadlines import Deadlines
 from paxos_rsm.server.etcd.response_headers import Headers
 from paxos_rsm.server.identity import Login, claim_of, status_of
 from paxos_rsm.server.large_answers import Reading, Recipient
 from paxos_rsm.server.leadership import Leadership, requires_leader
+from paxos_rsm.server.observers import RequestSampler
 from paxos_rsm.server.queries import Queries
-from paxos_rsm.server.rpc import StatusError, status_code_of, status_of_error
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.server.rpc import status_code_of, status_of_error
+from paxos_rsm.settings.definitions import Tuning
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 # etcd's messages for errors that do not come from the store.
@@ -120,11 +120,16 @@ class EtcdCalls:
     """Executes calls for all services of a server. Without ``own_sessions`` only reads are possible."""
 
     def __init__(
-        self, queries: Queries, own_sessions: OwnSessions | None, headers: Headers, tuning: Tuning
+        self,
+        queries: Queries,
+        own_sessions: OwnSessions | None,
+        headers: Headers,
+        tuning: Tuning,
+        busiest: RequestSampler,
     ) -> None:
         self._queries = queries
         self.identities = queries.identities
-        self.busiest = Busiest(self.identities.client_of, has_store=own_sessions is not None)
+        self.busiest = busiest
         replica = self._replica = queries.replica
         self._own = cast(OwnSessions, own_sessions)
         self._leadership = Leadership(replica, tuning)

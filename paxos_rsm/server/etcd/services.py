@@ -11,12 +11,9 @@ With another state machine, a server has only Auth, Cluster and Maintenance. The
 
 from functools import partial
 
-from paxos_rsm.config import ServerConfig
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.replica.loop import ReplicaLoop
 from paxos_rsm.replica.own_sessions import OwnSessions
-from paxos_rsm.server.audit_log import AuditLog
 from paxos_rsm.server.etcd.auth_service import AuthService
 from paxos_rsm.server.etcd.cluster_service import ClusterService
 from paxos_rsm.server.etcd.election_service import ElectionService
@@ -32,10 +29,11 @@ from paxos_rsm.server.etcd.rights import RIGHTS, check_call
 from paxos_rsm.server.etcd.service_calls import EtcdCalls
 from paxos_rsm.server.etcd.watch_hub import WatchHub
 from paxos_rsm.server.etcd.watch_service import WatchService
-from paxos_rsm.server.identity import CallOrigin, Identities
+from paxos_rsm.server.identity import CallOrigin
+from paxos_rsm.server.observers import RequestSampler
 from paxos_rsm.server.queries import Queries
 from paxos_rsm.server.rpc import Methods, by_path, methods_of
-from paxos_rsm.server.signed_tokens import signed_tokens
+from paxos_rsm.settings.definitions import ServerConfig
 from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import RpcMethod
 
@@ -52,24 +50,16 @@ def names_of(service: str) -> tuple[str, str]:
 
 class EtcdServices:
     def __init__(
-        self,
-        replica: ReplicaLoop,
-        machine: StateMachine,
-        config: ServerConfig,
-        audit: AuditLog | None = None,
+        self, queries: Queries, machine: StateMachine, config: ServerConfig, busiest: RequestSampler
     ) -> None:
+        replica, identities = queries.replica, queries.identities
         store = self.store = machine if isinstance(machine, KeyValueMachine) else None
         tuning = config.tuning
         own = self._own = OwnSessions(replica, tuning) if store is not None else None
         headers = Headers(
             replica, config.cluster_id, config.member_id, lambda: 0 if store is None else store.revision
         )
-        identities = self.identities = Identities(
-            store, tuning.auth_token_ttl, signed=signed_tokens(tuning.auth_token), audit=audit
-        )
-        replica.watch_install(identities.installing)
-        self.queries = Queries(replica, machine, identities)
-        calls = self.calls = EtcdCalls(self.queries, own, headers, tuning)
+        calls = self.calls = EtcdCalls(queries, own, headers, tuning, busiest)
         self.maintenance = MaintenanceService(replica, machine, calls)
         check = partial(check_call, calls)
         self.methods = {
@@ -114,10 +104,6 @@ class EtcdServices:
 
     def start(self) -> None:
         """Starts the regular work for the store. The replica must have replayed its log."""
-        self.identities.end_tokens()
-        audit = self.identities.audit
-        if self.store is not None and audit is not None:
-            self.store.on_check = audit.command
         if self._own is not None:
             self._housekeeping.start()
 

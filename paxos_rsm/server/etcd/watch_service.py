@@ -41,7 +41,6 @@ from dataclasses import field
 from typing import Any
 
 from paxos_rsm._proto import watch_pb2 as pb
-from paxos_rsm.config import Tuning
 from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.kv.types import COMPACTED, KvError, Range
@@ -52,9 +51,10 @@ from paxos_rsm.server.etcd.watch_hub import Gate, HubWatch, RevisionEvents, Watc
 from paxos_rsm.server.etcd.watch_responses import WatchResponses, encoded
 from paxos_rsm.server.identity import LOG_IN, CallOrigin, Identities, Login, claim_of, status_of
 from paxos_rsm.server.leadership import Leadership, requires_leader
-from paxos_rsm.server.rpc import StatusError, parse, status_of_error
+from paxos_rsm.server.rpc import parse, status_of_error
+from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.server_call import ServerCall
 

@@ -14,12 +14,12 @@ from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Put
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.storage.backup_format import HEAD_BYTES, BackupHead, write_backup
 from paxos_rsm.storage.directory import DataDirectory
 from paxos_rsm.storage.files import RealFiles
 from paxos_rsm.storage.identity import read_identity
 from paxos_rsm.testing import InProcessCluster
+from paxos_rsm.wire.codes import StatusError
 from tests.databases import add_access_control, content, database_of, random_store
 from tests.unit.cli.helpers import NO_LEADER, refused, run, shown, spawn
 from tests.unit.storage.helpers import backup_bytes

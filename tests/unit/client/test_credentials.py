@@ -14,9 +14,8 @@ from paxos_rsm.client.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, UNKN
 from paxos_rsm.client.session import WITHOUT_USER, _refusals
 from paxos_rsm.machines.kv.access import Permission, Right
 from paxos_rsm.machines.kv.types import Put
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.channel import Channel
-from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from tests.stage import settle, simulated, until
 from tests.unit.client.calls import LONG_S
 from tests.unit.client.test_watch_stream import cancel_all

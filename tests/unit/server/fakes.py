@@ -22,7 +22,8 @@ from paxos_rsm.paxos.quorum import QuorumSizes
 from paxos_rsm.server.etcd.screening import Screen
 from paxos_rsm.server.identity import SERVER
 from paxos_rsm.server.listening import client_account
-from paxos_rsm.server.rpc import StatusError, status_of_error
+from paxos_rsm.server.rpc import status_of_error
+from paxos_rsm.wire.codes import StatusError
 from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCalls
 

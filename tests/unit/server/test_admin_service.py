@@ -69,7 +69,7 @@ async def test_while_forming_it_names_whom_it_waits_for_unless_it_joins_and_does
         (founder, [("n1", ids["n1"], True), ("n2", ids["n2"], False)]),
         (founder.joined_as(0xC1, 0x31), [("n1", 0x31, True)]),
     ):
-        status = AdminService(stage.replica, stage.machine, config, identity, stage.etcd.identities).status()
+        status = AdminService(stage.replica, stage.machine, config, identity, stage.identities).status()
         assert (status.role, status.leader, status.learner) == ("forming", "", False)
         assert members_of(status, "name", "member_id", "connected") == expected
         assert tuple(status.members[0].client_urls) == config.client_urls

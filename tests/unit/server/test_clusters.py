@@ -42,7 +42,7 @@ async def test_a_user_through_a_leaders_death_and_a_revoked_role():
         leader, other, _ = stages
         endpoints = [stage.endpoint for stage in stages]
         for stage in stages:
-            stage.etcd.identities._clock = asyncio.get_running_loop().time
+            stage.identities._clock = asyncio.get_running_loop().time
 
         async def as_root(line):
             login = await other.call("Auth/Authenticate name: 'root' password: 'secret'")

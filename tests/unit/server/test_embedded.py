@@ -64,7 +64,7 @@ async def test_a_query_that_waits_needs_a_confirmed_state_and_outlasts_a_snapsho
         await settle()
         stage.node.log.waits_for_state = False
         stage.machine.apply(definition_of(Inventory).methods["take"].call(("bolt", 1), {}), Position(9, 0))
-        stage.etcd.queries.waiting._applied()
+        stage.queries.waiting._applied()
         assert await count == 2
 
 

@@ -19,8 +19,8 @@ from paxos_rsm.machines.kv.access_commands import (
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import KvError, Range
 from paxos_rsm.server.identity import SERVER, Claim, Identities, claim_of
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.server.signed_tokens import SignedTokens
+from paxos_rsm.wire.codes import StatusError
 
 
 class Stage:

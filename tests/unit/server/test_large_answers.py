@@ -10,7 +10,7 @@ from paxos_rsm.machines.kv.access_commands import Permission, Right
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES, is_large
 from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put, Range, Txn
 from paxos_rsm.server.large_answers import FREE_STEPS, LargeAnswers, Recipient
-from paxos_rsm.server.rpc import StatusError
+from paxos_rsm.wire.codes import StatusError
 from tests.stage import simulated, until
 from tests.unit.server.fakes import FakeCall, guard
 

@@ -58,7 +58,7 @@ async def test_time_passes_for_queries(name):
 
 async def test_queries_do_not_wait_for_the_time_of_a_clock_that_was_set_back():
     async with staged(ObjectMachine(Shift())) as stage:
-        time, clock, told = stage.etcd.queries.waiting.time, stage.replica.turns.clock, []
+        time, clock, told = stage.queries.waiting.time, stage.replica.turns.clock, []
         day_ms = clock.day_ms
         clock.day_ms, stage.replica.propose_time = (
             lambda: day_ms() + 10**9,
@@ -73,7 +73,7 @@ async def test_queries_do_not_wait_for_the_time_of_a_clock_that_was_set_back():
 
 async def test_a_time_that_is_lost_with_a_leader_is_proposed_again():
     async with staged(ObjectMachine(Shift())) as stage:
-        time, methods = stage.etcd.queries.waiting.time, definition_of(Shift).methods
+        time, methods = stage.queries.waiting.time, definition_of(Shift).methods
         await asyncio.sleep(2 * AGE_MS / 1000)
         stage.machine.query(methods["has_ended"].call((), {}))
         assert not time.was_old(), "it has not started, so its time does not matter"

@@ -10,8 +10,9 @@ import pytest
 from paxos_rsm import errors
 from paxos_rsm._proto import lock_pb2
 from paxos_rsm.errors import SessionExpired
-from paxos_rsm.server.rpc import BUG, STATUS_CODES, StatusError, failure_of, methods_of, status_code_of
+from paxos_rsm.server.rpc import BUG, STATUS_CODES, failure_of, methods_of, status_code_of
 from paxos_rsm.wire.codes import StatusCode as Code
+from paxos_rsm.wire.codes import StatusError
 from tests.unit.server.fakes import serving
 
 ERRORS = [

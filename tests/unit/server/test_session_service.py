@@ -386,7 +386,7 @@ async def test_a_half_close_does_not_overtake_messages_that_wait_for_their_token
     client = SessionClient(stage.channel, "issued by another server")
     await client.send(pb.ClientMessage(read=pb.Read(id=1, requests=[get(b"a")])), last=True)
     await settle()
-    stage.etcd.identities._tokens["issued by another server"] = stage.etcd.identities._tokens["root"]
+    stage.identities._tokens["issued by another server"] = stage.identities._tokens["root"]
     stage.release()
     assert [message.read_results.id for message in await client.rest()] == [1]
 
@@ -542,7 +542,7 @@ async def test_a_stream_that_is_ending_gets_no_results_from_after_that(stage):
 async def test_an_old_signed_token_of_root_opens_no_session():
     signed = SignedTokens("HS256", b"s" * 32, b"s" * 32, 60.0)
     async with staged() as stage:
-        machine, stage.etcd.identities.signed = stage.machine, signed
+        machine, stage.identities.signed = stage.machine, signed
         guard(machine)
         await SessionClient(stage.channel, signed.issue("root", machine.access.revision)).open()
         client = SessionClient(stage.channel, signed.issue("root", machine.access.revision - 1))

@@ -6,8 +6,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.server.signed_tokens import SignedTokens, signed_tokens
+from paxos_rsm.wire.codes import StatusError
 from tests.certificates import Authority
 
 SECRET = b"a secret of more than sixty-four bytes, which is what HS512 asks for: 0123456789"

@@ -37,7 +37,7 @@ async def stage():
 
 @pytest.fixture
 def waiting(stage):
-    return stage.etcd.queries.waiting
+    return stage.queries.waiting
 
 
 @pytest.fixture
@@ -53,7 +53,7 @@ async def client(stage):
 def bid(stage, amount):
     """Changes the state, as a turn does."""
     stage.machine.apply(BID.call(("anna", amount), {}), Position(amount, 0))
-    stage.etcd.queries.waiting._applied()
+    stage.queries.waiting._applied()
 
 
 async def test_a_query_waits_for_an_event(client):
@@ -121,7 +121,7 @@ async def test_a_change_of_an_object_repeats_only_its_queries():
     folder = ObjectFolder(Auction())
     machine = StoreWithObjects(KvCodec(), {"auctions/": folder, "auction": ObjectMachine(Auction())})
     async with staged(machine) as stage:
-        waiting, woken = stage.etcd.queries.waiting, []
+        waiting, woken = stage.queries.waiting, []
 
         async def turn():
             woken.clear()

@@ -9,8 +9,7 @@ from paxos_rsm.server.etcd.gateway_calls import (
     routes,
     to_json,
 )
-from paxos_rsm.server.rpc import StatusError
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import StatusCode, StatusError
 from tests.stage import simulated
 from tests.unit.server.fakes import screen_of
 

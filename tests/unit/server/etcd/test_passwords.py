@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from paxos_rsm.server.etcd import passwords
-from paxos_rsm.server.rpc import StatusError
+from paxos_rsm.wire.codes import StatusError
 
 
 async def test_a_hash_matches_its_password_only_and_none_is_cut():

@@ -6,8 +6,10 @@ from importlib import import_module
 from paxos_rsm import _proto
 from paxos_rsm._proto.admin_pb2 import StatusRequest
 from paxos_rsm._proto.maintenance_pb2 import AlarmRequest
-from paxos_rsm.server.etcd.rights import RIGHTS, Need
+from paxos_rsm.server.etcd import rights
+from paxos_rsm.server.rights import NATIVE_RIGHTS, Need
 
+RIGHTS = {**NATIVE_RIGHTS, **rights.RIGHTS}
 WITHOUT_RIGHTS = {"Paxos", "Health", "ServerReflection"}
 """The service between members is on another port. Health and reflection tell no key."""
 

@@ -10,7 +10,7 @@ from paxos_rsm.machines.kv.access_commands import Permission, Right
 from paxos_rsm.server.etcd import gateway_calls, kv_service
 from paxos_rsm.server.etcd.gateway_calls import from_json, message_of
 from paxos_rsm.server.etcd.screening import STEP_PARTS, Screen
-from paxos_rsm.server.rpc import StatusError
+from paxos_rsm.wire.codes import StatusError
 from tests.stage import simulated, until
 from tests.unit.server import http_stage
 from tests.unit.server.etcd.test_gateway_http import b64, gateway

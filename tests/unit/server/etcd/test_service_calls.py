@@ -10,8 +10,8 @@ from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS
 from paxos_rsm.machines.kv.types import EMPTY_KEY, Put, Range
 from paxos_rsm.replica.own_sessions import OwnSessions
-from paxos_rsm.server.rpc import StatusError
 from paxos_rsm.wire.codes import StatusCode as Code
+from paxos_rsm.wire.codes import StatusError
 from tests.stage import REQUEST_BYTES_MAX, settle, simulated, until
 from tests.unit.server.fakes import FakeCall, put
 

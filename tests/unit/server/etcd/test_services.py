@@ -26,12 +26,10 @@ async def test_every_method_has_our_name_and_etcds(stage):
 
 
 async def test_a_restarted_server_does_not_revive_the_tokens_of_its_log(stage):
-    etcd = stage.etcd
     guard(stage.machine)
-    assert not etcd.identities.is_unknown(Claim("root"))
-    etcd.stop()
-    etcd.start()
-    assert etcd.identities.is_unknown(Claim("root"))
+    assert not stage.identities.is_unknown(Claim("root"))
+    stage.identities.start()
+    assert stage.identities.is_unknown(Claim("root"))
 
 
 async def test_another_machine_has_no_keys_and_says_so_and_what_it_has_answers():
