@@ -30,7 +30,7 @@ MANY_CASES := $(addprefix tests/,fuzz/test_fuzz.py model/test_machine.py sim/tes
     unit/storage/test_snapshot_files.py unit/storage/test_verify.py \
     unit/machines/test_object_folder.py unit/machines/kv/test_large_deletion.py \
     unit/machines/test_any_object.py unit/machines/kv/test_sorted_ranges.py unit/server/etcd/test_watch_hub_model.py \
-    unit/sim/test_client.py unit/sim/test_copies.py unit/sim/test_slow_disks.py \
+    unit/sim/test_copies.py unit/sim/test_slow_disks.py \
     unit/objects/test_stubs.py unit/objects/test_encodings.py)
 # The same for real servers, which never repeat exactly.
 MANY_SERVERS := tests/integration/test_bursts.py tests/integration/test_troubled_servers.py \

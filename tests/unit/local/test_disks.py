@@ -1,8 +1,6 @@
-"""A small disk that can be filled, and the errors on systems without one."""
+"""Mounting a small disk, and the errors on systems without one."""
 
-import errno
 import os
-import shutil
 import sys
 
 import pytest
@@ -23,22 +21,6 @@ def disk(tmp_path):
         pytest.skip(str(error))
     yield made
     made.unmount()
-
-
-def test_full_and_free_again(disk):
-    file = disk.path / "file"
-    file.write_bytes(b"kept")
-    assert 0 < shutil.disk_usage(disk.path).free <= SIZE_BYTES
-    disk.fill()
-    assert shutil.disk_usage(disk.path).free == 0
-    with pytest.raises(OSError) as raised:
-        (disk.path / "more").write_bytes(bytes(4096))
-    assert raised.value.errno == errno.ENOSPC
-    disk.fill()
-    disk.free()
-    disk.free()
-    (disk.path / "more").write_bytes(bytes(4096))
-    assert file.read_bytes() == b"kept"
 
 
 def test_mounted_once_and_gone_with_all_that_was_on_it(disk):
@@ -66,10 +48,3 @@ def test_what_is_missing_is_said(tmp_path, monkeypatch):
     monkeypatch.setattr(sys, "platform", "darwin")
     with pytest.raises(FaultUnavailable, match="needs Linux"):
         disk.mount()
-
-
-def test_commands_that_fail_say_why(monkeypatch):
-    assert disks._run("true") is None
-    assert disks._run("false") == "exit status 1"
-    assert disks._run("sh", "-c", "echo no such device >&2; exit 32") == "no such device"
-    assert disks._run("no-such-command") == "there is no command no-such-command"

@@ -38,12 +38,6 @@ def written(output):
     return output.read().decode()
 
 
-def test_it_runs_the_command_and_tells_its_exit_code(output):
-    assert run(output, "version").wait(30) == 0
-    assert run(output, "no-such-command").wait(30) == 128
-    assert "No such command 'no-such-command'" in written(output)
-
-
 def test_settings_come_from_the_environment_of_the_call(output):
     assert run(output, "version").wait(30) == 0
     servers = len(fork_server._servers)

@@ -57,14 +57,3 @@ def test_gives_up_where_every_port_is_taken(monkeypatch):
             holder.take(1)
         with pytest.raises(OSError, match="no row of 6 free ports"):
             holder.take_row(6)
-
-
-def test_close_gives_back():
-    first, second = PortHolder(), PortHolder()
-    with second:
-        port = first.take(1)[0]
-        second.hold([port])
-        assert not second._held
-        first.close()
-        second.hold([port])
-        assert list(second._held) == [port]

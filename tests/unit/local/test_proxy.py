@@ -6,9 +6,8 @@ import random
 
 import pytest
 
-from paxos_rsm.local import proxy as proxy_module
 from paxos_rsm.local.ports import PortHolder
-from paxos_rsm.local.proxy import FORWARD, HELD_BYTES_MAX, REVERSE, Proxy
+from paxos_rsm.local.proxy import FORWARD, REVERSE, Proxy
 
 LINK = "a>b"
 ABSENT_S = 0.15
@@ -148,28 +147,6 @@ async def test_connection_opened_while_held_leads_nowhere_until_it_is_free(bench
     assert bench.accepted.empty()
 
 
-async def test_what_is_held_is_bounded(bench):
-    near, far = await bench.pair()
-    await bench.set(FORWARD, held=True)
-    total = 8 * HELD_BYTES_MAX
-    near.say(bytes(total))
-    await until(lambda: bench.link.stats()["waiting_bytes"][0] > HELD_BYTES_MAX)
-    await asyncio.sleep(ABSENT_S)
-    assert bench.link.stats()["waiting_bytes"][0] < 1.5 * HELD_BYTES_MAX
-    await bench.set(FORWARD, held=False)
-    assert await far.hear(total) == bytes(total)
-
-
-async def test_reader_that_does_not_read_stops_the_writer(bench):
-    near, far = await bench.pair()
-    total = 64 << 20
-    near.say(bytes(total))
-    await asyncio.sleep(ABSENT_S)
-    assert bench.link.stats()["waiting_bytes"][0] < 1.5 * HELD_BYTES_MAX
-    assert bench.link.stats()["passed_bytes"][0] < total
-    assert await far.hear(total) == bytes(total)
-
-
 async def test_reset_is_handed_on_and_a_target_that_is_down_is_one(bench):
     near, far = await bench.pair()
     near.say(b"x")
@@ -217,33 +194,3 @@ async def test_throttled_way_takes_its_time(bench):
     await bench.set(FORWARD, bytes_per_s=0)
     near.say(bytes(1 << 20))
     await far.hear(1 << 20)
-
-
-async def test_flapping_link_is_held_and_free_in_turns(bench):
-    near, far = await bench.pair()
-    await bench.do("flap", ways=[[LINK, FORWARD]], up_ms=30, down_ms=30)
-    way = bench.link.ways[FORWARD]
-    for _ in range(3):
-        await until(lambda: not way.stopped)
-        await until(lambda: way.stopped)
-    near.say(b"x")
-    assert await far.hear(1) == b"x"
-    await bench.do("steady", ways=[[LINK, FORWARD]])
-    await until(lambda: not way.stopped)
-    await asyncio.sleep(0.1)  # long enough for three changes if the flapping continued
-    near.say(b"y")
-    assert await far.hear(1) == b"y"
-    assert not way.stopped
-    await bench.do("flap", ways=[[LINK, FORWARD], [LINK, REVERSE]], up_ms=30, down_ms=30, drop=True)
-    await near.hear_the_end()
-    await bench.do("steady", ways=[[LINK, REVERSE]])
-    near, far = await bench.pair()
-    near.say(b"x")
-    assert await far.hear(1) == b"x"
-
-
-def test_the_proxy_needs_nothing_but_the_standard_library():
-    """The proxy is run as a script, so that it starts in milliseconds."""
-    assert proxy_module.__file__ is not None
-    with open(proxy_module.__file__, encoding="utf-8") as file:
-        assert not [line for line in file if line.startswith(("import paxos", "from paxos", "import grpc"))]

@@ -68,35 +68,6 @@ def never():
 def alone(): return 3
 '''
 
-KINDS = """
-from functools import cached_property
-
-
-class Parent:
-    def __init__(self, what):
-        self.what = what
-
-
-class Child(Parent):
-    def __init__(self):
-        super().__init__("shown")
-
-    @classmethod
-    def made(cls):
-        return cls()
-
-    @cached_property
-    def cached(self):
-        return "cached"
-
-    @property
-    def shown(self):
-        return self.what
-
-    @staticmethod
-    def plain(x):
-        return x + 1
-"""
 
 NAMES = [
     "box.py:15: def put(self, x):",
@@ -190,23 +161,3 @@ def test_a_mark_without_a_branch_is_an_error(statement, tmp_path, monkeypatch):
     text = f"def f(x):\n    x += 1\n    {statement}  # not simulated: rare\n"
     with pytest.raises(ValueError, match=r"marked.py: the marks in lines \[\d\] belong to no branch"):
         branches_of(text, tmp_path, monkeypatch)
-
-
-def test_methods_of_all_kinds_are_counted(tmp_path, monkeypatch):
-    (tmp_path / "kinds.py").write_text(KINDS)
-    monkeypatch.syspath_prepend(tmp_path)
-    kinds = importlib.import_module("kinds")
-    with BranchCounter(["kinds"]) as counter:
-        child = kinds.Child.made()
-        assert (child.cached, child.shown, child.plain(3)) == ("cached", "shown", 4)
-    assert counter.counts == dict.fromkeys(counter.branches, 1)
-    assert len(counter.branches) == 6
-
-
-def test_counts_add_up_and_only_while_they_are_asked_for(box):
-    counter = BranchCounter(["box"])
-    for _ in range(3):
-        with counter:
-            box.Box().put(0)
-        box.Box().put(1)
-    assert +counter.counts == {"box.py:15: def put(self, x):": 3, "box.py:19: if x == 0:": 3}

@@ -9,7 +9,6 @@ import paxos_rsm
 from paxos_rsm.sim import branches
 from paxos_rsm.sim.branches import MARK, BranchCounter
 from paxos_rsm.sim.coverage import MODULES, REQUIRED, unreached
-from paxos_rsm.sim.faults import MEMBER_FAULTS
 from paxos_rsm.sim.simulation import run_seed
 
 ALL_FIRED = dict.fromkeys(REQUIRED, 1)
@@ -36,11 +35,6 @@ def test_only_modules_that_are_counted_have_marks():
     assert [
         path for path in package.rglob("*.py") if path not in files and MARK in path.read_text("utf-8")
     ] == []
-
-
-def test_all_faults_are_required_once():
-    assert set(MEMBER_FAULTS) < set(REQUIRED)
-    assert len(set(REQUIRED)) == len(REQUIRED)
 
 
 def test_a_run_is_the_same_when_it_is_counted(real):

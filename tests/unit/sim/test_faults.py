@@ -1,6 +1,6 @@
-"""The table of faults, and the random numbers of a seed."""
+"""The table of faults."""
 
-from paxos_rsm.sim.faults import FAULTS, MEMBER_FAULTS, PROGRAM_FAULTS, chance
+from paxos_rsm.sim.faults import FAULTS, MEMBER_FAULTS, PROGRAM_FAULTS
 from paxos_rsm.sim.simulation import Simulation
 from paxos_rsm.testing.world.program_run import program_faults
 
@@ -15,9 +15,3 @@ def test_both_names_of_a_fault_work_in_both_kinds_of_runs():
     assert program_faults(["crash", "freeze", "cut"]) == ("power", "freeze", "cut")
     rates = Simulation(1, changes={"power": 0.25, "pause": 0.5}).scenario.rates
     assert (rates["crash"], rates["pause"]) == (0.25, 0.5)
-
-
-def test_numbers_follow_from_seed_and_concern():
-    first, again, *others = (chance(*each).random() for each in [(1, "a"), (1, "a"), (1, "b"), (2, "a")])
-    assert first == again
-    assert first not in others

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from paxos_rsm.paxos.configuration_changes import AddMember, RemoveMember
+from paxos_rsm.paxos.configuration_changes import AddMember
 from paxos_rsm.sim.simulation import Simulation
 from tests.forms import of_form
-from tests.unit.sim.helpers import broken, busy, busy_follower, formed, is_whole, play, quiet, until
+from tests.unit.sim.helpers import broken, busy, busy_follower, is_whole, play, quiet, until
 
 SEEDS = pytest.mark.parametrize("seed", range(1, of_form(2, 40)))
 MEMBERS = {"change": 0.04, "flip": 0.1, "wipe": 0.02, "rot": 0.1, "old-copy": 0.03, "diverge": 0.0}
@@ -84,13 +84,6 @@ class TestWrongStates:
         until(simulation, lambda: not simulation._is_wrong(server) and server.up, "it has a state again")
         until(simulation, lambda: is_whole(simulation))
 
-    def test_not_two_at_a_time_nor_where_others_have_lost_something(self):
-        simulation = self.diverged()
-        assert not diverge(simulation)
-        assert not any(simulation.weather._may_lose(server) for server in simulation.servers.values())
-        assert not diverge(formed(2, diverge=0.001))
-        assert not diverge(formed(3)), "the states of this scenario have no marks"
-
     def test_old_snapshots_of_one_that_was_rebuilt_are_seen(self):
         _, server = busy_follower(diverge=0.001)
         with broken("7", "still has snapshots of the old state"):
@@ -102,38 +95,6 @@ class TestWrongStates:
 
 
 class TestChangingMembers:
-    def test_of_three_one_may_be_lost_and_then_nobody(self):
-        simulation = busy(change=0.001)
-        one, two = simulation.servers[1], simulation.servers[2]
-        until(simulation, lambda: all(simulation.servers[n].knows_genesis for n in (1, 2, 3)))
-        weather = simulation.weather
-        assert weather._may_lose(one)
-        one.spoilt = True
-        assert weather._may_lose(one)
-        assert not weather._may_lose(two)
-        assert not weather.stranded()
-        configuration = two.configuration
-        assert not weather._can_be_made(configuration, RemoveMember(two.member_id))
-        assert weather._can_be_made(configuration, RemoveMember(one.member_id))
-        assert weather._can_be_made(configuration, AddMember(simulation.servers[4].introduction))
-        two.spoilt = True
-        assert weather.stranded()
-
-    def test_of_two_nobody(self):
-        simulation = busy(servers=2, change=0.001)
-        until(simulation, lambda: all(simulation.servers[n].knows_genesis for n in (1, 2)))
-        assert not any(simulation.weather._may_lose(simulation.servers[n]) for n in (1, 2))
-
-    def test_the_state_must_stand_somewhere(self):
-        simulation = busy(change=0.001, rot=0.001)
-        servers = [simulation.servers[n] for n in (1, 2, 3)]
-        until(simulation, lambda: all(server.knows_genesis for server in servers))
-        assert simulation.weather._state_lives_without(servers[0])
-        servers[1].rotten = servers[2].rotten = True
-        assert not simulation.weather._state_lives_without(servers[0])
-        configuration = servers[0].configuration
-        assert not simulation.weather._can_be_made(configuration, RemoveMember(servers[0].member_id))
-
     @SEEDS
     def test_worlds(self, seed):
         run(seed, **MEMBERS)

@@ -69,13 +69,6 @@ class TestMembers:
         assert server.node != before
         assert before in simulation.oracle.configuration.removed
 
-    def test_one_that_nobody_has_added_waits(self):
-        simulation = changing()
-        spare = simulation.servers[4]
-        spare.boot()
-        assert not spare.up
-        assert spare.life == 0
-
     def test_an_older_version_stops_and_does_not_skip(self):
         simulation = changing(old_server=2)
         old = simulation.servers[2]

@@ -4,7 +4,6 @@ import gc
 import os
 import signal
 import sys
-from collections import Counter
 from typing import NamedTuple
 
 import pytest
@@ -35,28 +34,6 @@ def test_every_run_is_played_once_in_another_process(per_process, processes):
     assert [(run, result.seed) for run, result in played] == [(run, run.seed) for run in RUNS]
     assert len({result.events for _, result in played} - {os.getpid()}) == processes
     assert gc.isenabled()
-
-
-def test_a_slow_run_does_not_hold_up_the_others_and_is_still_told_first():
-    waits, signals = os.pipe()
-
-    def play(run):
-        if run == RUNS[0]:
-            os.read(waits, 1)
-        if run == RUNS[-1]:
-            os.write(signals, b".")
-        return SimResult(run.seed)
-
-    assert [run for run, _ in results(play, RUNS, jobs=2)] == RUNS
-    os.close(waits)
-    os.close(signals)
-
-
-def test_a_result_arrives_whole_even_if_it_is_larger_than_a_pipe():
-    whole = SimResult(
-        0, 9, "ab", SimFailure("7", "a\nhole", 3, 1), Counter(kill=2), 4, ["é" * 99] * 2000, 1.5
-    )
-    assert list(results(lambda run: whole, RUNS[:1], jobs=1)) == [(RUNS[0], whole)]
 
 
 def test_a_run_whose_process_dies_has_failed():

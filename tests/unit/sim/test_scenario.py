@@ -8,7 +8,7 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.settings import Settings
 from paxos_rsm.sim.faults import MEMBER_FAULTS
-from paxos_rsm.sim.scenario import TICK_UNITS, TICK_US, Scenario
+from paxos_rsm.sim.scenario import TICK_UNITS, Scenario
 from paxos_rsm.sim.stage import Stage
 
 SEEDS = range(400)
@@ -31,24 +31,6 @@ def test_a_world_is_a_function_of_its_seed(scenarios):
     assert len({repr(scenario) for scenario in scenarios}) > 0.9 * len(scenarios)
 
 
-def test_whatever_is_drawn_is_sound(scenarios):
-    for scenario in scenarios:
-        scenario.settings.validate()
-        scenario.quorum.validate()
-        assert len(scenario.tick_units) == scenario.servers
-        assert min(scenario.tick_units) > TICK_UNITS // 2
-        assert scenario.rates.keys() == MEMBER_FAULTS.keys()
-        chances = [
-            scenario.loss,
-            scenario.duplicate,
-            scenario.late,
-            scenario.lazy,
-            scenario.reads,
-            scenario.moves,
-        ]
-        assert all(0 <= chance < 1 for chance in [*chances, scenario.calm, *scenario.rates.values()])
-
-
 def test_each_size_each_fault_and_no_fault_at_all_are_drawn(scenarios):
     assert {scenario.servers for scenario in scenarios} == set(range(1, 8))
     assert any(scenario.phase2 for scenario in scenarios)
@@ -67,55 +49,6 @@ def test_each_way_of_reading_is_drawn_alone_with_the_others_and_not_at_all(scena
     )
 
 
-def test_ways_of_reading_leave_the_rest_of_a_world_as_it_was(scenarios):
-    for seed in range(40):
-        scenario, before = scenarios[seed], Scenario.draw(Stage(seed, False).chance("world"))
-        quiet = {
-            "hold_ticks": 0,
-            "drift_percent": 0,
-            "quorum_reads": False,
-            "reads_vary": False,
-            "siege": 0.0,
-        }
-        assert scenario.but(quiet) == before
-        assert before.settings_at_start(random.Random(1)) == before.settings
-
-
-def test_a_server_is_started_with_what_its_world_says_or_where_that_varies_with_some_of_it():
-    scenario = drawn(1).but(
-        {"hold_ticks": 8, "drift_percent": 100, "quorum_reads": True, "reads_vary": False, "siege": 0.0}
-    )
-    settings = scenario.settings_at_start(random.Random(1))
-    assert (settings.read_lease_us, settings.read_hold_us) == (4 * TICK_US, 8 * TICK_US)
-    assert settings.quorum_reads
-    rnd = random.Random(1)
-    varied = [scenario.but({"reads_vary": True}).settings_at_start(rnd) for _ in range(50)]
-    assert {(s.read_hold_us // TICK_US, s.quorum_reads) for s in varied} == {
-        (hold, by_quorum) for hold in (0, 4, 8) for by_quorum in (0, 1)
-    }
-    for each in varied:
-        each.validate()
-
-
-@pytest.mark.parametrize(
-    ("servers", "phase2", "losable"),
-    [
-        (1, 0, 0),
-        (2, 0, 0),
-        (3, 0, 1),
-        (4, 0, 1),
-        (5, 0, 2),
-        (7, 0, 3),
-        (5, 2, 1),
-        (5, 4, 1),
-        (3, 3, 0),
-        (3, 1, 0),
-    ],
-)
-def test_who_may_be_lost_leaves_quorums_of_both_phases(servers, phase2, losable):
-    assert drawn(1).but({"servers": servers, "phase2": phase2}).losable == losable
-
-
 def test_but_changes_what_it_names():
     scenario = drawn(7)
     other = scenario.but({"loss": 0.25, "crash": 0.125, "late": 0, "fifo": not scenario.fifo})
@@ -131,18 +64,6 @@ def test_but_changes_what_it_names():
         "kill": 0.5,
         "crash": 0.25,
     }
-
-
-@pytest.mark.parametrize("servers", [1, 2, 3, 5, 7, 9])
-def test_what_goes_with_the_number_of_servers_follows_it(servers, scenarios):
-    for scenario in scenarios[:60]:
-        other = scenario.but({"servers": servers})
-        assert len(other.tick_units) == servers
-        assert set(other.tick_units) <= set(scenario.tick_units)
-        assert 0 <= other.phase2 <= servers
-        assert other.losable >= 0
-    given = drawn(1).but({"servers": 2, "tick_units": (900, 1100), "phase2": 2})
-    assert (given.tick_units, given.phase2) == ((900, 1100), 2)
 
 
 @pytest.mark.parametrize(

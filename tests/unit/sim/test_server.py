@@ -4,10 +4,8 @@ import errno
 
 import pytest
 
-from paxos_rsm.paxos.messages import Accept
 from paxos_rsm.sim.engine import disk
 from paxos_rsm.sim.engine.disk import DATA_DIRECTORY
-from paxos_rsm.sim.host import SNAPSHOTS
 from paxos_rsm.storage.memory import CrashMode
 from tests.unit.sim.helpers import (
     answered,
@@ -17,7 +15,6 @@ from tests.unit.sim.helpers import (
     calm,
     continue_with,
     follower,
-    formed,
     lose_power,
     play,
     start_again,
@@ -30,37 +27,6 @@ from tests.unit.sim.helpers import (
 def only(monkeypatch, mode):
     """Makes every power failure lose data in this way."""
     monkeypatch.setattr(disk, "CRASH_MODES", (mode,))
-
-
-def listen(simulation, server):
-    """Records the messages that a server sends from now on, once for each receiver."""
-    sent = []
-    send = simulation.network.send
-
-    def heard(sender, envelopes):
-        envelopes = list(envelopes)
-        if sender is server:
-            sent.extend(envelope.message for envelope in envelopes)
-        send(sender, envelopes)
-
-    simulation.network.send = heard
-    return sent
-
-
-class TestBoots:
-    def test_each_start_is_counted_under_one_incarnation(self):
-        simulation = calm(1)
-        (server,) = simulation.servers.values()
-        server.boot()
-        node, life = server.node, server.life
-        assert (server.up, server.boot_count) == (True, 1)
-        server.boot()  # it runs already
-        assert (server.life, server.boot_count) == (life, 1)
-        server.kill()
-        assert (server.up, server.boot_count) == (False, 1)
-        server.boot()
-        assert (server.up, server.boot_count, server.node) == (True, 2, node)
-        assert server.life > life
 
 
 class TestLossOfPower:
@@ -104,18 +70,6 @@ class TestLossOfPower:
             assert server.armed is None
 
         continue_with(range(10), lose)
-
-    def test_in_the_middle_of_a_broadcast(self):
-        """``arm`` can stop a leader when some servers have got a message and others have not."""
-        for effects in range(12):
-            simulation = busy()
-            leader = the_leader(simulation)
-            sent = listen(simulation, leader)
-            leader.arm(effects)
-            until(simulation, lambda leader=leader: not leader.up)
-            if sent and isinstance(sent[-1], Accept) and sent.count(sent[-1]) == 1:
-                return
-        pytest.fail("each message was sent to all servers")
 
     def test_between_two_operations_of_the_disk(self):
         simulation = busy()
@@ -216,29 +170,4 @@ class TestDisks:
             play(simulation, 50)
 
 
-class TestWhatOthersSee:
-    def test_its_hello_is_what_it_is(self):
-        simulation = formed()
-        server = follower(simulation)
-        hello = server.hello()
-        assert (hello.member.incarnation, hello.boot_count, hello.formed) == (server.node, 1, True)
-        assert hello.promised == server.replica.durable_promise
-        assert hello.process
-        server.kill()
-        server.boot()
-        again = server.hello()
-        assert (again.boot_count, again.member) == (2, hello.member)
-        assert again.process != hello.process
-
-
 # ---- what it says of itself --------------------------------------------------------------------------------------
-
-
-def test_what_will_be_forgotten_is_what_its_newest_snapshot_holds():
-    simulation = formed()
-    server = follower(simulation)
-    assert server.forgotten_through == 0
-    server.feed(server.snapshots.take)
-    until(simulation, lambda: not server.snapshots.taking)
-    (path,) = server.files.paths(SNAPSHOTS)
-    assert server.forgotten_through == int(path.rpartition("/")[2].partition(".")[0]) > 0

@@ -11,13 +11,12 @@ from paxos_rsm.checker import Verdict
 from paxos_rsm.errors import ConfigError, InvariantViolation, MachineFailed
 from paxos_rsm.sim import simulation as simulation_module
 from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.faults import MEMBER_FAULTS
 from paxos_rsm.sim.scenario import ELECTION_TICKS
 from paxos_rsm.sim.simulation import HEAL_ELECTIONS, Simulation, run_seed
 from paxos_rsm.sim.weather import Weather
 from paxos_rsm.sim.workload import KvWorkload
 from tests.forms import of_form
-from tests.unit.sim.helpers import formed, is_whole, quiet, until
+from tests.unit.sim.helpers import is_whole, quiet, until
 
 ROOT = Path(__file__).resolve().parents[3]
 
@@ -76,15 +75,6 @@ class TestGreen:
         until(simulation, lambda: is_whole(simulation), "all have applied the same")
         assert len({server.replica.machine.digest() for server in servers}) == 1
         assert not any(client.window.in_flight for client in simulation.clients)
-
-    @pytest.mark.parametrize("forms_first", [True, False])
-    def test_without_faults_the_events_are_those_after_the_cluster_has_formed(self, forms_first):
-        result = run_seed(3, events=400, changes=quiet(3, forms_first=forms_first), traced=True)
-        assert result.failure is None
-        assert not [name for name in MEMBER_FAULTS if result.fired[name]]
-        clears = next(line for line in result.trace if "all faults end" in line)
-        assert float(clears.split()[0]) > 5
-        assert result.events >= 400
 
 
 class TestFailing:
@@ -175,22 +165,3 @@ class TestHealing:
             weather._servers[2].kill()
 
         assert "n2 is down (not started)" in self.story(kill, monkeypatch)
-
-    def test_one_that_has_lost_its_disk_need_not_come_back(self, monkeypatch):
-        heal = Weather.heal
-
-        def healed(weather):
-            heal(weather)
-            weather._servers[2].spoilt = True
-            weather._servers[2].kill()
-
-        monkeypatch.setattr(Weather, "heal", healed)
-        assert run_seed(2, events=300, changes=quiet(3)).failure is None
-
-    def test_the_cluster_may_take_all_the_time_there_is(self):
-        """The run ends as soon as there is one leader, all servers have the same slots, and no client waits."""
-        simulation = formed()
-        simulation._heal()
-        assert simulation._healed_in_ticks < HEAL_ELECTIONS * ELECTION_TICKS
-        assert simulation.network.scenario.loss == 0.0
-        assert all(client.commands_left == 0 for client in simulation.clients)

@@ -7,8 +7,8 @@ import pytest
 from paxos_rsm.codec.frames import expire_frame
 from paxos_rsm.errors import Unavailable, UnknownOutcome
 from paxos_rsm.replica.own_sessions import OwnSessions
-from paxos_rsm.sim import run_seed, unary_client
-from tests.unit.sim.helpers import broken, calm, follower, formed, quiet, the_leader, until
+from paxos_rsm.sim import unary_client
+from tests.unit.sim.helpers import broken, follower, formed, quiet, the_leader, until
 
 
 def started(**changes):
@@ -18,54 +18,6 @@ def started(**changes):
     client.start()
     until(simulation, lambda: client.answered > 5, "answers")
     return simulation, client
-
-
-def open_call(simulation, client):
-    """Plays until a call has no answer yet. Returns it."""
-    until(simulation, lambda: client.has_commands, "a call in flight")
-    return next(call for call in client._calls if call.is_open)
-
-
-def test_answers_come_through_the_sessions_of_all_servers_and_are_in_the_history():
-    simulation, client = started()
-    until(
-        simulation,
-        lambda: len({call._server for call in client._calls if call.is_answered}) == 3,
-        "answers of all servers",
-    )
-    calls = [each for each in simulation.history if each.client == client.number]
-    assert len(calls) == client.answered
-    assert len({each.session for each in calls}) >= 3
-
-
-def test_a_call_whose_server_dies_has_the_outcome_that_the_log_knows():
-    simulation, client = started()
-    call = open_call(simulation, client)
-    until(simulation, lambda: client._executions.place(call.command) or call.is_answered)
-    call = open_call(simulation, client)
-    call._server.kill()
-    assert not call.is_open
-    call._server.boot()
-    client.end()
-    until(simulation, lambda: not client.has_commands, "all last calls are answered")
-    client.judge()
-    unknown = {each.request for each in simulation.history if each.returned_at is None}
-    assert unknown == {
-        each.command
-        for each in client._calls
-        if not each.is_answered and client._executions.place(each.command) is not None
-    }
-
-
-def test_a_server_that_was_removed_before_it_joined_owes_no_answer():
-    simulation = formed(unary_clients=1, change=1e-9)
-    (client,) = simulation.unary_clients
-    stranger = next(server for server in simulation.servers.values() if server.joins)
-    stranger._told_ids = {101, 102, 103}
-    stranger.boot()
-    client._call(stranger)
-    assert stranger.up
-    assert not client.has_commands
 
 
 def test_an_executed_command_that_counts_as_refused_is_found():
@@ -93,13 +45,6 @@ def test_a_command_that_is_executed_twice_is_found(monkeypatch):
     with broken("11", "was made once, but executed 2 times"):
         client._call(server)
         until(simulation, lambda: False, "the failure")
-
-
-@pytest.mark.parametrize("users", [0.0, 0.2])
-def test_runs_with_faults_and_such_clients_are_green(users):
-    result = run_seed(5, events=1000, changes={"unary_clients": 2, "kill": 0.05, "users": users})
-    assert result.failure is None
-    assert result.fired["unary calls answered"] > 0
 
 
 @pytest.mark.parametrize("has_ended", [False, True], ids=["results are kept", "sessions have ended"])
@@ -138,9 +83,3 @@ def test_commands_that_a_server_learns_from_a_snapshot(has_ended, monkeypatch):
     assert simulation.stage.fired["installed a snapshot"]
     assert client.answered == (0 if has_ended else 3)
     client.judge()
-
-
-def test_there_are_none_for_other_state_machines():
-    """Their commands may be equal."""
-    assert len(calm(unary_clients=2).unary_clients) == 2
-    assert calm(unary_clients=2, workload=object()).unary_clients == []

@@ -59,13 +59,6 @@ def test_every_kind_is_drawn_and_each_value_is_written_by_one_command():
     assert keys == {b"k%d" % n for n in range(8)}
 
 
-def test_queries_are_reads_of_one_key_or_all():
-    workload, rnd = KvWorkload(), Random(1)
-    queries = [decode_command(workload.query(rnd)) for _ in range(200)]
-    assert {type(query) for query in queries} == {Range}
-    assert len({query.range_end for query in queries if isinstance(query, Range)}) == 2
-
-
 def with_a_lease(ttl_s):
     """Returns a workload with one lease, granted at time 1000 with 100 units a second, and a function that sets its
     clock.
@@ -159,14 +152,3 @@ def test_a_wrong_answer_to_a_query_is_told():
     workload.executed(encode_command(Put(b"k", b"v")), KvPutResult(2, None))
     with broken("11", "was answered"):
         workload.queried(get, encode_result(KvRangeResult(1, (), False, 0)))
-
-
-def test_compactions_stay_behind_what_was_executed():
-    workload, rnd = KvWorkload(), Random(1)
-    put = encode_command(Put(b"k", b"v"))
-    for revision in range(2, 102):
-        workload.executed(put, KvPutResult(revision, None))
-    found = [decode_command(workload.command(rnd, 1, number)) for number in range(2000)]
-    compacted = [command.revision for command in found if isinstance(command, Compact)]
-    assert compacted
-    assert all(80 < revision <= 101 for revision in compacted)

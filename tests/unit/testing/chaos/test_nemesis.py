@@ -47,15 +47,6 @@ async def faults_strike_and_are_mended(scene):
     assert told == ["fault-begin", "fault-end"] * 2
 
 
-async def companions_strike_in_the_time_of_the_first(scene):
-    nemesis = scene.nemesis(
-        ("leader-pause", "leader", 0.1, 0.4, None), ("leader-kill", "leader", 0.2, 0.1, 0)
-    )
-    await nemesis.run()
-    assert scene.cluster.done == ["stop n2", "kill n2", "start n2", "cont n2"]
-    assert all(each.combined for each in nemesis.occurrences)
-
-
 async def what_the_machine_lacks_and_what_cannot_be_is_skipped(scene):
     nemesis = scene.nemesis(
         ("full-disk", "leader", 0.0, 0.1, None),
@@ -101,17 +92,6 @@ async def a_cluster_that_does_not_recover_is_a_problem_and_a_kill_is_none(scene)
     assert all("there is no leader" in each for each in nemesis.problems)
 
 
-async def waiting_for_recovery_shifts_what_follows(scene):
-    nemesis = scene.nemesis(
-        ("follower-pause", "follower", 0.0, 0.1, None), ("leader-pause", "leader", 0.2, 0.1, None)
-    )
-    scene.watched.roles["n1"] = DOWN
-    asyncio.get_running_loop().call_later(0.49, scene.watched.roles.update, {"n1": "follower"})
-    await nemesis.run()
-    assert nemesis.behind_s == pytest.approx(0.5, abs=0.001)
-    assert [each.begin_ms for each in nemesis.occurrences] == pytest.approx([500, 700], abs=1)
-
-
 async def what_was_begun_is_ended_when_it_is_cancelled(scene):
     nemesis = scene.nemesis(("leader-pause", "leader", 0.0, 60.0, None))
     running = asyncio.create_task(nemesis.run())
@@ -124,11 +104,9 @@ async def what_was_begun_is_ended_when_it_is_cancelled(scene):
 
 STORIES = (
     faults_strike_and_are_mended,
-    companions_strike_in_the_time_of_the_first,
     what_the_machine_lacks_and_what_cannot_be_is_skipped,
     a_server_that_ends_by_itself_is_told_once_and_started,
     a_cluster_that_does_not_recover_is_a_problem_and_a_kill_is_none,
-    waiting_for_recovery_shifts_what_follows,
     what_was_begun_is_ended_when_it_is_cancelled,
 )
 

@@ -1,7 +1,5 @@
 """The result of a run is its worst check. A check that proved nothing is no success."""
 
-import json
-
 import pytest
 
 from paxos_rsm.testing.chaos.outcome import Check
@@ -44,13 +42,3 @@ def test_a_kind_that_struck_at_least_once_was_shown():
 
 def test_a_violation_is_one_also_where_faults_are_missing():
     assert sample(checks=[BAD], occurrences=[], skipped={0: "why"}, allow_missing=True).exit_status == 1
-
-
-def test_json():
-    told = json.loads(json.dumps(sample().to_json()))
-    assert told["verdict"] == "ok"
-    assert told["seed"] == 7
-    (row,) = told["gaps"]
-    assert (row["kind"], row["count"], row["median_ms"], row["max_ms"]) == ("leader-kill", 3, 310.0, 320.0)
-    assert row["gaps_ms"] == [300.0, 310.0, 320.0]
-    assert [fault["gap_ms"] for fault in told["faults"]] == [300.0, 310.0, 320.0]

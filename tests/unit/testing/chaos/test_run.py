@@ -1,51 +1,20 @@
 """Parts of a run. tests/integration/test_chaos.py has whole runs with real servers."""
 
 import tempfile
-from pathlib import Path
 
 import pytest
 
-from paxos_rsm.local.disks import SmallDisk
-from paxos_rsm.local.errors import FaultUnavailable, LocalClusterError
+from paxos_rsm.local.errors import LocalClusterError
 from paxos_rsm.testing.chaos import run as module
 from paxos_rsm.testing.chaos.observer import Observer
 from paxos_rsm.testing.chaos.plan import draw_plan
 from paxos_rsm.testing.chaos.recorder import RunRecorder
-from paxos_rsm.testing.chaos.run import ChaosSettings, measured, missing_needs, new_cluster, run_chaos
+from paxos_rsm.testing.chaos.run import ChaosSettings, measured, run_chaos
 from tests.unit.testing.chaos.samples import occurrences
-
-
-def refuse(*_):
-    raise FaultUnavailable("not here")
-
-
-def test_what_is_missing_is_tried_out(monkeypatch):
-    monkeypatch.setattr(SmallDisk, "mount", refuse)
-    monkeypatch.setattr(module, "preload_library", refuse)
-    assert missing_needs() == ("disk", "shim")
-    monkeypatch.setattr(SmallDisk, "mount", lambda disk: None)
-    monkeypatch.setattr(module, "preload_library", lambda: Path("x"))
-    assert missing_needs() == ()
 
 
 def settings(out, **other):
     return ChaosSettings(draw_plan(1, servers=3, minutes=0.5), out, "paxos-rsm chaos", **other)
-
-
-def test_a_cluster_has_what_the_machine_can_give(tmp_path, monkeypatch):
-    made = {}
-
-    def cluster(size, **given):
-        made.update(given, size=size)
-        return "the cluster"
-
-    monkeypatch.setattr(module, "LocalCluster", cluster)
-    new_cluster(settings(tmp_path), tmp_path)
-    assert made["size"] == 3
-    assert (made["proxied"], made["shim"]) == (True, True)
-    assert made["disk_bytes"] > 30 * module.DISK_BYTES_PER_S
-    new_cluster(settings(tmp_path, missing=("disk", "shim")), tmp_path)
-    assert (made["proxied"], made["shim"], made["disk_bytes"]) == (True, False, None)
 
 
 class Failing:

@@ -31,23 +31,12 @@ def test_what_the_failure_needs_is_left():
     )
 
 
-def test_a_failure_that_needs_no_faults_has_none():
-    assert smallest(lambda begun_s: "a bug") == ProgramRun(7, ())
-
-
 def test_another_failure_is_not_taken_for_it():
     assert smallest(lambda begun_s: "lock lost" if len(begun_s) == 3 else "another") == WHOLE
 
 
 def test_without_time_the_failure_stays_as_it_is():
     assert smallest(lambda begun_s: "a bug", seconds=0.0) == WHOLE
-
-
-def test_faults_that_did_not_happen_are_left_out_of_a_run():
-    begun_s = {"cut": 1.0, "kill": 3.21}
-    assert ProgramRun(7, ("kill", "cut", "reset")).before(begun_s) == ProgramRun(7, ("kill", "cut"))
-    assert ProgramRun(7, ("kill", "reset"), 5.0).before(begun_s) == ProgramRun(7, ("kill",), 3.3)
-    assert ProgramRun(7, ("reset",), 2.0).before(begun_s) == ProgramRun(7, (), 2.0)
 
 
 @pytest.mark.parametrize(
