@@ -164,16 +164,20 @@ class StatusRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     DIGEST_FIELD_NUMBER: _builtins.int
+    ALERTS_FIELD_NUMBER: _builtins.int
     digest: _builtins.bool
     """also hash the state machine (costs time in proportion to its size)"""
+    alerts: _builtins.bool
+    """also name the critical alerts"""
     def __init__(
         self,
         *,
         digest: _builtins.bool = ...,
+        alerts: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alerts", b"alerts", "digest", b"digest"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -204,6 +208,9 @@ class StatusResponse(_message.Message):
     SESSIONS_FIELD_NUMBER: _builtins.int
     SNAPSHOT_SLOT_FIELD_NUMBER: _builtins.int
     LEARNER_FIELD_NUMBER: _builtins.int
+    VOTERS_FIELD_NUMBER: _builtins.int
+    CONNECTED_VOTERS_FIELD_NUMBER: _builtins.int
+    ALERTS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     name: _builtins.str
     member_id: _builtins.int
@@ -230,12 +237,24 @@ class StatusResponse(_message.Message):
     """of the newest snapshot on this server's disk; 0: none"""
     learner: _builtins.bool
     """it receives the log, and does not vote"""
+    voters: _builtins.int
+    """Like `/metrics`, these fields tell any caller how healthy the cluster is, and name no other member.
+    0: the cluster is forming, or the server runs an earlier release
+    """
+    connected_voters: _builtins.int
+    """voters that it has heard within an election timeout, itself included"""
     @_builtins.property
     def ballot(self) -> _paxos_pb2.Ballot:
         """led or followed"""
 
     @_builtins.property
-    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberStatus]: ...
+    def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberStatus]:
+        """with access control, empty unless the caller is a user"""
+
+    @_builtins.property
+    def alerts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """critical alerts that follow from this server's own report, as in `Problem.alert`"""
+
     def __init__(
         self,
         *,
@@ -260,10 +279,13 @@ class StatusResponse(_message.Message):
         sessions: _builtins.int = ...,
         snapshot_slot: _builtins.int = ...,
         learner: _builtins.bool = ...,
+        voters: _builtins.int = ...,
+        connected_voters: _builtins.int = ...,
+        alerts: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ballot", b"ballot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_slot", b"applied_slot", "ballot", b"ballot", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "compacted_slot", b"compacted_slot", "decided_slot", b"decided_slot", "digest", b"digest", "incarnation", b"incarnation", "leader", b"leader", "leader_age_ms", b"leader_age_ms", "learner", b"learner", "log_bytes", b"log_bytes", "member_id", b"member_id", "members", b"members", "memory_bytes", b"memory_bytes", "name", b"name", "revision", b"revision", "role", b"role", "sessions", b"sessions", "snapshot_slot", b"snapshot_slot", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alerts", b"alerts", "applied_slot", b"applied_slot", "ballot", b"ballot", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "compacted_slot", b"compacted_slot", "connected_voters", b"connected_voters", "decided_slot", b"decided_slot", "digest", b"digest", "incarnation", b"incarnation", "leader", b"leader", "leader_age_ms", b"leader_age_ms", "learner", b"learner", "log_bytes", b"log_bytes", "member_id", b"member_id", "members", b"members", "memory_bytes", b"memory_bytes", "name", b"name", "revision", b"revision", "role", b"role", "sessions", b"sessions", "snapshot_slot", b"snapshot_slot", "version", b"version", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

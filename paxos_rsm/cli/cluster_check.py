@@ -12,13 +12,17 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__, source_of
-from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters
-from paxos_rsm.cli.direct import ask_each
+from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, HIDDEN_MEMBERS, count_voters, different_clusters
+from paxos_rsm.cli.direct import ask_each, without_login
 from paxos_rsm.cli.failures import describe
-from paxos_rsm.client.endpoints import Endpoint, address_of
-from paxos_rsm.client.members import status_of
-from paxos_rsm.errors import ClientError, Unavailable
+from paxos_rsm.client.endpoints import address_of
+from paxos_rsm.client.members import MemberStatus, status_of
+from paxos_rsm.errors import ClientError, DeadlineExceeded, Unavailable
 from paxos_rsm.server.problems import CLOCKS_S, OUT_OF_DATE, REMEDIES, RENEW, differences, problems_of
+
+JUDGED_FROM_ALL = ("PaxosNoLeader", "PaxosNoSpareVoter")
+"""Alerts for which one server's view is not enough, because that server may be cut off."""
+LOG_IN = "Log in with --user to check the rest"
 
 
 class ClusterReport(NamedTuple):
@@ -36,7 +40,7 @@ async def ask_cluster(endpoints: Sequence[str], timeout_s: float) -> ClusterRepo
     answered = [endpoint for endpoint in answers if endpoint not in errors]
     overviews: list[pb.OverviewResponse] = [answers[endpoint] for endpoint in answered]
     if not overviews:
-        return await ask_without_user(endpoints, errors, timeout_s)
+        return await ask_without_user(endpoints, list(errors.values()), timeout_s)
     mixed = list(
         _different_clusters(
             (endpoint, server.status)
@@ -146,13 +150,13 @@ def _unreachable(
 
 
 async def ask_without_user(
-    endpoints: Sequence[str], refusals: Mapping[str, ClientError], timeout_s: float
+    endpoints: Sequence[str], refusals: Sequence[ClientError], timeout_s: float
 ) -> ClusterReport:
-    """Asks for the status, which needs no user: without a leader, no user can log in."""
-    anonymous = [
-        Endpoint(each.address, each.tls) if isinstance(each, Endpoint) else each for each in endpoints
-    ]
-    answers = await ask_each(anonymous, "Admin/Status", timeout_s)
+    """Asks for the status, which needs no user: without a leader, no user can log in.
+
+    ``refusals`` has the errors of the overview. The report always has a problem, because it is incomplete.
+    """
+    answers = await ask_each(map(without_login, endpoints), "Admin/Status", timeout_s, alerts=True)
     errors = _errors(answers)
     if len(errors) == len(answers):
         reasons = "; ".join(f"{each}: {_reason(each, error)}" for each, error in errors.items())
@@ -165,27 +169,70 @@ async def ask_without_user(
             nothing.text, nothing.remedy = f"this machine cannot connect to any server ({reasons})", RENEW
         return ClusterReport(pb.OverviewResponse(), [nothing])
     now_ms = _now_ms()
-    servers = [
-        pb.ServerOverview(
-            status=pb.StatusResponse(name=endpoint) if endpoint in errors else answer,
-            error=_reason(endpoint, errors[endpoint]) if endpoint in errors else "",
-            at_ms=now_ms,
-            started_at_ms=now_ms,
-        )
-        for endpoint, answer in answers.items()
+    statuses = {endpoint: answer for endpoint, answer in answers.items() if endpoint not in errors}
+    # Two endpoints may lead to the same server.
+    unique = {(status.member_id, status.incarnation): status for status in statuses.values()}
+    servers = [_report_of(status, now_ms) for status in unique.values()]
+    servers += [
+        pb.ServerOverview(status=pb.StatusResponse(name=endpoint), error=_reason(endpoint, error))
+        for endpoint, error in errors.items()
     ]
-    statuses = (each for each in answers.items() if each[0] not in errors)
-    problems = [*_different_clusters(statuses), *problems_of(servers, now_ms)]
-    refused = [error for error in refusals.values() if not isinstance(error, Unavailable)]
-    if refused:
+    problems = [
+        *_different_clusters(statuses.items()),
+        *_alerts(unique.values()),
+        *problems_of(servers, now_ms),
+        *_hidden_and_down([status_of("", server.status, server.error) for server in servers]),
+    ]
+    problems.sort(key=lambda each: not each.critical)
+    if refused := [error for error in refusals if not isinstance(error, Unavailable | DeadlineExceeded)]:
+        problems.append(
+            pb.Problem(text=f"the servers refuse to tell everything: {describe(refused[0])}", remedy=LOG_IN)
+        )
+    elif any(status.leader for status in statuses.values()):
         problems.append(
             pb.Problem(
-                text=f"the servers refuse to tell everything: {describe(refused[0])}",
-                remedy="Log in with --user to check the rest",
+                text=f"no server has sent the overview, so most checks were left out: {describe(refusals[0])}",
+                remedy="Try again, with a longer --command-timeout",
             )
         )
-    asked = _answering(servers)[0].status.name
+    asked = servers[0].status.name
     return ClusterReport(pb.OverviewResponse(asked=asked, servers=servers, problems=problems), problems)
+
+
+def _report_of(status: pb.StatusResponse, now_ms: int) -> pb.ServerOverview:
+    """Returns the part of a server's report that follows from its status."""
+    return pb.ServerOverview(
+        status=status,
+        at_ms=now_ms,
+        started_at_ms=now_ms,
+        voters=status.voters,
+        spare_voters=status.connected_voters - (status.voters // 2 + 1) if status.voters else 0,
+    )
+
+
+def _alerts(statuses: Iterable[pb.StatusResponse]) -> Iterator[pb.Problem]:
+    """Yields the critical problems that servers name to any caller, without details."""
+    for status in statuses:
+        for alert in status.alerts:
+            if alert not in JUDGED_FROM_ALL:
+                yield pb.Problem(
+                    alert=alert,
+                    critical=True,
+                    member=status.name,
+                    text=f"{status.name} reports the alert {alert}",
+                    remedy=REMEDIES.get(alert, LOG_IN),  # a newer server may know further alerts
+                )
+
+
+def _hidden_and_down(rows: Sequence[MemberStatus]) -> Iterator[pb.Problem]:
+    """Yields a problem if more voters are missing than the endpoints show."""
+    count = count_voters(rows)
+    if count.hidden and count.total - count.answering > sum(bool(row.error) for row in rows):
+        yield pb.Problem(
+            alert="PaxosMemberDown",
+            text=f"only {count}, and {HIDDEN_MEMBERS}",
+            remedy="Give all --endpoints, or log in with --user, to see which members are missing",
+        )
 
 
 def _errors(answers: Mapping[str, Message | ClientError]) -> dict[str, ClientError]:

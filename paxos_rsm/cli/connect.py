@@ -12,7 +12,7 @@ import random
 import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
 from paxos_rsm.cli.options import GlobalOptions
@@ -183,21 +183,45 @@ def different_clusters(rows: "Iterable[MemberStatus]") -> str:
 
 # ---- a missing quorum ------------------------------------------------------------------------------------
 
+HIDDEN_MEMBERS = "the servers name the members only to a user who is logged in"
+
+
+class VoterCount(NamedTuple):
+    answering: int
+    """Voters that answer this machine. Of hidden voters, those that a server hears."""
+    total: int
+    hidden: int
+    """Voters that have no row, because the servers name the members only to users."""
+
+    def __str__(self) -> str:
+        return f"{self.answering} of {self.total} members answer{'s' * (self.answering == 1)}"
+
+
+def count_voters(rows: "Sequence[MemberStatus]") -> VoterCount:
+    """Counts the voters. An endpoint that does not answer counts as a voter, unless it is known to be a learner."""
+    voters = [row for row in rows if not row.learner]
+    answering = sum(not row.error for row in voters)
+    # The server that hears most voters is right: the others may be cut off.
+    best = max((row for row in rows if row.hides_members), key=lambda row: row.connected_voters, default=None)
+    if best is None or best.voters <= len(voters):
+        return VoterCount(answering, len(voters), 0)
+    hidden = best.voters - len(voters)
+    return VoterCount(max(answering, min(best.connected_voters, answering + hidden)), best.voters, hidden)
+
 
 def missing_quorum(rows: "Sequence[MemberStatus]") -> str:
     """Returns a sentence with the number of members that answer and are needed, or "" if a quorum answers."""
-    voters = [row for row in rows if not row.learner]
-    silent = [row for row in voters if row.error]
-    answering, needed = len(voters) - len(silent), len(voters) // 2 + 1
-    if answering >= needed or not voters:
+    count = count_voters(rows)
+    needed = count.total // 2 + 1
+    if count.answering >= needed or not count.total:
         return ""
-    who = "; ".join(
-        f"{' at '.join(filter(None, (row.name, row.endpoint)))}: {plain_reason(row.error)}" for row in silent
-    )
-    return (
-        f"there is no quorum: {answering} of {len(voters)} members answer{'s' * (answering == 1)}, and {needed} are "
-        f"needed ({who})"
-    )
+    who = [
+        f"{' at '.join(filter(None, (row.name, row.endpoint)))}: {plain_reason(row.error)}"
+        for row in rows
+        if row.error and not row.learner
+    ]
+    who += [HIDDEN_MEMBERS] if count.hidden else []
+    return f"there is no quorum: {count}, and {needed} are needed ({'; '.join(who)})"
 
 
 async def _explained(error: ClientError, client: "AsyncClient", settings: GlobalOptions) -> Exception:

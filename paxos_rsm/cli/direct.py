@@ -45,6 +45,13 @@ async def ask_each(
     }
 
 
+def without_login(endpoint: str) -> str:
+    """Returns the endpoint without a user and a password. A login needs a leader, and ``Admin/Status`` does not."""
+    from paxos_rsm.client.endpoints import Endpoint
+
+    return Endpoint(endpoint.address, endpoint.tls) if isinstance(endpoint, Endpoint) else endpoint
+
+
 def ask_any(settings: GlobalOptions, method: str, /, **fields: Any) -> Any:
     """Asks one server after the other, the nearest first. Raises BadConnection, or the last server's error."""
     from paxos_rsm.client.endpoints import dialled_first

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 import click
 
 from paxos_rsm.cli.answers import as_asked
-from paxos_rsm.cli.direct import ask, ask_any, ask_each
+from paxos_rsm.cli.direct import ask, ask_any, without_login
 from paxos_rsm.cli.failures import BadConnection, Failure, describe
 from paxos_rsm.cli.go_strings import go_duration, go_size
 from paxos_rsm.cli.options import GlobalOptions, WholeRange, command_group, option, subcommand
@@ -20,6 +20,23 @@ PERMISSION_DENIED = "etcdserver: permission denied"
 F = TypeVar("F", bound=Callable[..., Any])
 
 IN_CLUSTER = "paxos_rsm.cli.endpoint.cluster"
+
+
+class ChosenEndpoint(NamedTuple):
+    name: str
+    member_id: int = 0
+    """The member that advertises this endpoint. 0 for one of ``--endpoints``, where any server may answer."""
+
+    async def check_member(self, timeout_s: float) -> None:
+        """Raises ClientError unless the expected member answers. Members may share an address, such as 127.0.0.1."""
+        if not self.member_id:
+            return
+        status = await ask(without_login(self.name), "Admin/Status", timeout_s)
+        if status.member_id != self.member_id:
+            raise ClientError(
+                f"{self.name}: {status.name} answers in place of member {self.member_id:x}. Give each member its own "
+                "address in --advertise-client-urls"
+            )
 
 
 class EndpointRow(NamedTuple):
@@ -58,26 +75,40 @@ def cluster_option(function: F) -> F:
     return option("--cluster", help_text, expose_value=False, callback=note)(function)
 
 
-def chosen_endpoints(settings: GlobalOptions) -> list[str]:
+def chosen_endpoints(settings: GlobalOptions) -> list[ChosenEndpoint]:
     """Returns ``--endpoints``, or with ``--cluster`` an address of each member. Raises ClientError if none answers."""
     if not click.get_current_context().meta.get(IN_CLUSTER):
-        return list(settings.endpoints)
+        return [ChosenEndpoint(name) for name in settings.endpoints]
     from paxos_rsm.client.endpoints import endpoints_of_members
 
     members = ask_any(settings, "Cluster/MemberList").members
     found = endpoints_of_members({each.ID: each.clientURLs for each in members}, settings.endpoints)
     if unusable := [f"member {each.name or each.ID}" for each in members if not found[each.ID]]:
         raise Failure(f"there is no known client address for {', '.join(unusable)}")
-    return [endpoints[0] for endpoints in found.values()]
+    return [ChosenEndpoint(endpoints[0], member_id) for member_id, endpoints in found.items()]
+
+
+def _ask_chosen(settings: GlobalOptions, method: str, **fields: Any) -> list[tuple[str, Any]]:
+    """Calls all chosen endpoints at the same time. Returns the name of each, with its answer or its ClientError."""
+
+    async def ask_one(chosen: ChosenEndpoint) -> tuple[str, Any]:
+        try:
+            await chosen.check_member(settings.command_timeout_s)
+            return chosen.name, await ask(chosen.name, method, settings.command_timeout_s, **fields)
+        except ClientError as error:
+            return chosen.name, error
+
+    async def ask_all(endpoints: Iterable[ChosenEndpoint]) -> list[tuple[str, Any]]:
+        return await asyncio.gather(*map(ask_one, endpoints))
+
+    return asyncio.run(ask_all(dict.fromkeys(chosen_endpoints(settings))))
 
 
 def tell_each(settings: GlobalOptions, method: str, **fields: Any) -> dict[str, str]:
     """Calls a method at each chosen endpoint. Returns the errors, or "", and prints them with ``-w json``."""
-    asked = ask_each(chosen_endpoints(settings), method, settings.command_timeout_s, **fields)
-    errors = {
-        name: describe(answer) if isinstance(answer, ClientError) else ""
-        for name, answer in asyncio.run(asked).items()
-    }
+    answers = _ask_chosen(settings, method, **fields)
+    errors = {name: "" for name, _ in answers}
+    errors |= {name: describe(answer) for name, answer in answers if isinstance(answer, ClientError)}
     if settings.write_out == "json":
         print_json([{"endpoint": name, "error": error or None} for name, error in errors.items()])
     return errors
@@ -111,9 +142,11 @@ def health(settings: GlobalOptions) -> None:
     import paxos_rsm._proto.kv_pb2
     import paxos_rsm.client.calls  # noqa: F401
 
-    async def check(name: str) -> EndpointRow:
-        started, error = time.monotonic(), ""
+    async def check(chosen: ChosenEndpoint) -> EndpointRow:
+        name, started, error = chosen.name, time.monotonic(), ""
         try:
+            await chosen.check_member(settings.command_timeout_s)
+            started = time.monotonic()
             await ask(name, "KV/Range", settings.command_timeout_s, key=b"health")
         except ClientError as raised:
             if str(raised) != PERMISSION_DENIED:  # the server has checked the read against the present state
@@ -126,8 +159,8 @@ def health(settings: GlobalOptions) -> None:
             simple = f"{name} is unhealthy: failed to commit proposal: {error}"
         return EndpointRow(shown, map(str.encode, fields), (name, healthy, took, error), simple)
 
-    async def check_all(names: Iterable[str]) -> list[EndpointRow]:
-        return await asyncio.gather(*map(check, names))
+    async def check_all(endpoints: Iterable[ChosenEndpoint]) -> list[EndpointRow]:
+        return await asyncio.gather(*map(check, endpoints))
 
     rows = asyncio.run(check_all(chosen_endpoints(settings)))
     _print_rows(settings, rows, ("endpoint", "health", "took", "error"), right=("took",))
@@ -192,13 +225,12 @@ def _print_each(
     **fields: Any,
 ) -> None:
     """Prints the answer of each endpoint. Raises Failure if one is missing, or BadConnection if none is reachable."""
-    names = chosen_endpoints(settings)
-    answers = asyncio.run(ask_each(names, f"Maintenance/{method}", settings.command_timeout_s, **fields))
-    errors = [answer for answer in answers.values() if isinstance(answer, ClientError)]
-    rows = [row(name, answer) for name, answer in answers.items() if not isinstance(answer, ClientError)]
+    answers = _ask_chosen(settings, f"Maintenance/{method}", **fields)
+    errors = [answer for _, answer in answers if isinstance(answer, ClientError)]
+    rows = [row(name, answer) for name, answer in answers if not isinstance(answer, ClientError)]
     _print_rows(settings, rows, columns, numbers)
     reasons = "; ".join(map(describe, errors))
     if errors and not rows and all(isinstance(error, Unavailable) for error in errors):
         raise BadConnection(f"no server answers ({reasons}). Start a server there, or set --endpoints")
     if errors:
-        raise Failure(f"no answer from {len(errors)} of {len(names)} endpoints ({reasons})")
+        raise Failure(f"no answer from {len(errors)} of {len(answers)} endpoints ({reasons})")

@@ -15,9 +15,15 @@ from rich.text import Text
 
 from paxos_rsm._version import describe_versions
 from paxos_rsm.cli.answers import as_asked, print_fields
-from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, different_clusters, missing_quorum
+from paxos_rsm.cli.connect import (
+    DIFFERENT_CLUSTERS_REMEDY,
+    HIDDEN_MEMBERS,
+    count_voters,
+    different_clusters,
+    missing_quorum,
+)
 from paxos_rsm.cli.direct import ask_each
-from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
+from paxos_rsm.cli.failures import BadConnection, Failure, describe, plain_reason
 from paxos_rsm.cli.options import GlobalOptions, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
 from paxos_rsm.cli.service_endpoints import use_service
@@ -28,6 +34,7 @@ if TYPE_CHECKING:
     from paxos_rsm.client import MemberStatus
 
 WATCH_S = 1.0
+NO_LEADER = "there is no leader, and a login needs one. Members may be missing above; name all in --endpoints"
 
 NUMBERS = (
     "decided_slot",
@@ -68,8 +75,8 @@ def as_json(row: "MemberStatus", digest: str | None, with_digest: bool) -> dict[
     return shown
 
 
-async def _ask(settings: GlobalOptions, with_digest: bool) -> "tuple[list[MemberStatus], dict[str, str]]":
-    """Returns a row for each member, and the digests in hexadecimal by endpoint."""
+async def _ask(settings: GlobalOptions, with_digest: bool) -> "tuple[list[MemberStatus], dict[str, Any]]":
+    """Returns a row for each member, and by endpoint the status with its digest or a ClientError."""
     from paxos_rsm.client import AsyncClient
 
     timeout_s = min(settings.dial_timeout_s, settings.command_timeout_s)
@@ -79,8 +86,7 @@ async def _ask(settings: GlobalOptions, with_digest: bool) -> "tuple[list[Member
         return rows, {}
     answering = [row.endpoint for row in rows if not row.error]
     answers = await ask_each(answering, "Admin/Status", settings.command_timeout_s, digest=True)
-    told = {name: each for name, each in answers.items() if not isinstance(each, ClientError)}
-    return rows, {name: each.digest.hex() for name, each in told.items()}
+    return rows, answers
 
 
 def _cells(row: "MemberStatus") -> list[str]:
@@ -139,7 +145,8 @@ def status(settings: GlobalOptions, digest: bool, watch: bool) -> None:
 
     A narrow terminal shows fewer columns; -w json and -w fields show all.
     Exits with 2 if no member answers, and with 1 if there is no quorum or the endpoints are of different clusters.
-    With --user, it also exits with 1 if there is no leader.
+    With --user or access control, it also exits with 1 if there is no leader. With access control, only users see all
+    members. Other callers see their endpoints, and how many members answer.
     """
     use_service(settings)
     if not watch:
@@ -156,7 +163,8 @@ def status(settings: GlobalOptions, digest: bool, watch: bool) -> None:
 
 def _show(settings: GlobalOptions, digest: bool, clear: Callable[[], None] = lambda: None) -> None:
     """Prints the status of all members. Calls ``clear`` right before. Raises Failure if there is no quorum."""
-    rows, digests = asyncio.run(_ask(settings, digest))
+    rows, answers = asyncio.run(_ask(settings, digest))
+    digests = {name: each.digest.hex() for name, each in answers.items() if not isinstance(each, ClientError)}
     clear()
     rows.sort(key=lambda row: (not row.name, row.name))  # the order does not depend on which members answer
     if settings.write_out == "json":
@@ -169,15 +177,22 @@ def _show(settings: GlobalOptions, digest: bool, clear: Callable[[], None] = lam
         _print_simple(rows, digests)
     else:
         _print_table(rows, digests, digest)
+    for name, answer in answers.items():
+        if isinstance(answer, ClientError):
+            click.echo(f"Warning: {name} has sent no digest: {describe(answer)}", err=True)
     if all(row.error for row in rows):
         reasons = "; ".join(f"{row.endpoint}: {plain_reason(row.error)}" for row in rows)
         raise BadConnection(f"no server answers ({reasons}). Start a server there, or set --endpoints")
     if different := different_clusters(rows):
         raise Failure(f"{different}. {DIFFERENT_CLUSTERS_REMEDY}")
-    if missing := missing_quorum(rows):
-        raise Failure(missing)
-    if settings.user and not any(row.leader for row in rows):
-        # Servers name the members only after a login, so these rows cannot show that a quorum is missing.
-        raise Failure(
-            "there is no leader, and a login needs one. Members may be missing above; name all in --endpoints"
-        )
+    hiding = [row for row in rows if row.hides_members]
+    reasons = missing_quorum(rows)
+    if (settings.user or hiding) and not any(row.leader for row in rows):
+        # Servers of earlier releases do not count the voters, so these rows may not show that a quorum is missing.
+        reasons = "; ".join(filter(None, (reasons, NO_LEADER)))
+    if reasons:
+        raise Failure(reasons)
+    count = count_voters(rows)
+    if count.hidden or any(not row.voters for row in hiding):
+        known = f"{count}, but not all are shown" if count.hidden else "members may be missing above"
+        click.echo(f"Warning: {known}: {HIDDEN_MEMBERS}. Give --user, or all --endpoints", err=True)

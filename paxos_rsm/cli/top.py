@@ -74,13 +74,13 @@ async def _overview(settings: GlobalOptions, client: "AsyncClient") -> "Overview
     """Asks for the overview. A login needs a leader, so without one it returns what servers tell everybody."""
     try:
         return await client.overview()
-    except (Unavailable, DeadlineExceeded):
+    except (Unavailable, DeadlineExceeded) as error:
         if not settings.user:
             raise
         from paxos_rsm.cli.cluster_check import ask_without_user
         from paxos_rsm.client.overview import overview_of
 
-        report = await ask_without_user(settings.endpoints, {}, settings.dial_timeout_s)
+        report = await ask_without_user(settings.endpoints, [error], settings.dial_timeout_s)
         if not report.overview.servers:
             raise
         return overview_of(report.overview, settings.endpoints)

@@ -112,7 +112,8 @@ def plot(values: Sequence[float], width: int, bars: str = BARS) -> str:
 def _head(overview: "Overview", keys: str) -> Text:
     told = [server.status for server in overview.servers if not server.status.error]
     leader = max((status for status in told if status.leader), key=lambda status: status.ballot, default=None)
-    count = len(overview.servers)
+    # Without a login, the overview has only the endpoints.
+    count = max([len(overview.servers), *(server.voters for server in overview.servers)])
     led = "no leader" if leader is None else f"{_plain(leader.leader)} leads"
     revision = max((status.revision for status in told), default=0)
     return _line(

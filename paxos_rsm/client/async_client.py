@@ -642,7 +642,10 @@ class AsyncClient:
         return await self._core.refresh_endpoints(self._timeout(timeout_s))
 
     async def status(self, *, timeout_s: float | None = None) -> list[MemberStatus]:
-        """Returns the status of every member. A member that does not answer is listed with its ``error``."""
+        """Returns the status of every member. A member that does not answer is listed with its ``error``.
+
+        With access control, a client that is not logged in gets only its endpoints, with ``hides_members`` set.
+        """
         from paxos_rsm.client.members import ask_members
 
         return await ask_members(self.endpoints, self._timeout(timeout_s))

@@ -212,11 +212,13 @@ def endpoints_of_members(
     """Like :func:`advertised`, for the ``urls`` of each member by its id. The first endpoint is the best one.
 
     A path means another socket on each machine. So hosts come first, and a socket of several members is left out.
+    A host of several members, such as 127.0.0.1, may lead to any of them, so it follows a member's own hosts.
     """
     usable = {member: advertised(own, given) for member, own in urls.items()}
     sockets = Counter(path for own in usable.values() for path in set(map(socket_path, own)) if path)
+    owners = Counter(each for own in usable.values() for each in set(own))
     return {
-        member: [each for each in own if not socket_path(each)]
+        member: sorted((each for each in own if not socket_path(each)), key=lambda each: owners[each] > 1)
         + [each for each in own if sockets[socket_path(each) or ""] == 1]
         for member, own in usable.items()
     }

@@ -4,7 +4,7 @@ Any server accepts a change. If the response to an attempt is lost, the next att
 is already made. Then the call succeeds.
 
 For the status, all endpoints are asked at once. Their answers name the other members, which a second round asks. So one
-reachable endpoint is enough to list all members.
+reachable endpoint is enough to list all members. With access control, servers name the members only to users.
 """
 
 import asyncio
@@ -103,6 +103,12 @@ class MemberStatus:
     """Why it did not answer; empty if it did."""
     incarnation: int = 0
     """Random number of its data directory."""
+    voters: int = 0
+    """Number of members that vote; 0 while the cluster is forming, or if the server runs an earlier release."""
+    connected_voters: int = 0
+    """Number of voters that it has heard lately, itself included."""
+    hides_members: bool = False
+    """Whether it names no other member, because access control is on and this client is not logged in as a user."""
 
 
 class Moved(NamedTuple):
@@ -249,7 +255,8 @@ def _by_member(
 
 
 def status_of(endpoint: str, answer: admin_pb2.StatusResponse, error: str = "") -> MemberStatus:
-    return made_of(MemberStatus, answer, endpoint=endpoint, error=error)
+    hides_members = not error and not answer.members
+    return made_of(MemberStatus, answer, endpoint=endpoint, error=error, hides_members=hides_members)
 
 
 def made_of(cls: type[T], message: Message, **given: Any) -> T:

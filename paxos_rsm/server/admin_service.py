@@ -4,6 +4,7 @@
 """
 
 import math
+from collections.abc import Callable, Iterable
 from dataclasses import field
 
 from paxos_rsm._proto import admin_pb2 as pb
@@ -37,6 +38,8 @@ class AdminService:
     _log_level: LogLevel = field(default_factory=LogLevel)
     _digest: tuple[int, bytes] = (-1, b"")
     """Applied slot and digest of the state."""
+    critical_alerts: Callable[[], Iterable[str]] = tuple
+    """Returns the names of this server's critical alerts. The overview sets it."""
 
     async def SetLogLevel(self, request: pb.SetLogLevelRequest, _call: ServerCall) -> pb.SetLogLevelResponse:
         self._log_level.change(request.level, request.seconds)
@@ -55,6 +58,8 @@ class AdminService:
         # With access control, the list of members is for users, as in etcd.
         is_user = self._identities.refusal(self._identities.caller(call)) is None
         answer = self.status(with_members=is_user)
+        if request.alerts:
+            answer.alerts.extend(self.critical_alerts())
         if request.digest:
             # The digest takes time in proportion to the state, so it is kept until something is applied.
             if self._digest[0] != answer.applied_slot:
@@ -66,6 +71,7 @@ class AdminService:
         """Returns the status of this server without a digest."""
         status, identity, machine = self._replica.status(), self._identity, self._machine
         leader = leader_of(status)
+        voters = frozenset() if status.configuration is None else status.configuration.nodes
         return pb.StatusResponse(
             cluster_id=identity.cluster_id,
             name=self._config.name,
@@ -87,6 +93,8 @@ class AdminService:
             sessions=status.sessions,
             snapshot_slot=status.snapshot_slot,
             learner=is_learner(status, identity.member_id),
+            voters=len(voters),
+            connected_voters=len(voters & status.reachable),
         )
 
     def _members(self, status: ReplicaStatus) -> list[pb.MemberStatus]:

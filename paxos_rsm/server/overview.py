@@ -76,6 +76,10 @@ class OverviewBuilder:
         if self._etcd.store is not None:
             self._queues = QueueList(self._etcd.store)
         self._replica.network.set_report(self._answer_peer)
+        self._admin.critical_alerts = self._critical_alerts
+
+    def _critical_alerts(self) -> list[str]:
+        return sorted({problem.alert for problem in problems_of([self.report()]) if problem.critical})
 
     def _answer_peer(self, request: bytes) -> bytes:
         return self.report(parse(ReportRequest, request).leases).SerializeToString()

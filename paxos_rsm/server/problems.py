@@ -292,8 +292,9 @@ def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[t
             yield "PaxosNoLeader", name, f"{name} has no leader, so it serves no writes", remedy
         # The server that sees most members is right: the others may be cut off. It also counts those with a full disk.
         spare = max((server.spare_voters for server in answering), default=1) - full
-        if spare < 1 and max((server.voters for server in answering), default=0) > 2:
-            is_missing = len(answering) < len(servers)
+        voters = max((server.voters for server in answering), default=0)
+        if spare < 1 and voters > 2:
+            is_missing = len(answering) < max(len(servers), voters)
             remedy = "" if is_missing else REMEDIES["PaxosDiskFillsUp"] if full else REPAIR_LINKS
             yield "PaxosNoSpareVoter", "", "the next failure of a member stops the cluster", remedy
     yield from _of_progress(answering)
