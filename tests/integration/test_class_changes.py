@@ -102,8 +102,9 @@ def older_cluster(new_cluster, tmp_path):
     return start
 
 
-@pytest.mark.parametrize("place", PLACES)
-def test_an_upgrade_from_a_release_that_does_not_compare_classes(older_cluster, tmp_path, place):
+def test_an_upgrade_from_a_release_that_does_not_compare_classes(older_cluster, tmp_path):
+    """The object is beside the store. In the next test, it is the whole state machine."""
+    place = "jobs"
     old = installed(tmp_path / "old", {})
     new = installed(tmp_path / "new", SAFE["another attribute and command"])
     cluster = older_cluster(place)

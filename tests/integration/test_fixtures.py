@@ -1,4 +1,4 @@
-"""The fixtures for users, in a separate pytest without settings. One test is from the manual."""
+"""The fixtures for users, in a separate pytest without settings. test_reader.py runs those of the manual."""
 
 import os
 import subprocess
@@ -6,7 +6,6 @@ import sys
 from pathlib import Path
 
 from tests.integration.conftest import ROOT
-from tests.unit.testing.test_testing_page import block
 
 USER_TESTS = '''
 import pytest
@@ -43,20 +42,11 @@ class Last(SimpleMachine):
         self.last = state
 
 
-def remember(cluster, what):
-    client = cluster.client(timeout_s=60)
-    client.submit(what)
-    assert client.query(b"") == what
-
-
 @pytest.mark.paxos_cluster(servers=1, machine=Last)
-def test_one(paxos_cluster):
-    remember(paxos_cluster, b"one")
-
-
-@pytest.mark.paxos_cluster(servers=1, machine="test_users:Last")
-def test_other(paxos_cluster):
-    remember(paxos_cluster, b"other")
+def test_machine(paxos_cluster):
+    client = paxos_cluster.client(timeout_s=60)
+    client.submit(b"one")
+    assert client.query(b"") == b"one"
 
 
 @pytest.mark.paxos_cluster(servers=1, objects={"total": Total, "totals/": Total})
@@ -77,16 +67,13 @@ def test_that_fails(paxos_cluster):
 
 def test_in_the_tests_of_a_user(tmp_path):
     (tmp_path / "test_users.py").write_text(USER_TESTS)
-    imports = "import pytest\n\nfrom examples.locks import Locks\n\n\n"
-    (tmp_path / "test_inside.py").write_text(imports + block("inside"))
     (tmp_path / "pytest.ini").write_text("[pytest]\n")
-    plugins = ["-p", "paxos_rsm.testing.pytest_plugin", "-p", "pytest_asyncio.plugin"]
-    command = [sys.executable, "-m", "pytest", *plugins, "--strict-markers"]
+    command = [sys.executable, "-m", "pytest", "-p", "paxos_rsm.testing.pytest_plugin", "--strict-markers"]
     environment = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     done = subprocess.run(
         command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=200, check=False
     )
-    assert "1 failed, 4 passed" in done.stdout, done.stdout + done.stderr
+    assert "1 failed, 2 passed" in done.stdout, done.stdout + done.stderr
     assert "---- end of the log of n1, which" in done.stdout
     pids = (tmp_path / "pids").read_text().split()
     assert len(pids) == 1

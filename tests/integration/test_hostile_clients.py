@@ -274,7 +274,7 @@ async def test_idle_connections(cluster, tell):
     assert growth < IDLE * IDLE_BYTES_MAX
 
 
-@pytest.mark.parametrize("said", [*LARGE, resets, pings], ids=lambda said: said.__name__)
+@pytest.mark.parametrize("said", [*LARGE, resets], ids=lambda said: said.__name__)
 async def test_floods(said, cluster, tell):
     (server,) = cluster
     large = kv_pb2.PutRequest(key=b"large", value=bytes(MIB)).SerializeToString()

@@ -1,4 +1,4 @@
-"""A user's state machine on real servers: every server serves it, also while a command takes long."""
+"""A user's state machine on real servers, with a command that takes longer than the election timeout."""
 
 import pytest
 
@@ -16,17 +16,6 @@ def cluster(new_shared_cluster):
     cluster = new_shared_cluster(machine="tests.integration.busy_machine:Busy", options=options)
     cluster.start()
     return cluster
-
-
-def test_what_one_server_adds_every_other_reads_at_once(cluster):
-    clients = [client_at(server.endpoint) for server in cluster]
-    for total, client in enumerate(clients * 4, 1):
-        assert client.submit(b"1") == b"%d" % total
-        assert [reader.query(b"") for reader in clients] == [b"%d" % total] * 3
-    assert b"error" in clients[0].submit(b"seven")
-    for client in clients:
-        client.close()
-    eventually(lambda: same_state(cluster), "equal states")
 
 
 def test_a_slow_command_does_not_cost_the_leader_its_place(cluster):

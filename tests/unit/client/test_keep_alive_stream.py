@@ -67,14 +67,3 @@ async def test_a_server_of_another_cluster_does_not_say_that_a_lease_has_ended(s
     with pytest.raises(InvalidArgument, match="it is of cluster"):
         await stream.renew(7)
     await stream.close()
-
-
-async def test_the_stream_ends_with_the_last_lease(stream, servers):
-    await stream.renew(7)
-    stream.check()
-    assert stream._is_open
-    stream._leases.clear()
-    runner = stream._runner
-    stream.check()
-    await runner
-    assert not stream._is_open

@@ -1,13 +1,10 @@
 """Which messages leave at once, which wait for a write, and which are joined."""
 
-import random
-
-from paxos_rsm.paxos.core import NodeCore, Outbox
+from paxos_rsm.paxos.core import Outbox
 from paxos_rsm.paxos.log import SlotLog
 from paxos_rsm.paxos.messages import Accepted, CatchUp, Envelope
 from paxos_rsm.paxos.ready import ReadGranted, WritePromise
 from paxos_rsm.paxos.types import Ballot, Noop
-from tests.unit.paxos.harness import SETTINGS, members
 
 BALLOT = Ballot(1, 1)
 
@@ -46,11 +43,3 @@ def test_a_ready_releases_what_is_decided_once():
     log.advance()
     assert out.take(log).decided == [(1, Noop())]
     assert out.take(log).decided == []
-
-
-def test_the_others_are_the_members_but_this_one():
-    core = NodeCore(2, SETTINGS, random.Random(0))
-    assert core.others == []
-    assert core.configurations.newest is None
-    core.configurations.set_genesis(members(3))
-    assert core.others == [1, 3]

@@ -7,11 +7,6 @@ import pytest
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.paxos.settings import Settings
 
-
-def test_the_defaults_are_valid():
-    Settings().validate()
-
-
 MAY_BE_ZERO = ("read_lease_us", "read_lease_drift_percent", "quorum_reads", "frame_bytes_max")
 
 

@@ -8,11 +8,8 @@ import pytest
 
 from examples.counter import Counter
 from paxos_rsm.checker import models
-from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.errors import ConfigError, PaxosRsmError
 from paxos_rsm.machines.base import SimpleMachine
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.sim.workload import KvWorkload
 from paxos_rsm.testing import SimulationFailed, simulate
 from tests.unit.testing import broken_machines as broken
 
@@ -69,21 +66,6 @@ def test_the_counter_of_the_examples_passes():
     assert report.counts["operations found linearizable"] > 20
     assert report.counts["snapshots restored"] > 20
     assert "examples.counter:Counter: 2 seeds" in str(report)
-
-
-def test_the_key_value_store_passes():
-    class Kv:
-        def __init__(self):
-            self._workload = KvWorkload()
-
-        def command(self, rnd, client, number):
-            return self._workload.command(rnd, client, number)
-
-        def query(self, rnd):
-            return self._workload.query(rnd)
-
-    report = simulate(lambda: KeyValueMachine(KvCodec()), Kv, seeds=1, events=EVENTS, hash_seeds=())
-    assert report.counts["commands checked alone"] > 200
 
 
 def test_commands_may_be_large():

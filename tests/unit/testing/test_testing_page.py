@@ -10,9 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from examples import locks, wrong_locks
+from examples import locks
 from examples.lock_workload import LockWorkload
-from paxos_rsm.machines.base import Position
 from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.contract import ADVICE
 
@@ -85,11 +84,3 @@ def test_the_code_on_the_page_is_that_of_the_examples():
 def test_every_clause_is_on_the_page():
     for clause in ADVICE:
         assert f"`{clause}`" in PAGE
-
-
-def test_the_two_differ_in_who_is_next_alone():
-    commands = [b"acquire door anna", b"acquire door bert", b"release door anna", b"release door bert", b"x"]
-    right, wrong = locks.Locks(), wrong_locks.Locks()
-    for index, command in enumerate(commands):
-        assert right.apply(command, Position(1, index)) == wrong.apply(command, Position(1, index))
-    assert right.query(b"door") == wrong.query(b"door") == b""

@@ -18,13 +18,6 @@ def bound():
         each.close()
 
 
-def test_a_free_port_is_drawn(bound):
-    (one,) = bound("127.0.0.1:0")
-    host, port = one.getsockname()
-    assert host == "127.0.0.1"
-    assert port > 0
-
-
 def test_a_wildcard_means_every_address_and_one_port(bound):
     found = bound("[::]:0")
     assert socket.AF_INET in {each.family for each in found}

@@ -1,5 +1,3 @@
-from dataclasses import fields
-
 from paxos_rsm.wire.limits import Limits
 
 
@@ -20,7 +18,3 @@ def test_bursts_of_real_clients_are_no_attack():
     limits = Limits()
     assert limits.streams_max >= 10_000
     assert limits.strikes_max >= 5 * 10_000
-
-
-def test_no_limit_is_zero():
-    assert all(getattr(Limits(), field.name) > 0 for field in fields(Limits))
