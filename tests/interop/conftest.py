@@ -50,6 +50,10 @@ def pytest_runtest_call(item: pytest.Item) -> object:
         pytest.skip(str(reason))
 
 
+pytest_runtest_setup = pytest_runtest_call
+"""Fixtures need programs, too."""
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Lists every program that was not run."""
     skipped = {

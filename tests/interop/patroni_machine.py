@@ -70,7 +70,7 @@ class Machine:
         for port, held in self._ports.items():
             text = text.replace(f":{port}", f":{held}")
         text = text.replace("/usr/lib/postgresql/17/bin", str(postgresql()))
-        text = text.replace("/opt/patroni/bin", str(Path(patroni()).parent))
+        text = text.replace("/opt/patroni/bin", str(Path(patroni(user())).parent))
         return re.sub(r"(?<![\w.])/(etc|var)/", rf"{self.root}/\1/", text)
 
     def use_raft(self) -> None:

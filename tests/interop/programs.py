@@ -118,9 +118,35 @@ def grpcio(version: str) -> str:
 
 
 @cache
-def patroni() -> str:
-    """Returns a Python with Patroni. Raises Unavailable."""
-    return _python_with("patroni-and-raft", PATRONI)
+def patroni(user: str | None = None) -> str:
+    """Returns a Python with Patroni that ``user`` can run. None: the present user. Raises Unavailable."""
+    if user is None or _can_run(user, os.path.realpath(sys.executable), "os"):
+        python = _python_with("patroni-and-raft", PATRONI)
+    else:  # our interpreter may be in the home directory of root
+        python = _python_with("patroni-on-debian", PATRONI, base=_debian_python())
+    if user is not None and not _can_run(user, python, "patroni"):
+        raise Unavailable(f"the user {user} cannot run {python}: use a checkout that all users can read")
+    return python
+
+
+def _can_run(user: str, python: str, module: str) -> bool:
+    """Whether another user can start a Python and import a module."""
+    try:
+        ended = subprocess.run([python, "-Ic", f"import {module}"], user=user, cwd="/", capture_output=True)
+    except PermissionError:
+        return False
+    return ended.returncode == 0
+
+
+def _debian_python() -> str:
+    """Returns the system's Python, which all users can run. Raises Unavailable."""
+    python = "/usr/bin/python3"
+    if (
+        not os.path.exists(python)
+        or subprocess.run([python, "-c", "import ensurepip"], capture_output=True).returncode
+    ):
+        _debian_install("python3-venv")
+    return python
 
 
 @cache
@@ -153,9 +179,7 @@ def released_suite(package: str, version: str, *needed: str) -> tuple[str, Path]
 
 def wheels(*extras: str) -> Path:
     """Returns a folder with the wheels that our package needs under Debian's Python. Raises Unavailable."""
-    python, folder = "/usr/bin/python3", KEPT / "wheels"
-    if subprocess.run([python, "-c", "import ensurepip"], capture_output=True, check=False).returncode:
-        _debian_install("python3-venv")
+    python, folder = _debian_python(), KEPT / "wheels"
     needed, ready = _requirements(*extras), folder / "ready"
     if not ready.exists() or ready.read_text() != str(needed):
         _run([python, "-m", "venv", "--clear", str(folder)])
@@ -181,11 +205,11 @@ def postgresql() -> Path:
     return (found[-1] if found else Path(command("pg_ctl")).resolve()).parent
 
 
-def _python_with(name: str, *packages: str) -> str:
+def _python_with(name: str, *packages: str, base: str = sys.executable) -> str:
     folder = KEPT / name
     python, ready = folder / "bin" / "python", folder / "ready"
     if not ready.exists():
-        _run([sys.executable, "-m", "venv", "--clear", str(folder)])
+        _run([base, "-m", "venv", "--clear", str(folder)])
         _run([str(python), "-m", "pip", "install", "-q", *packages])
         ready.touch()
     return str(python)
