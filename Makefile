@@ -22,30 +22,30 @@ PYTEST := $(BIN)/pytest -q $(if $(filter-out 1,$(PYTEST_WORKERS)),-n $(PYTEST_WO
 ETCD_TESTS := tests/etcd
 # What tries several times as many cases in `make test-cases` (tests/forms.py), and the same ones in every run.
 MANY_CASES := $(addprefix tests/,fuzz/test_fuzz.py model/test_machine.py sim/test_slice.py \
-    unit/paxos/test_partial_connectivity.py unit/paxos/test_duel.py unit/paxos/test_node.py \
-    unit/sim/test_access_reference.py unit/sim/test_losses.py unit/sim/test_server.py \
-    unit/sim/test_simulation.py unit/sim/test_snapshots.py unit/sim/test_weather.py \
-    unit/checker/test_linearizability.py unit/wire/test_beside_h2.py unit/storage/test_crash_images.py \
-    unit/storage/test_recovery.py unit/storage/test_repair.py \
-    unit/storage/test_snapshot_files.py unit/storage/test_verify.py \
-    unit/machines/test_object_folder.py unit/machines/kv/test_large_deletion.py \
-    unit/machines/test_any_object.py unit/machines/kv/test_sorted_ranges.py unit/server/etcd/test_watch_hub_model.py \
-    unit/sim/test_copies.py unit/sim/test_slow_disks.py \
-    unit/objects/test_stubs.py unit/objects/test_encodings.py)
+    unit/core/paxos/test_partial_connectivity.py unit/core/paxos/test_duel.py unit/core/paxos/test_node.py \
+    unit/lab/checks/test_access_reference.py unit/lab/sim/test_losses.py unit/lab/sim/test_server.py \
+    unit/lab/sim/test_simulation.py unit/lab/sim/test_snapshots.py unit/lab/sim/test_nemesis.py \
+    unit/checker/test_linearizability.py unit/wire/test_beside_h2.py unit/core/wal/test_crash_images.py \
+    unit/core/wal/test_recovery.py unit/core/wal/test_repair.py \
+    unit/core/datadir/test_snapshot_files.py unit/core/datadir/test_verify.py \
+    unit/objects/machine/test_object_folder.py unit/machines/kv/test_large_deletion.py \
+    unit/objects/machine/test_any_object.py unit/machines/kv/test_sorted_ranges.py unit/etcd/watch/test_watch_hub_model.py \
+    unit/lab/sim/test_copies.py unit/lab/sim/test_slow_disks.py \
+    unit/objects/test_stubs.py unit/objects/state/test_encodings.py)
 # The same for real servers, which never repeat exactly.
 MANY_SERVERS := tests/integration/test_bursts.py tests/integration/test_troubled_servers.py \
     tests/unit/client/test_interrupted.py
 
 # What calls other packages, so that their versions may make a difference.
-PACKAGE_TESTS := $(addprefix tests/,unit/cli unit/client unit/codec unit/server unit/transport unit/wire unit/test_package.py \
-    unit/objects/test_methods.py unit/objects/test_shapes.py \
+PACKAGE_TESTS := $(addprefix tests/,unit/cli unit/client unit/core/codec unit/server unit/core/transport unit/wire unit/test_package.py \
+    unit/objects/test_methods.py unit/objects/state/test_shapes.py \
     integration/test_command_line.py integration/test_gateway.py)
 
 # What depends on the interpreter: it reads code and annotations, or uses threads, event loops, processes or TLS.
 PYTHON_TESTS := $(addprefix tests/,pythons test_private_names.py compatibility unit/objects unit/recipes unit/client \
-    unit/server unit/testing unit/local unit/ground/test_structs.py unit/test_shared_server.py unit/ground/test_tls.py \
-    unit/test_package.py unit/machines/test_object_machine.py unit/machines/test_forms_in_log.py \
-    unit/machines/test_any_upgrade.py sim integration/test_shared_server.py integration/test_client_surroundings.py \
+    unit/server unit/testing unit/lab/local unit/util/test_structs.py unit/test_shared_server.py unit/util/tls/test_tls.py \
+    unit/test_package.py unit/objects/machine/test_object_machine.py unit/objects/machine/test_forms_in_log.py \
+    unit/objects/machine/test_any_upgrade.py sim integration/test_shared_server.py integration/test_client_surroundings.py \
     integration/test_user_machine.py integration/test_tls.py)
 
 # What starts the commands of the manual and the files of deploy/ as their users do.
@@ -168,7 +168,7 @@ mutants: $(STAMP) ## plant bugs, each of which the simulator must find (MUTANTS_
 	$(BIN)/python -m tests.mutants --workers 2 $(MUTANTS_ARGS)
 
 crash-images: $(STAMP) ## 10,000 disks as a crash leaves them, 2,500 with a flipped bit: each must start or say why not
-	CRASH_IMAGES=$${CRASH_IMAGES:-10000} $(BIN)/pytest -q -s tests/unit/storage/test_crash_images.py $(PYTEST_ARGS)
+	CRASH_IMAGES=$${CRASH_IMAGES:-10000} $(BIN)/pytest -q -s tests/unit/core/wal/test_crash_images.py $(PYTEST_ARGS)
 
 chaos: $(STAMP) ## break real servers for five minutes and check every answer (CHAOS_ARGS='--only leader-kill --times 50')
 	$(BIN)/paxos-rsm chaos $(CHAOS_ARGS)

@@ -23,9 +23,9 @@ from typing import Any
 
 from examples.inventory import Inventory
 from paxos_rsm import Client
-from paxos_rsm.local.cluster import LocalCluster
-from paxos_rsm.local.links import CLIENTS, Links
-from paxos_rsm.local.ports import PortHolder
+from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.lab.local.links import CLIENTS, Links
+from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.objects import command
 
 ROOT = Path(__file__).parent.parent

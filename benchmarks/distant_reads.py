@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator
 from time import perf_counter
 
 from benchmarks.peers.unary import PUT, RANGE
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.wire.channel import Channel
 
 WAYS = {"default": {}, "read lease": {"read-lease-ms": 300}, "quorum reads": {"quorum-reads": 1}}

@@ -19,8 +19,8 @@ from pathlib import Path
 from time import perf_counter
 
 from benchmarks.large_state import puts
-from paxos_rsm.codec.etcd_database import DatabaseWriter
-from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.etcd.files.etcd_database import DatabaseWriter
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 

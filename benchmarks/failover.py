@@ -10,9 +10,9 @@ import argparse
 import statistics
 import time
 
-from paxos_rsm.cli.demo import SteadyWriter
-from paxos_rsm.local.cluster import LocalCluster
-from paxos_rsm.testing.chaos.gaps import longest_gap
+from paxos_rsm.cli.lab.demo import SteadyWriter
+from paxos_rsm.lab.chaos.gaps import longest_gap
+from paxos_rsm.lab.local.cluster import LocalCluster
 
 RESUMED = 200
 """Acknowledged writes after which the service has resumed. More than can be in flight."""

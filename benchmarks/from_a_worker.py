@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 from benchmarks.objects import configurations
 from examples.inventory import Inventory
 from paxos_rsm import AsyncClient, Client, Server, SharedServer
-from paxos_rsm.local.ports import PortHolder
+from paxos_rsm.lab.local.ports import PortHolder
 
 WARM_UP_S = 0.2
 

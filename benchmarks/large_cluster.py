@@ -14,7 +14,7 @@ from collections.abc import Callable
 
 from paxos_rsm._proto import admin_pb2
 from paxos_rsm.client import AsyncClient
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 
 IN_FLIGHT = 512
 QUIET_S = 8.0

@@ -27,8 +27,8 @@ import grpc
 from benchmarks.peers.stores import Store, both_stores
 from paxos_rsm import AsyncClient
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.lab.chaos.gaps import percentile
 from paxos_rsm.testing import LocalCluster
-from paxos_rsm.testing.chaos.gaps import percentile
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 

@@ -7,7 +7,7 @@ import argparse
 import os
 from collections.abc import Iterable, Iterator
 
-from paxos_rsm.codec.kv import KvCodec, encode_command
+from paxos_rsm.core.codec.kv import KvCodec, encode_command
 from paxos_rsm.machines.base import Position
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import LeaseGrant, Put

@@ -16,7 +16,7 @@ from time import monotonic
 
 from paxos_rsm import AsyncClient
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.wire.channel import Channel
 from tests.etcd.real_etcd import RealEtcd
 

@@ -25,8 +25,8 @@ from benchmarks.run import cpu_s
 from examples.counter import Counter
 from examples.inventory import Inventory
 from paxos_rsm import AsyncClient, Server, ServerConfig
-from paxos_rsm.local.cluster import LocalCluster
-from paxos_rsm.local.ports import PortHolder
+from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.lab.local.ports import PortHolder
 
 IN_FLIGHT = 512
 BEST_IN_FLIGHT = 20_000

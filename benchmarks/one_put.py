@@ -26,9 +26,9 @@ from types import FrameType
 from typing import Any, TypeAlias
 
 from benchmarks.peers.unary import PUT
-from paxos_rsm.local.cluster import LocalCluster
-from paxos_rsm.storage.segments import SegmentLog
-from paxos_rsm.storage.writer import StorageThread
+from paxos_rsm.core.wal.segments import SegmentLog
+from paxos_rsm.core.wal.writer import StorageThread
+from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.socket_end import SocketEnd
 
@@ -93,7 +93,7 @@ def serve() -> None:
     def count(frame: FrameType, event: str, built_in: Any) -> None:
         if event == "call":
             package, _, room = frame.f_globals.get("__name__", "").partition(".")
-            is_core = room.startswith(("paxos.", "machines."))
+            is_core = room.startswith(("core.paxos.", "machines."))
             times[OTHERS if package != "paxos_rsm" else CORE if is_core else OUTSIDE].append(monotonic_ns())
         elif event == "c_call" and built_in.__name__ in BUILT_INS:
             times[BUILT_INS[built_in.__name__]].append(monotonic_ns())

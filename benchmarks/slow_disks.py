@@ -22,7 +22,7 @@ from rich.table import Table
 
 from benchmarks.peers.stores import Store, both_stores
 from paxos_rsm._proto import kv_pb2, maintenance_pb2
-from paxos_rsm.testing.chaos.gaps import longest_gap
+from paxos_rsm.lab.chaos.gaps import longest_gap
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from paxos_rsm.client import AsyncClient
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 
 IN_FLIGHT = 256
 LOOK_S = 2.0

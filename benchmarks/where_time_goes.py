@@ -14,12 +14,12 @@ from collections import Counter
 from pathlib import Path
 
 from benchmarks.peers.unary import PUT, RANGE, h2load
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 
 CALLS_BEFORE = 2_000
 FOLDER = "PROFILES"
 REQUESTS = {"Put": PUT, "Range": RANGE}
-OUR_LAYER = re.compile(r"paxos_rsm/(\w+)/")
+OUR_LAYER = re.compile(r"paxos_rsm/((?:core/)?\w+)/")
 IDLE = "poll"
 
 Function = tuple[str, int, str]

@@ -63,8 +63,6 @@ if TYPE_CHECKING:  # not from typing, whose import takes longer than a command s
         WatchEvent,
     )
     from paxos_rsm.config import ServerConfig
-    from paxos_rsm.ground.interpreter import freeze_support
-    from paxos_rsm.ground.tls import Tls
     from paxos_rsm.objects import Events as Events
     from paxos_rsm.objects import Leased as Leased
     from paxos_rsm.objects import Replicated as Replicated
@@ -72,6 +70,8 @@ if TYPE_CHECKING:  # not from typing, whose import takes longer than a command s
     from paxos_rsm.objects import query as query
     from paxos_rsm.server.app import Server
     from paxos_rsm.shared_server import SharedServer
+    from paxos_rsm.util.interpreter import freeze_support
+    from paxos_rsm.util.tls.tls import Tls
 
 __all__ = [
     "AsyncClient",
@@ -128,11 +128,11 @@ _OF_OBJECTS = ("Events", "Leased", "Replicated", "command", "query")
 """Names that need an extra. So they are not in ``__all__``: ``from paxos_rsm import *`` works without it."""
 _HOMES = {
     "__version__": "paxos_rsm._version",
-    "freeze_support": "paxos_rsm.ground.interpreter",
+    "freeze_support": "paxos_rsm.util.interpreter",
     "Server": "paxos_rsm.server.app",
     "ServerConfig": "paxos_rsm.config",
     "SharedServer": "paxos_rsm.shared_server",
-    "Tls": "paxos_rsm.ground.tls",
+    "Tls": "paxos_rsm.util.tls.tls",
     **dict.fromkeys(_OF_OBJECTS, "paxos_rsm.objects"),
 }
 """Modules of names that do not come from ``paxos_rsm.client``."""
@@ -146,7 +146,7 @@ def __getattr__(name: str) -> "Any":
     try:
         home = import_module(_HOMES.get(name, "paxos_rsm.client"))
     except ModuleNotFoundError as error:
-        from paxos_rsm.ground.missing_packages import explained
+        from paxos_rsm.util.missing_packages import explained
 
         raise explained(error) from None
     value = globals()[name] = getattr(home, name)

@@ -12,8 +12,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from paxos_rsm.errors import ConfigError, PaxosRsmError
-from paxos_rsm.ground.text_files import unquoted
-from paxos_rsm.ground.units import SWITCHES
 from paxos_rsm.settings.checks import Port, auth_token_options, parse_initial_cluster, ports_of, url_address
 from paxos_rsm.settings.definitions import (
     ENVIRONMENT_PREFIX,
@@ -28,9 +26,11 @@ from paxos_rsm.settings.definitions import (
 from paxos_rsm.settings.etcd_flags import EtcdFlag, FlagRefusal
 from paxos_rsm.settings.sources import ETCD_FILE_VARIABLE, GivenValue, Sources, read_sources
 from paxos_rsm.settings.values import checked
+from paxos_rsm.util.text_files import unquoted
+from paxos_rsm.util.units import SWITCHES
 
 if TYPE_CHECKING:
-    from paxos_rsm.storage.identity import Identity
+    from paxos_rsm.core.datadir.identity import Identity
 
 __all__ = [
     "ENVIRONMENT_PREFIX",
@@ -241,8 +241,8 @@ def _ran_without(earlier: ServerConfig, config: ServerConfig) -> bool:
 
 
 def _identity_of(config: ServerConfig) -> "Identity | None":
-    from paxos_rsm.storage.files import RealFiles  # most starts do not need them here
-    from paxos_rsm.storage.identity import read_identity
+    from paxos_rsm.core.datadir.identity import read_identity
+    from paxos_rsm.core.wal.files import RealFiles  # most starts do not need them here
 
     try:
         return read_identity(RealFiles(), str(config.directory))

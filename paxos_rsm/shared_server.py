@@ -31,19 +31,19 @@ from functools import partial
 from typing import Any, Self, TypeVar
 
 import paxos_rsm
-from paxos_rsm.client.endpoints import Endpoint, advertised, parse_endpoints
+from paxos_rsm.client.transport.endpoints import Endpoint, advertised, parse_endpoints
 from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.datadir.identity import coming_identity
+from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError, StorageError
-from paxos_rsm.ground import interpreter, system
-from paxos_rsm.ground.addresses import host_and_port, parse_address, socket_path
-from paxos_rsm.ground.printable import printable
-from paxos_rsm.ground.process import after_exit_handlers, reserve_standard_descriptors
-from paxos_rsm.ground.spool import Spool
-from paxos_rsm.server.logging import STANDARD, fields_text
-from paxos_rsm.server.other_members import OTHERS_NAME
+from paxos_rsm.server.bootstrap.other_members import OTHERS_NAME
 from paxos_rsm.server.shared_process import SOCKET_NAME, as_record, object_in, settings_of
-from paxos_rsm.storage.files import RealFiles
-from paxos_rsm.storage.identity import coming_identity
+from paxos_rsm.util import interpreter, system
+from paxos_rsm.util.addresses import host_and_port, parse_address, socket_path
+from paxos_rsm.util.logging import STANDARD, fields_text
+from paxos_rsm.util.printable import printable
+from paxos_rsm.util.process import after_exit_handlers, reserve_standard_descriptors
+from paxos_rsm.util.spool import Spool
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.unix_sockets import short_path
 

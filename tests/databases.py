@@ -2,9 +2,9 @@
 
 from contextlib import closing
 
-from paxos_rsm.codec.bbolt import Database
-from paxos_rsm.codec.etcd_database import DatabaseWriter, read_store
-from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.etcd.files.bbolt import Database
+from paxos_rsm.etcd.files.etcd_database import DatabaseWriter, read_store
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access import ROOT
 from paxos_rsm.machines.kv.access_commands import (

@@ -25,15 +25,15 @@ from random import Random
 import pytest
 
 from paxos_rsm.client.async_client import AsyncClient
-from paxos_rsm.codec.frames import timeouts_frame
 from paxos_rsm.config import ServerConfig, Tuning
+from paxos_rsm.core.codec.frames import timeouts_frame
+from paxos_rsm.lab.engine.loop import CURRENT, Process
+from paxos_rsm.lab.engine.writer import PlayedWriter
+from paxos_rsm.lab.world.servers import CLIENT_PORT, PEER_PORT
+from paxos_rsm.lab.world.sockets import PlayedSocket, WorldLoop
 from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.server.app import Server
 from paxos_rsm.server.assembly import ServerHost
-from paxos_rsm.sim.engine.loop import CURRENT, Process
-from paxos_rsm.sim.engine.writer import PlayedWriter
-from paxos_rsm.testing.world.servers import CLIENT_PORT, PEER_PORT
-from paxos_rsm.testing.world.sockets import PlayedSocket, WorldLoop
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from tests import calls
 

@@ -14,7 +14,7 @@ from benchmarks.peers.fixed_rates import latencies_ms
 from benchmarks.peers.stores import Store
 from benchmarks.peers.table import percentiles
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.local.in_process import InProcessCluster
+from paxos_rsm.lab.local.in_process import InProcessCluster
 
 
 @pytest.fixture

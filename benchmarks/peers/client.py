@@ -18,8 +18,8 @@ from benchmarks.peers.stores import Store, both_stores, take_turns
 from benchmarks.peers.table import Samples, Settings
 from paxos_rsm import AsyncClient
 from paxos_rsm._proto import kv_pb2
-from paxos_rsm.cli.bench import summarize
-from paxos_rsm.cli.load import Measured, measure
+from paxos_rsm.cli.lab.bench import summarize
+from paxos_rsm.cli.lab.load import Measured, measure
 
 __all__ = ["burst", "latency", "throughput"]
 

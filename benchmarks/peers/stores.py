@@ -13,8 +13,8 @@ import grpc
 
 from benchmarks.peers.table import Samples
 from paxos_rsm._proto import maintenance_pb2
-from paxos_rsm.ground.certificates import AUTHORITY
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.util.tls.certificates import AUTHORITY
 from tests.etcd.real_etcd import RealEtcd, etcd_path
 
 __all__ = ["TIMEOUT_S", "Store", "both_stores", "take_turns"]

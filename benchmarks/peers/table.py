@@ -9,7 +9,7 @@ from typing import Any, Literal
 
 from rich.table import Table
 
-from paxos_rsm.testing.chaos.gaps import percentile
+from paxos_rsm.lab.chaos.gaps import percentile
 
 __all__ = [
     "PERCENTS",

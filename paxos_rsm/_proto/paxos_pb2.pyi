@@ -304,7 +304,7 @@ class Hello(_message.Message):
     restored_from: _builtins.str
     """SHA-256, in hexadecimal, of the backup from which it was restored, or empty"""
     level: _builtins.int
-    """the features that the sender knows (LEVEL in transport/handshake.py)"""
+    """the features that the sender knows (LEVEL in core/transport/handshake.py)"""
     durable_record: _builtins.int
     """number of the last durable record of its log"""
     @_builtins.property

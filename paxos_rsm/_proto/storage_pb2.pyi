@@ -3,7 +3,7 @@
 isort:skip_file
 The files of a data directory: the content of log records, and the identity of the server.
 
-paxos_rsm/storage/segments.py describes how records are stored and checked.
+paxos_rsm/core/wal/segments.py describes how records are stored and checked.
 """
 
 from collections import abc as _abc
@@ -155,7 +155,7 @@ Global___LogStart: _TypeAlias = LogStart  # noqa: Y015
 
 @_typing.final
 class SnapshotHeader(_message.Message):
-    """The beginning of a snapshot file. Sessions and the state of the machine follow (paxos_rsm/storage/snapshot_files.py)."""
+    """The beginning of a snapshot file. Sessions and the state of the machine follow (paxos_rsm/core/datadir/snapshot_files.py)."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

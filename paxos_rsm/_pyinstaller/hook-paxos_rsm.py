@@ -2,14 +2,19 @@
 
 from typing import Any
 
-LEFT_OUT = ("paxos_rsm._pyinstaller", "paxos_rsm.grpcio", "paxos_rsm.sim", "paxos_rsm.testing")
+LEFT_OUT = (
+    "paxos_rsm._pyinstaller",
+    "paxos_rsm.grpcio",
+    "paxos_rsm.testing",
+    *(f"paxos_rsm.lab.{part}" for part in ("chaos", "checks", "engine", "sim", "world")),
+)
 
 
 def hook(hook_api: Any) -> None:
     from PyInstaller.utils.hooks import collect_data_files, collect_submodules  # not a dependency
 
     hook_api.add_imports(*collect_submodules("paxos_rsm", _is_needed, on_error="ignore"))
-    hook_api.add_datas(collect_data_files("paxos_rsm", includes=["server/ui"]))
+    hook_api.add_datas(collect_data_files("paxos_rsm", includes=["server/monitoring/ui"]))
 
 
 def _is_needed(module: str) -> bool:

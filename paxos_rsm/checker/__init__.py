@@ -1,7 +1,7 @@
 """Checks whether a recorded history of client operations is linearizable.
 
 The package only uses the standard library and `paxos_rsm.errors`, so it is independent of the code that it checks and
-works for histories of any system.
+works for histories of any system. Read `linearizability` first; `wgl` has the search.
 """
 
 from paxos_rsm.checker import models

@@ -31,7 +31,7 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, get_args
 
 from paxos_rsm.errors import HistoryError
-from paxos_rsm.ground.text_files import open_text
+from paxos_rsm.util.text_files import open_text
 
 Status = Literal["ok", "fail", "unknown"]
 

@@ -1,6 +1,7 @@
-"""The command line ``paxos-rsm``. ``app.COMMANDS`` says which module has which command.
+"""The command line ``paxos-rsm``. Read ``app`` first: its table ``COMMANDS`` says which module has which command.
 
-Only this module and ``quick`` work without click and rich. This one reports which of them is missing.
+The subpackages have the commands, and the modules beside them the shared options, connections and output. Only this
+module and ``quick`` work without click and rich. This one reports which of them is missing.
 """
 
 import atexit
@@ -21,7 +22,7 @@ def main() -> None:
         sys.exit()
     # Objects created by imports stay alive, so garbage collections during the imports would free nothing.
     gc.set_threshold(IMPORTED_OBJECTS_MAX)
-    from paxos_rsm.ground.process import (
+    from paxos_rsm.util.process import (
         open_standard_streams,  # only now, because the quick answer keeps no file open
     )
 
@@ -31,7 +32,7 @@ def main() -> None:
         import click  # noqa: F401
         import rich  # noqa: F401
     except ImportError as error:
-        from paxos_rsm.ground.missing_packages import remedy
+        from paxos_rsm.util.missing_packages import remedy
 
         missing = error.name or "a module"
         print(

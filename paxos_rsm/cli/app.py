@@ -16,48 +16,52 @@ from paxos_rsm.cli.options import ENVIRONMENT_PREFIX, HelpfulGroup, SectionComma
 from paxos_rsm.cli.quick import version_line
 from paxos_rsm.cli.variables import without_effect
 from paxos_rsm.errors import PaxosRsmError
-from paxos_rsm.ground import system
-from paxos_rsm.ground.text_files import unquoted
+from paxos_rsm.util import system
+from paxos_rsm.util.text_files import unquoted
 
 COMMANDS = {
     "Keys and values": {
-        "put": "kv.put",
-        "get": "kv.get",
-        "del": "kv.delete",
-        "undelete": "undelete.undelete",
-        "cas": "kv.cas",
-        "txn": "txn.txn",
-        "watch": "watch.watch",
-        "compaction": "kv.compaction",
+        "put": "data.kv.put",
+        "get": "data.kv.get",
+        "del": "data.kv.delete",
+        "undelete": "data.undelete.undelete",
+        "cas": "data.kv.cas",
+        "txn": "data.txn.txn",
+        "watch": "data.watch.watch",
+        "compaction": "data.kv.compaction",
     },
-    "Leases, locks, elections": {"lease": "lease.lease", "lock": "lock.lock", "elect": "lock.elect"},
-    "Custom state machines": {"submit": "machine.submit", "query": "machine.query"},
-    "Access control": {"user": "access.user", "role": "access.role", "auth": "access.auth"},
+    "Leases, locks, elections": {
+        "lease": "data.lease.lease",
+        "lock": "data.lock.lock",
+        "elect": "data.lock.elect",
+    },
+    "Custom state machines": {"submit": "data.machine.submit", "query": "data.machine.query"},
+    "Access control": {"user": "data.access.user", "role": "data.access.role", "auth": "data.access.auth"},
     "Servers": {
-        "setup": "setup.setup",
-        "server": "server.server",
-        "cluster": "cluster.cluster",
-        "status": "status.status",
-        "top": "top.top",
-        "doctor": "doctor.doctor",
-        "member": "member.member",
-        "move-leader": "member.move_leader",
-        "endpoint": "endpoint.endpoint",
-        "snapshot": "snapshot.snapshot",
-        "backup": "backup.backup",
-        "mirror": "mirror.mirror",
-        "verify": "verify.verify",
-        "log-level": "log_level.log_level",
-        "cert": "cert.cert",
-        "alarm": "maintenance.alarm",
-        "defrag": "maintenance.defrag",
+        "setup": "admin.setup.setup",
+        "server": "admin.server.server",
+        "cluster": "lab.cluster.cluster",
+        "status": "diagnose.status.status",
+        "top": "diagnose.top.top",
+        "doctor": "diagnose.doctor.doctor",
+        "member": "admin.member.member",
+        "move-leader": "admin.member.move_leader",
+        "endpoint": "admin.endpoint.endpoint",
+        "snapshot": "admin.snapshot.snapshot",
+        "backup": "admin.backup.backup",
+        "mirror": "mirror.mirror.mirror",
+        "verify": "admin.verify.verify",
+        "log-level": "admin.log_level.log_level",
+        "cert": "admin.cert.cert",
+        "alarm": "admin.maintenance.alarm",
+        "defrag": "admin.maintenance.defrag",
     },
     "Tests and tools": {
-        "demo": "demo.demo",
-        "bench": "bench.bench",
-        "sim": "sim.sim",
-        "chaos": "chaos.chaos",
-        "check": "check.check",
+        "demo": "lab.demo.demo",
+        "bench": "lab.bench.bench",
+        "sim": "lab.sim.sim",
+        "chaos": "lab.chaos.chaos",
+        "check": "lab.check.check",
         "shell": "shell.shell",
         "completion": "about.completion",
     },
@@ -84,7 +88,7 @@ class Root(HelpfulGroup):
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         if cmd_name not in FUNCTIONS:
             return None
-        module, _, function = FUNCTIONS[cmd_name].partition(".")
+        module, _, function = FUNCTIONS[cmd_name].rpartition(".")
         command: click.Command = getattr(importlib.import_module(f"paxos_rsm.cli.{module}"), function)
         return command
 
@@ -121,7 +125,7 @@ class Root(HelpfulGroup):
             click.echo("Error: interrupted", err=True)
             return EXIT_INTERRUPTED
         except Exception as error:
-            from paxos_rsm.ground.units import SWITCHES  # imports fractions, which few commands need
+            from paxos_rsm.util.units import SWITCHES  # imports fractions, which few commands need
 
             variable = unquoted(os.environ.get(f"{ENVIRONMENT_PREFIX}_DEBUG", "")).lower()
             _report(error, debug="--debug" in args or bool(SWITCHES.get(variable, variable)))

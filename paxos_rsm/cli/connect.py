@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
 from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import ClientError, DeadlineExceeded, Unavailable, UnknownOutcome
-from paxos_rsm.ground.addresses import host_and_port, parse_address, socket_path
+from paxos_rsm.util.addresses import host_and_port, parse_address, socket_path
 from paxos_rsm.wire.unix_sockets import short_path
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ MAY_LACK_ONE = (Unavailable, DeadlineExceeded, UnknownOutcome)
 """Errors that can be caused by a missing quorum."""
 
 # Commands report in their own way that no server can be reached.
-logging.getLogger("paxos_rsm.client.outage").setLevel(logging.ERROR)
+logging.getLogger("paxos_rsm.client.transport.outage").setLevel(logging.ERROR)
 
 
 @contextlib.asynccontextmanager
@@ -60,7 +60,7 @@ async def dialled(settings: GlobalOptions, *, spread: bool = False) -> AsyncIter
 
     Of equally near servers, :func:`dial` reaches the first in the list, or a random one with ``spread``.
     """
-    from paxos_rsm.client.endpoints import parse_endpoints
+    from paxos_rsm.client.transport.endpoints import parse_endpoints
 
     given = settings.endpoints
     reached: dict[str, str] = {}

@@ -32,8 +32,8 @@ async def ask_each(
     endpoints: Iterable[str], method: str, timeout_s: float, /, **fields: Any
 ) -> dict[str, Any]:
     """Calls all ``endpoints`` at the same time. Returns the answer or the ClientError of each, in their order."""
-    from paxos_rsm.client import calls
-    from paxos_rsm.codec.services import message_types
+    from paxos_rsm.client.transport import calls
+    from paxos_rsm.core.codec.services import message_types
     from paxos_rsm.wire.codes import RpcError
 
     request_type, answer_type = message_types(method)
@@ -47,14 +47,14 @@ async def ask_each(
 
 def without_login(endpoint: str) -> str:
     """Returns the endpoint without a user and a password. A login needs a leader, and ``Admin/Status`` does not."""
-    from paxos_rsm.client.endpoints import Endpoint
+    from paxos_rsm.client.transport.endpoints import Endpoint
 
     return Endpoint(endpoint.address, endpoint.tls) if isinstance(endpoint, Endpoint) else endpoint
 
 
 def ask_any(settings: GlobalOptions, method: str, /, **fields: Any) -> Any:
     """Asks one server after the other, the nearest first. Raises BadConnection, or the last server's error."""
-    from paxos_rsm.client.endpoints import dialled_first
+    from paxos_rsm.client.transport.endpoints import dialled_first
 
     async def ask_them() -> Any:
         share_s = settings.command_timeout_s / len(settings.endpoints)
@@ -74,7 +74,7 @@ def ask_any(settings: GlobalOptions, method: str, /, **fields: Any) -> Any:
 
 def error_from(error: "RpcError", endpoint: str, method: str, timeout_s: float) -> ClientError:
     """Converts the error of a call: to the server's message, or to the reason why it did not answer."""
-    from paxos_rsm.client.calls import refusal
+    from paxos_rsm.client.transport.calls import refusal
     from paxos_rsm.wire.codes import PEER_PORT, StatusCode
 
     code, details = error.code, error.details

@@ -5,7 +5,7 @@ import re
 import click
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground.printable import printable
+from paxos_rsm.util.printable import printable
 
 EXIT_ERROR = 1
 EXIT_BAD_CONNECTION = 2

@@ -17,7 +17,7 @@ import click
 
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import UserPath
-from paxos_rsm.ground.special_files import (
+from paxos_rsm.util.special_files import (
     STDIN,
     STDOUT,
     descriptor_of,
@@ -165,7 +165,7 @@ class OutputFile:
                 self._part.unlink(missing_ok=True)
 
     def _finish(self) -> None:
-        from paxos_rsm.storage.files import RealFiles
+        from paxos_rsm.core.wal.files import RealFiles
 
         self._file.flush()
         if os.path.isfile(self._file.fileno()):

@@ -18,13 +18,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from paxos_rsm.ground.addresses import is_secure, parse_address, secure_url
-from paxos_rsm.ground.special_files import is_stream
-from paxos_rsm.ground.spelling import nearest
-from paxos_rsm.ground.text_files import listed, unquoted
+from paxos_rsm.util.addresses import is_secure, parse_address, secure_url
+from paxos_rsm.util.special_files import is_stream
+from paxos_rsm.util.spelling import nearest
+from paxos_rsm.util.text_files import listed, unquoted
 
 if TYPE_CHECKING:
-    from paxos_rsm.client.credentials import Credentials
+    from paxos_rsm.client.transport.credentials import Credentials
 
 DEFAULT_PORT = 2379
 DEFAULT_ENDPOINT = f"127.0.0.1:{DEFAULT_PORT}"
@@ -65,8 +65,8 @@ class GlobalOptions:
         options, credentials = self.tls_options(), self._credentials()
         if not options and credentials is None and not any("://" in each for each in self.endpoints):
             return
-        from paxos_rsm.client.endpoints import parse_endpoints
-        from paxos_rsm.ground.tls import Tls
+        from paxos_rsm.client.transport.endpoints import parse_endpoints
+        from paxos_rsm.util.tls.tls import Tls
 
         tls = None
         if options:
@@ -91,7 +91,7 @@ class GlobalOptions:
                 )
             if not has_password:
                 self.password = click.prompt("Password", hide_input=True, err=True)
-        from paxos_rsm.client.credentials import Credentials
+        from paxos_rsm.client.transport.credentials import Credentials
 
         return Credentials(self.user, self.password)
 
@@ -141,7 +141,7 @@ def parse_endpoints(text: str) -> tuple[str, ...]:
 
 def parse_duration_s(text: str) -> float:
     """Parses ``5``, ``1.5s``, ``500ms`` or ``2m`` and returns seconds. Raises ValueError if it is invalid."""
-    from paxos_rsm.ground.units import parse_duration_ms  # imports fractions, which few commands need
+    from paxos_rsm.util.units import parse_duration_ms  # imports fractions, which few commands need
 
     value = parse_duration_ms(text, bare="s") / 1_000
     if value <= 0:
@@ -188,7 +188,7 @@ class WholeRange(click.IntRange):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         if self._unit and isinstance(value, str) and not value.isdecimal():
-            from paxos_rsm.ground.units import parse_whole  # imports fractions, which few commands need
+            from paxos_rsm.util.units import parse_whole  # imports fractions, which few commands need
 
             try:
                 value = parse_whole(value, self._unit)
@@ -267,7 +267,7 @@ def _plain_flags(args: list[str], flags: set[str]) -> Iterator[str]:
         if not has_value or name not in flags:
             yield arg
             continue
-        from paxos_rsm.ground.units import SWITCHES  # imports fractions, which few commands need
+        from paxos_rsm.util.units import SWITCHES  # imports fractions, which few commands need
 
         switch = SWITCHES.get(value.lower())
         if switch != 0:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from paxos_rsm.ground.printable import printable
+from paxos_rsm.util.printable import printable
 
 if TYPE_CHECKING:
     from rich.console import Console

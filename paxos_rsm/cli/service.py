@@ -12,9 +12,9 @@ import click
 
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.config import ServerConfig, load_config
-from paxos_rsm.ground import system
 from paxos_rsm.settings.definitions import IDENTITY
 from paxos_rsm.settings.sources import CONFIG_FILE_VARIABLE, variables_in
+from paxos_rsm.util import system
 
 
 @contextmanager

@@ -9,8 +9,8 @@ import click
 from click.core import ParameterSource
 
 from paxos_rsm.cli.options import DEFAULT_ENDPOINT, DEFAULT_PORT, GlobalOptions, parse_endpoints
-from paxos_rsm.ground import system
-from paxos_rsm.ground.addresses import is_secure, socket_path
+from paxos_rsm.util import system
+from paxos_rsm.util.addresses import is_secure, socket_path
 
 if TYPE_CHECKING:
     from paxos_rsm.settings.definitions import ServerConfig
@@ -58,7 +58,7 @@ def _other_urls(service: "ServerConfig") -> list[str]:
     """Returns the client URLs that the server has recorded. Otherwise guesses that all members use the same port."""
     from urllib.parse import urlsplit
 
-    from paxos_rsm.server.other_members import OTHERS_NAME
+    from paxos_rsm.server.bootstrap.other_members import OTHERS_NAME
 
     with suppress(OSError, UnicodeDecodeError):
         return (service.directory / OTHERS_NAME).read_text(encoding="utf-8").split()

@@ -19,7 +19,7 @@ from click.shell_completion import ShellComplete
 
 from paxos_rsm.cli.failures import EXIT_BAD_USAGE, BadInput, describe
 from paxos_rsm.cli.options import GlobalOptions, UserPath, option, subcommand
-from paxos_rsm.ground.special_files import is_null, is_stream
+from paxos_rsm.util.special_files import is_null, is_stream
 
 if TYPE_CHECKING:
     from paxos_rsm.cli.app import Root

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Iterator
 import click
 
 from paxos_rsm.cli.failures import BadInput
-from paxos_rsm.ground.text_files import lines_of
+from paxos_rsm.util.text_files import lines_of
 
 CHUNK_BYTES = 64 * 1024
 

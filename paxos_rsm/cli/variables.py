@@ -5,14 +5,14 @@ from collections.abc import Iterable, Iterator
 
 import click
 
-from paxos_rsm.ground.spelling import nearest
+from paxos_rsm.util.spelling import nearest
 
 PREFIX = "PAXOS_RSM_"
 LIKENESS = 0.85
 """Least likeness of a variable that is misspelled, not one of the user's own."""
 
 SET_BY_OTHERS = re.compile(r"SHIM(_DIRECTORY)?|(\w+_)?(SERVICE_(HOST|PORT(_\w+)?)|PORT(_\d+_\w+)?)")
-"""Variables of `paxos_rsm.local.shim`, and those of Kubernetes for services whose names begin with paxos-rsm."""
+"""Variables of `paxos_rsm.lab.local.shim`, and those of Kubernetes for services whose names begin with paxos-rsm."""
 
 
 def without_effect(root: click.Group, given: Iterable[str], *, name_all: bool) -> Iterator[str]:

@@ -1,8 +1,7 @@
 """The client library: AsyncClient for asyncio, and its blocking twin Client.
 
-From the top down: ``async_client`` has the public methods, ``commands`` encodes them for the key-value machine, and
-``session`` sends them over one stream and fails over. Below it, ``window`` (commands) and ``reads`` (queries) are pure,
-without clock and socket. Client runs an AsyncClient on an event loop in a background thread.
+Read ``async_client`` first: it has the public methods. ``commands`` encodes them for the key-value store, and
+``transport`` sends them and fails over. Client runs an AsyncClient on an event loop in a background thread.
 
 Every name is imported at its first use. A program that only puts and gets does not load locks, watches or members.
 """
@@ -24,7 +23,7 @@ if TYPE_CHECKING:
     from paxos_rsm.client.txn import Compare, Op, TxnBuilder, TxnResult
     from paxos_rsm.client.types import DeleteResult, GetResult, KeyValue, PutResult, RangeResult
     from paxos_rsm.client.watch import AsyncWatch
-    from paxos_rsm.ground.tls import Tls
+    from paxos_rsm.util.tls.tls import Tls
 
 __all__ = [
     "AsyncClient",
@@ -75,7 +74,7 @@ _MODULES = {  # relative to this package
     "txn": ("Compare", "Op", "TxnBuilder", "TxnResult"),
     "types": ("DeleteResult", "GetResult", "KeyValue", "PutResult", "RangeResult"),
     "watch": ("AsyncWatch",),
-    ".ground.tls": ("Tls",),
+    ".util.tls.tls": ("Tls",),
 }
 
 
@@ -86,7 +85,7 @@ def __getattr__(name: str) -> Any:
     try:
         value = globals()[name] = getattr(import_module(f".{home}", __name__), name)
     except ModuleNotFoundError as error:
-        from paxos_rsm.ground.missing_packages import explained
+        from paxos_rsm.util.missing_packages import explained
 
         raise explained(error) from None
     return value

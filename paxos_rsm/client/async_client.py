@@ -36,10 +36,11 @@ from paxos_rsm.client.commands import (
     to_bytes,
 )
 from paxos_rsm.client.core import ClientCore
-from paxos_rsm.client.credentials import credentials_from
-from paxos_rsm.client.endpoints import parse_endpoints
 from paxos_rsm.client.namespace import ROOT, Namespace
-from paxos_rsm.client.session import SessionStream
+from paxos_rsm.client.transport.credentials import credentials_from
+from paxos_rsm.client.transport.endpoints import parse_endpoints
+from paxos_rsm.client.transport.session import SessionStream
+from paxos_rsm.client.transport.wire import put_command
 from paxos_rsm.client.types import (
     DeleteResult,
     GetResult,
@@ -48,7 +49,6 @@ from paxos_rsm.client.types import (
     RangeResult,
     StrOrBytes,
 )
-from paxos_rsm.client.wire import put_command
 from paxos_rsm.errors import InvalidArgument
 
 if TYPE_CHECKING:  # methods import these when they need them
@@ -60,12 +60,12 @@ if TYPE_CHECKING:  # methods import these when they need them
     from paxos_rsm.client.locks import AsyncLock
     from paxos_rsm.client.members import Change, Member, MemberRef, MemberStatus
     from paxos_rsm.client.overview import Overview
-    from paxos_rsm.client.reads import Answer
     from paxos_rsm.client.scan import AsyncScan
+    from paxos_rsm.client.transport.reads import Answer
     from paxos_rsm.client.txn import Compare, Op, TxnBuilder, TxnResult
     from paxos_rsm.client.watch import AsyncWatch, Leave
-    from paxos_rsm.ground.tls import Tls
     from paxos_rsm.objects.remote import AsyncObject
+    from paxos_rsm.util.tls.tls import Tls
 
 T = TypeVar("T")
 
@@ -466,7 +466,7 @@ class AsyncClient:
         Raises InvalidArgument if the number ``id`` is taken, and OutOfRange if the time is too long.
         """
         from paxos_rsm.client.leases import GrantResult
-        from paxos_rsm.ground.lease_ids import with_lease_id
+        from paxos_rsm.util.locking.lease_ids import with_lease_id
 
         done = await with_lease_id(
             lease_id(id),

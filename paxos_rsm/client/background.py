@@ -11,7 +11,7 @@ from inspect import signature
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from paxos_rsm.errors import ClientError, Unavailable
-from paxos_rsm.ground.process import after_exit_handlers, reserve_standard_descriptors
+from paxos_rsm.util.process import after_exit_handlers, reserve_standard_descriptors
 
 P = ParamSpec("P")
 A = TypeVar("A")

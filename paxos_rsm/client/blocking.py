@@ -19,7 +19,7 @@ from paxos_rsm.client.subscription import WatchEvent
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.client.watch import AsyncWatch
 from paxos_rsm.errors import ClientError
-from paxos_rsm.ground.kept_alive import KeptAlive
+from paxos_rsm.util.locking.kept_alive import KeptAlive
 
 if TYPE_CHECKING:
     from paxos_rsm.objects.leasing import AsyncObjectLease, V  # noqa: F401  # needs an extra

@@ -24,7 +24,7 @@ if TYPE_CHECKING:  # methods import these when they need them
     from paxos_rsm.client.scan import AsyncScan
     from paxos_rsm.client.txn import Compare, Op, TxnBuilder, TxnResult
     from paxos_rsm.client.watch import AsyncWatch
-    from paxos_rsm.ground.tls import Tls
+    from paxos_rsm.util.tls.tls import Tls
 
 T = TypeVar("T")
 

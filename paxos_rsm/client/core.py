@@ -11,18 +11,18 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
-from paxos_rsm.client.endpoints import advertised
-from paxos_rsm.client.patience import Patience
-from paxos_rsm.client.session import SessionStream
-from paxos_rsm.client.stream import ServerStream
+from paxos_rsm.client.transport.endpoints import advertised
+from paxos_rsm.client.transport.patience import Patience
+from paxos_rsm.client.transport.session import SessionStream
+from paxos_rsm.client.transport.stream import ServerStream
 from paxos_rsm.errors import ClientError, Unavailable
 
 if TYPE_CHECKING:
-    from paxos_rsm.client.calls import Calls
-    from paxos_rsm.client.keep_alive_stream import KeepAliveStream
     from paxos_rsm.client.members import Member
+    from paxos_rsm.client.transport.calls import Calls
+    from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
     from paxos_rsm.client.watch_stream import WatchStream
-    from paxos_rsm.ground.clean_up import CleanUp
+    from paxos_rsm.util.clean_up import CleanUp
 
 CLOSE_S = 1.0
 """Seconds that ``close`` waits for commands that clean up."""
@@ -61,13 +61,13 @@ class ClientCore:
 
     @cached_property
     def clean_up(self) -> "CleanUp":
-        from paxos_rsm.ground.clean_up import CleanUp
+        from paxos_rsm.util.clean_up import CleanUp
 
         return CleanUp()
 
     @cached_property
     def calls(self) -> "Calls":
-        from paxos_rsm.client.calls import Calls
+        from paxos_rsm.client.transport.calls import Calls
 
         self._check_open()
         calls = Calls(self.endpoints)
@@ -93,7 +93,7 @@ class ClientCore:
 
     @cached_property
     def keep_alives(self) -> "KeepAliveStream":
-        from paxos_rsm.client.keep_alive_stream import KeepAliveStream
+        from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
 
         self._check_open()
         return self._sharing(KeepAliveStream(self.endpoints, self.leases, self.session.of_another_cluster))

@@ -11,8 +11,8 @@ from paxos_rsm.client.locks import Contender
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import LeaseLost
-from paxos_rsm.locking.lock_queue import LockQueue
-from paxos_rsm.locking.places import proclamation
+from paxos_rsm.util.locking.lock_queue import LockQueue
+from paxos_rsm.util.locking.places import proclamation
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,18 +8,18 @@ from dataclasses import dataclass
 from typing import Self
 
 from paxos_rsm._proto import lease_pb2
-from paxos_rsm.client.calls import Calls
 from paxos_rsm.client.commands import (
     checked_ttl,
     kv_command,
     open_result,
 )
 from paxos_rsm.client.core import ClientCore
+from paxos_rsm.client.transport.calls import Calls
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
-from paxos_rsm.ground.clean_up import UNDO_S, result_of
-from paxos_rsm.ground.kept_alive import KeptAlive
-from paxos_rsm.ground.lease_ids import with_lease_id
-from paxos_rsm.ground.steady_clock import steady_s
+from paxos_rsm.util.clean_up import UNDO_S, result_of
+from paxos_rsm.util.locking.kept_alive import KeptAlive
+from paxos_rsm.util.locking.lease_ids import with_lease_id
+from paxos_rsm.util.steady_clock import steady_s
 
 TIME_TO_LIVE = "/paxos_rsm.v1.Lease/LeaseTimeToLive"
 LEASES = "/paxos_rsm.v1.Lease/LeaseLeases"

@@ -24,9 +24,9 @@ from paxos_rsm.errors import (
     Unavailable,
     UnknownOutcome,
 )
-from paxos_rsm.ground.clean_up import UNDO_S
-from paxos_rsm.locking.lock_queue import LockQueue
-from paxos_rsm.locking.places import entered, entry, place_key, release
+from paxos_rsm.util.clean_up import UNDO_S
+from paxos_rsm.util.locking.lock_queue import LockQueue
+from paxos_rsm.util.locking.places import entered, entry, place_key, release
 
 T = TypeVar("T")
 

@@ -16,10 +16,10 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import admin_pb2, maintenance_pb2
 from paxos_rsm._proto import cluster_pb2 as pb
-from paxos_rsm.client.calls import Calls, ask_each, ask_one
-from paxos_rsm.client.credentials import STATUS
-from paxos_rsm.client.endpoints import endpoints_of_members
-from paxos_rsm.client.failures import error_of
+from paxos_rsm.client.transport.calls import Calls, ask_each, ask_one
+from paxos_rsm.client.transport.credentials import STATUS
+from paxos_rsm.client.transport.endpoints import endpoints_of_members
+from paxos_rsm.client.transport.failures import error_of
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
 

@@ -7,7 +7,7 @@ from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.ground.key_ranges import prefix_end
+from paxos_rsm.util.key_ranges import prefix_end
 
 NO_END = b"\0"
 EMPTY_KEY = "etcdserver: key is not provided"

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client.core import ClientCore
-from paxos_rsm.client.endpoints import endpoints_of_members
 from paxos_rsm.client.members import Member, MemberStatus, made_of, status_of
+from paxos_rsm.client.transport.endpoints import endpoints_of_members
 from paxos_rsm.errors import Unavailable
 
 METHOD = "/paxos_rsm.v1.Admin/Overview"

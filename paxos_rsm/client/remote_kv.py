@@ -11,7 +11,7 @@ from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.namespace import Namespace
 from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import Compacted
-from paxos_rsm.locking.places import is_place
+from paxos_rsm.util.locking.places import is_place
 
 if TYPE_CHECKING:  # an AsyncClient imports these when it needs them
     from paxos_rsm.client.scan import AsyncScan

@@ -5,9 +5,9 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 
 from paxos_rsm.client.background import Background, blocking
-from paxos_rsm.objects.events import Events
 from paxos_rsm.objects.leasing import Leased, V
 from paxos_rsm.objects.remote import NEWER, AsyncObject, ReadResult
+from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.watching import AsyncEventWatch
 
 if TYPE_CHECKING:

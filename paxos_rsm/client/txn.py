@@ -34,7 +34,7 @@ from paxos_rsm.client.commands import (
 from paxos_rsm.client.namespace import ROOT, Namespace
 from paxos_rsm.client.types import DeleteResult, GetResult, LeaseRef, PutResult, RangeResult, StrOrBytes
 from paxos_rsm.errors import ClientError, InvalidArgument
-from paxos_rsm.ground.key_ranges import prefix_end
+from paxos_rsm.util.key_ranges import prefix_end
 
 if TYPE_CHECKING:
     from paxos_rsm.objects.methods import Method

@@ -16,11 +16,11 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
 from paxos_rsm._proto import watch_pb2 as pb
-from paxos_rsm.client.endpoints import may_repeat
-from paxos_rsm.client.failures import COMPACTED
-from paxos_rsm.client.patience import Patience
-from paxos_rsm.client.stream import WRONG_FOR_EVER, LostError, ServerStream
 from paxos_rsm.client.subscription import Subscription
+from paxos_rsm.client.transport.endpoints import may_repeat
+from paxos_rsm.client.transport.failures import COMPACTED
+from paxos_rsm.client.transport.patience import Patience
+from paxos_rsm.client.transport.stream import WRONG_FOR_EVER, LostError, ServerStream
 from paxos_rsm.errors import ClientError, Compacted, InvalidArgument, ResourceExhausted, Unavailable
 from paxos_rsm.wire.codes import RpcError, StatusCode
 

@@ -1,1 +1,1 @@
-"""Clusters on this machine, for ``paxos-rsm cluster``, the demo, benchmarks, chaos and the fixtures for pytest."""
+"""Only keeps the documented import path ``paxos_rsm.local.cluster``. The code is in ``paxos_rsm.lab.local``."""

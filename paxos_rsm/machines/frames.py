@@ -6,8 +6,8 @@
 from collections.abc import Sequence
 from typing import Any, TypeAlias
 
-from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines.base import Caller, Timeout
+from paxos_rsm.util.structs import frozen
 
 
 @frozen

@@ -26,7 +26,6 @@ from weakref import WeakSet
 from zlib import crc32
 
 from paxos_rsm.errors import InvariantViolation, MachineFailed
-from paxos_rsm.ground.structs import frozen
 from paxos_rsm.machines import session_snapshots as stored
 from paxos_rsm.machines.base import (
     BatchStateMachine,
@@ -54,6 +53,7 @@ from paxos_rsm.machines.frames import (
 )
 from paxos_rsm.machines.session_snapshots import SessionState, SessionsView, packed
 from paxos_rsm.machines.slices import SliceReader, Slices, sealed
+from paxos_rsm.util.structs import frozen
 
 SESSION_RESULTS_MAX = 65_536
 """Maximum number of results that a session keeps for its client. A constant of the replicated state, because servers
@@ -97,7 +97,7 @@ class SessionMachine:
         session_results_max: int = SESSION_RESULTS_MAX,
         digest_slots: int = DIGEST_SLOTS,
     ) -> None:
-        """``decode`` is ``paxos_rsm.codec.frames.decode_frame``, as this package knows no protobuf."""
+        """``decode`` is ``paxos_rsm.core.codec.frames.decode_frame``, as this package knows no protobuf."""
         self._machine = machine
         self._decode = decode
         self._results_max = session_results_max

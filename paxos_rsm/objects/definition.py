@@ -4,13 +4,13 @@ import typing
 from collections.abc import Iterable
 from typing import Any
 
-from paxos_rsm.objects.annotations import attributes_of
-from paxos_rsm.objects.events import Events
 from paxos_rsm.objects.leasing import END, RENEW
 from paxos_rsm.objects.methods import METHOD, Marked, Method
 from paxos_rsm.objects.packing import Packing
 from paxos_rsm.objects.retired import Retired
-from paxos_rsm.objects.shapes import EventsShape, Shape, shape_of
+from paxos_rsm.objects.state.annotations import attributes_of
+from paxos_rsm.objects.state.events import Events
+from paxos_rsm.objects.state.shapes import EventsShape, Shape, shape_of
 from paxos_rsm.objects.watching import EventQuery
 
 LEASE_FUNCTIONS = {RENEW: "_Replicated__renew_lease", END: "_Replicated__end_lease"}

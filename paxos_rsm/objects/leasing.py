@@ -7,9 +7,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Generic, Protocol, Self
 
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.ground.clean_up import CleanUp, result_of
-from paxos_rsm.ground.kept_alive import KeptAlive
-from paxos_rsm.ground.steady_clock import steady_s
+from paxos_rsm.util.clean_up import CleanUp, result_of
+from paxos_rsm.util.locking.kept_alive import KeptAlive
+from paxos_rsm.util.steady_clock import steady_s
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar

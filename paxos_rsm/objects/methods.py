@@ -16,14 +16,14 @@ import msgspec.inspect
 import msgspec.structs
 
 from paxos_rsm.errors import CommandFailed, InvalidArgument
-from paxos_rsm.objects.advice import advice, without_values
-from paxos_rsm.objects.annotations import signature_of
-from paxos_rsm.objects.containers import TrackedDict, TrackedSequence, TrackedSet
-from paxos_rsm.objects.encodings import decode_hook, encoded, encoding_of, fields_in, fields_of, known
 from paxos_rsm.objects.leasing import Leased
-from paxos_rsm.objects.narrowing import Narrowing, NotYet
-from paxos_rsm.objects.nesting import NESTING_MAX, TOO_DEEP, check_nesting, has_any_depth, is_too_deep
-from paxos_rsm.objects.stack import LARGE, is_on_own_stack, with_room
+from paxos_rsm.objects.state.advice import advice, without_values
+from paxos_rsm.objects.state.annotations import signature_of
+from paxos_rsm.objects.state.containers import TrackedDict, TrackedSequence, TrackedSet
+from paxos_rsm.objects.state.encodings import decode_hook, encoded, encoding_of, fields_in, fields_of, known
+from paxos_rsm.objects.state.narrowing import Narrowing, NotYet
+from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP, check_nesting, has_any_depth, is_too_deep
+from paxos_rsm.objects.state.stack import LARGE, is_on_own_stack, with_room
 
 METHOD = "_paxos_rsm_method"
 """The attribute by which a decorator marks a function."""

@@ -9,11 +9,11 @@ from traceback import extract_tb
 from typing import Any
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.objects.accidents import fatal_in
-from paxos_rsm.objects.journal import Journal, View
-from paxos_rsm.objects.shapes import Shape, encodable, encoded
-from paxos_rsm.objects.stack import with_room
-from paxos_rsm.objects.value_caches import without_filling
+from paxos_rsm.objects.state.journal import Journal, View
+from paxos_rsm.objects.state.nondeterministic_exceptions import fatal_in
+from paxos_rsm.objects.state.shapes import Shape, encodable, encoded
+from paxos_rsm.objects.state.stack import with_room
+from paxos_rsm.objects.state.value_caches import without_filling
 
 
 class PackingFailed(MachineFailed):

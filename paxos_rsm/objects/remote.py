@@ -8,12 +8,12 @@ from functools import cached_property, partial
 from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, Protocol, TypeVar, cast
 
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument
-from paxos_rsm.ground.clean_up import CleanUp
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.events import Events
 from paxos_rsm.objects.leasing import END, AsyncObjectLease, Leased, V
 from paxos_rsm.objects.methods import Method
+from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.watching import AsyncEventWatch
+from paxos_rsm.util.clean_up import CleanUp
 
 T = TypeVar("T")
 P = ParamSpec("P")

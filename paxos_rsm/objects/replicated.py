@@ -22,14 +22,14 @@ from typing import (
 from msgspec import Meta
 
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.objects.advice import advice
-from paxos_rsm.objects.containers import Tracked, TrackedSet
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.events import Events
-from paxos_rsm.objects.journal import READ_ONLY, Journal
 from paxos_rsm.objects.leasing import Leased, V
 from paxos_rsm.objects.methods import METHOD, Marked, has_deep_arguments
-from paxos_rsm.objects.nesting import NESTING_MAX, TOO_DEEP
+from paxos_rsm.objects.state.advice import advice
+from paxos_rsm.objects.state.containers import Tracked, TrackedSet
+from paxos_rsm.objects.state.events import Events
+from paxos_rsm.objects.state.journal import READ_ONLY, Journal
+from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP
 from paxos_rsm.objects.stubs import Declared
 
 P = ParamSpec("P")

@@ -12,8 +12,8 @@ from typing import Annotated, Any, Generic, Self, TypeVar
 from msgspec import Meta
 
 from paxos_rsm.errors import DeadlineExceeded, EventsLost, InvalidArgument
-from paxos_rsm.objects.events import Events
 from paxos_rsm.objects.methods import Marked, Method
+from paxos_rsm.objects.state.events import Events
 
 E = TypeVar("E")
 

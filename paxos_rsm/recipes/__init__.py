@@ -8,6 +8,7 @@ Use them directly, or derive a class that sets the type of the content or a limi
         LIMIT = 3
 
 ``paxos-rsm cluster --object jobs=app:Jobs,printers=app:Printers`` serves both beside the key-value store.
+Read ``data`` first: it has the simplest classes.
 """
 
 import paxos_rsm.objects  # noqa: F401  # first, because it says what to do if msgspec is missing

@@ -1,5 +1,5 @@
-"""The server process and its gRPC services.
+"""The server process: assembles the replica and the services, listens for clients, and stops in order.
 
-``app`` assembles a server. ``session_service`` serves our client library, ``etcd`` the clients of etcd. This file
+Read ``app`` first. ``bootstrap`` decides which member a server is, and ``monitoring`` reports its state. This file
 imports nothing, because simulations start many processes that only load a state machine.
 """

@@ -28,59 +28,59 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from paxos_rsm._version import __version__
 from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.api import admin_service, health, session_service
+from paxos_rsm.core.api.admin_service import AdminService, leader_of
+from paxos_rsm.core.api.embedded import EmbeddedCalls
+from paxos_rsm.core.api.health import HealthService
+from paxos_rsm.core.api.identity import Identities
+from paxos_rsm.core.api.queries import Queries
+from paxos_rsm.core.api.reflection import ReflectionService
+from paxos_rsm.core.api.rights import check_native_call
+from paxos_rsm.core.api.rpc import methods_of
+from paxos_rsm.core.api.session_service import SessionService
+from paxos_rsm.core.api.signed_tokens import signed_tokens
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.etcd_directory import keep_etcd_out
+from paxos_rsm.core.datadir.identity import Identity
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.wal.files import FileSystem, RealFiles
 from paxos_rsm.errors import ConfigError, PaxosRsmError, ResourceExhausted
-from paxos_rsm.ground import system
-from paxos_rsm.ground.printable import printable
-from paxos_rsm.ground.process import on_sigterm, open_standard_streams, reserve_standard_descriptors
+from paxos_rsm.etcd.services import EtcdServices
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.replica.loop import ReplicaLoop
-from paxos_rsm.replica.threads import in_thread
-from paxos_rsm.server import admin_service, health, session_service
-from paxos_rsm.server.admin_service import AdminService, leader_of
 from paxos_rsm.server.assembly import ServerHost, make_replica
-from paxos_rsm.server.audit_log import AuditLog
-from paxos_rsm.server.busiest import Busiest
-from paxos_rsm.server.embedded import EmbeddedCalls
-from paxos_rsm.server.etcd.services import EtcdServices
-from paxos_rsm.server.health import HealthService
+from paxos_rsm.server.bootstrap.joining import publish_addresses
+from paxos_rsm.server.bootstrap.lone_founder import give_way, must_give_way
+from paxos_rsm.server.bootstrap.machine_code import MachineCode, users_machines
+from paxos_rsm.server.bootstrap.machine_loading import check_machine, check_source, load_machine, load_store
+from paxos_rsm.server.bootstrap.other_members import record_others
+from paxos_rsm.server.bootstrap.preparation import prepared
 from paxos_rsm.server.http_server import HttpServer
-from paxos_rsm.server.identity import Identities
-from paxos_rsm.server.joining import publish_addresses
 from paxos_rsm.server.listening import client_account, client_server, require_all_free, watch_descriptors
-from paxos_rsm.server.logging import configure_logging, dropped_notice, waiting_for
-from paxos_rsm.server.lone_founder import give_way, must_give_way
-from paxos_rsm.server.machine_code import MachineCode, users_machines
-from paxos_rsm.server.machine_loading import check_machine, check_source, load_machine, load_store
-from paxos_rsm.server.monitoring import Monitoring
-from paxos_rsm.server.origins import Origins
-from paxos_rsm.server.other_members import record_others
-from paxos_rsm.server.outputs import finish_outputs, spooled_streams
-from paxos_rsm.server.overview import OverviewBuilder, over_http
-from paxos_rsm.server.preparation import prepared
-from paxos_rsm.server.queries import Queries
-from paxos_rsm.server.reflection import ReflectionService
-from paxos_rsm.server.rights import check_native_call
-from paxos_rsm.server.rpc import methods_of
-from paxos_rsm.server.samples import Sampler
+from paxos_rsm.server.monitoring.audit_log import AuditLog
+from paxos_rsm.server.monitoring.busiest import Busiest
+from paxos_rsm.server.monitoring.monitoring import Monitoring
+from paxos_rsm.server.monitoring.overview import OverviewBuilder, over_http
+from paxos_rsm.server.monitoring.samples import Sampler
+from paxos_rsm.server.monitoring.slow_requests import SlowRequests
+from paxos_rsm.server.monitoring.tracing import Tracing, configured_tracing
 from paxos_rsm.server.service_manager import ServiceManager
-from paxos_rsm.server.session_service import SessionService
 from paxos_rsm.server.signals import on_hang_up, show_on_signal
-from paxos_rsm.server.signed_tokens import signed_tokens
-from paxos_rsm.server.slow_requests import SlowRequests
 from paxos_rsm.server.tls_setup import client_tls, log_security, watch_certificates, watch_revocation_lists
-from paxos_rsm.server.tracing import Tracing, configured_tracing
-from paxos_rsm.storage.directory import DataDirectory
-from paxos_rsm.storage.etcd_directory import keep_etcd_out
-from paxos_rsm.storage.files import FileSystem, RealFiles
-from paxos_rsm.storage.identity import Identity
+from paxos_rsm.util import system
+from paxos_rsm.util.logging import configure_logging, dropped_notice, waiting_for
+from paxos_rsm.util.outputs import finish_outputs, spooled_streams
+from paxos_rsm.util.printable import printable
+from paxos_rsm.util.process import on_sigterm, open_standard_streams, reserve_standard_descriptors
+from paxos_rsm.util.threads import in_thread
+from paxos_rsm.wire.http1.origins import Origins
 from paxos_rsm.wire.inner_channel import InnerChannel
 from paxos_rsm.wire.rpc_server import RpcServer
 
 if TYPE_CHECKING:
     from paxos_rsm.objects import Replicated
     from paxos_rsm.objects.remote import AsyncObject
-    from paxos_rsm.server.metrics import Metrics
+    from paxos_rsm.server.monitoring.metrics import Metrics
 
 T = TypeVar("T")
 
@@ -311,7 +311,7 @@ class Server:
         }
 
         def make_metrics() -> "Metrics":
-            from paxos_rsm.server.metrics import Metrics
+            from paxos_rsm.server.monitoring.metrics import Metrics
 
             return Metrics(config, replica, server, etcd, self._certificate_ends)
 

@@ -9,32 +9,32 @@ from dataclasses import replace
 from typing import TypeAlias
 
 from paxos_rsm.config import ServerConfig, Tuning
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.paxos.membership import Member
+from paxos_rsm.core.paxos.node import Node
+from paxos_rsm.core.paxos.settings import Settings
+from paxos_rsm.core.paxos.types import ConfigChange
+from paxos_rsm.core.replica.blueprint import Blueprint
+from paxos_rsm.core.replica.forming import InitialCluster
+from paxos_rsm.core.replica.founding import recovered_node
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.core.transport.handshake import Hello
+from paxos_rsm.core.transport.options import TransportOptions
+from paxos_rsm.core.transport.transport import Transport
+from paxos_rsm.core.wal.base import LogWriter
+from paxos_rsm.core.wal.files import FileSystem, RealFiles
+from paxos_rsm.core.wal.segments import SegmentLog
+from paxos_rsm.core.wal.writer import StorageThread
 from paxos_rsm.errors import ConfigError, LogDamaged
-from paxos_rsm.ground.steady_clock import HAS_STEADY_CLOCK
-from paxos_rsm.ground.structs import frozen
+from paxos_rsm.etcd.housekeeping import RULES_LEVEL
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.paxos.membership import Member
-from paxos_rsm.paxos.node import Node
-from paxos_rsm.paxos.settings import Settings
-from paxos_rsm.paxos.types import ConfigChange
-from paxos_rsm.replica.blueprint import Blueprint
-from paxos_rsm.replica.forming import InitialCluster
-from paxos_rsm.replica.founding import recovered_node
-from paxos_rsm.replica.loop import ReplicaLoop
-from paxos_rsm.replica.replica_settings import ReplicaSettings
-from paxos_rsm.server.etcd.housekeeping import RULES_LEVEL
-from paxos_rsm.server.joining import check_founder, first_members
-from paxos_rsm.server.logging import waiting_for
+from paxos_rsm.server.bootstrap.joining import check_founder, first_members
 from paxos_rsm.server.tls_setup import peer_tls
-from paxos_rsm.storage.base import LogWriter
-from paxos_rsm.storage.directory import DataDirectory
-from paxos_rsm.storage.files import FileSystem, RealFiles
-from paxos_rsm.storage.segments import SegmentLog
-from paxos_rsm.storage.writer import StorageThread
-from paxos_rsm.transport.handshake import Hello
-from paxos_rsm.transport.options import TransportOptions
-from paxos_rsm.transport.transport import Transport
+from paxos_rsm.util.logging import waiting_for
+from paxos_rsm.util.steady_clock import HAS_STEADY_CLOCK
+from paxos_rsm.util.structs import frozen
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +51,7 @@ STALL_ELECTIONS = 3
 MakeWriter: TypeAlias = Callable[
     [SegmentLog, Callable[[int], None], Callable[[Exception], None], Callable[[bool], None]], LogWriter
 ]
-"""Creates the writer of a log. The callbacks are those of :class:`~paxos_rsm.storage.writer.StorageThread`."""
+"""Creates the writer of a log. The callbacks are those of :class:`~paxos_rsm.core.wal.writer.StorageThread`."""
 
 
 @frozen

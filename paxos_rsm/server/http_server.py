@@ -3,7 +3,7 @@
 ::
 
     client port -- gRPC ----> rpc_server.py
-              \\-- else ----> http_connection.py -- /v3... ------------> the JSON API (etcd/gateway_http.py)
+              \\-- else ----> http_connection.py -- /v3... ------------> the JSON API (etcd/gateway/gateway_http.py)
     --listen-http-urls -----/                  \\-- /health, / ... ---> monitoring.py
 
     --listen-metrics-urls ---> monitoring only, so probes and Prometheus need no right to read keys
@@ -21,23 +21,23 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from paxos_rsm.config import ports_of
-from paxos_rsm.ground.structs import mutable
-from paxos_rsm.server.etcd.services import EtcdServices
-from paxos_rsm.server.http_responses import Response, error_response
+from paxos_rsm.core.api.rpc import status_of_error
+from paxos_rsm.etcd.services import EtcdServices
 from paxos_rsm.server.listening import cannot_listen, highest_for_clients
-from paxos_rsm.server.monitoring import Monitoring
-from paxos_rsm.server.origins import PRIVATE_PATHS, Origins
-from paxos_rsm.server.rpc import status_of_error
+from paxos_rsm.server.monitoring.monitoring import Monitoring
+from paxos_rsm.util.structs import mutable
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.bind import bind
+from paxos_rsm.wire.http1.http_responses import Response, error_response
+from paxos_rsm.wire.http1.origins import PRIVATE_PATHS, Origins
 from paxos_rsm.wire.inner_channel import OpenChannel
 from paxos_rsm.wire.tls_listener import PortTls, TlsListener
 
 if TYPE_CHECKING:
-    from paxos_rsm.server.etcd.gateway_http import JsonApi
-    from paxos_rsm.server.http_connection import HttpConnection, HttpRequest
+    from paxos_rsm.etcd.gateway.gateway_http import JsonApi
+    from paxos_rsm.wire.http1.http_connection import HttpConnection, HttpRequest
 
-API_MODULE = "paxos_rsm.server.etcd.gateway_http"
+API_MODULE = "paxos_rsm.etcd.gateway.gateway_http"
 
 CALLS_END_S = 0.5
 """Seconds for responses in progress to end when the server stops. Their calls were drained before."""
@@ -67,7 +67,7 @@ class HttpServer:
 
     def connect(self, *, has_api: bool = True) -> "HttpConnection":
         """Returns the protocol of a new connection."""
-        from paxos_rsm.server.http_connection import HttpConnection  # its first import takes 10 ms
+        from paxos_rsm.wire.http1.http_connection import HttpConnection  # its first import takes 10 ms
 
         answer = partial(self._answer, has_api)
         return HttpConnection(

@@ -11,10 +11,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from paxos_rsm.config import ServerConfig, Tuning, ports_of, url_address
+from paxos_rsm.core.api.rpc import Methods, status_of_error
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground import system
-from paxos_rsm.ground.addresses import socket_path
-from paxos_rsm.server.rpc import Methods, status_of_error
+from paxos_rsm.util import system
+from paxos_rsm.util.addresses import socket_path
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.bind import bind
 from paxos_rsm.wire.limits import SMALL_BYTES, Limits

@@ -26,10 +26,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from typing import Any
 
-from paxos_rsm.ground.interpreter import is_frozen
-from paxos_rsm.ground.printable import printable
+from paxos_rsm.core.wal.files import FileLock, RealFiles, held_lock
 from paxos_rsm.settings.definitions import OPTIONS, ServerConfig, Tuning
-from paxos_rsm.storage.files import FileLock, RealFiles, held_lock
+from paxos_rsm.util.interpreter import is_frozen
+from paxos_rsm.util.printable import printable
 
 SOCKET_NAME = "workers"
 UNSENT_BYTES_MAX = 1 << 20

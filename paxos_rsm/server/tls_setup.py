@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.transport.log import RepeatLog
+from paxos_rsm.core.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground.addresses import is_loopback, is_secure, socket_path
-from paxos_rsm.ground.home import with_home
-from paxos_rsm.ground.tls import Tls, covers, names_of, own_certificate, revocation_lists
 from paxos_rsm.settings.checks import UNSPECIFIED_HOSTS
-from paxos_rsm.transport.log import RepeatLog
-from paxos_rsm.transport.peer_tls import PeerTls, host_of
+from paxos_rsm.util.addresses import is_loopback, is_secure, socket_path
+from paxos_rsm.util.home import with_home
+from paxos_rsm.util.tls.tls import Tls, covers, names_of, own_certificate, revocation_lists
 from paxos_rsm.wire.tls_listener import PortTls
 
 log = logging.getLogger(__name__)
@@ -108,7 +108,7 @@ def _path(text: str) -> str:
 
 def _self_signed(config: ServerConfig, name: str, hosts: Iterable[str]) -> tuple[str, str]:
     """Makes a certificate in the data directory, a new one at each start. Returns its file and its key's."""
-    from paxos_rsm.ground.certificates import make_self_signed  # needs an extra package
+    from paxos_rsm.util.tls.certificates import make_self_signed  # needs an extra package
 
     directory = config.directory / AUTO_DIRECTORY / name
     for folder in (config.directory, directory.parent, directory):

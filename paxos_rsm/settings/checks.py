@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground.addresses import is_secure, parse_address, socket_path
-from paxos_rsm.ground.units import parse_duration_ms
+from paxos_rsm.util.addresses import is_secure, parse_address, socket_path
+from paxos_rsm.util.units import parse_duration_ms
 
 TOKEN_OPTIONS = ("sign-method", "pub-key", "priv-key", "ttl")
 SIGN_METHODS = tuple(family + bits for family in ("RS", "PS", "ES", "HS") for bits in ("256", "384", "512"))
@@ -17,7 +17,7 @@ NAME = r"[A-Za-z0-9][A-Za-z0-9._-]{0,62}"
 MACHINE = r"[A-Za-z_]\w*(\.[A-Za-z_]\w*)*:[A-Za-z_]\w*"
 HOST = r"\*|[\w.-]+|\[?[0-9A-Fa-f:.]+\]?"
 ORIGIN = r"\*|https?://([a-z0-9._-]+|\[[0-9a-f:.]+\])(:\d{1,5})?"  # as browsers write it
-RETENTION = r"(?a:\d{1,18}|(?=.{1,18}\Z)(\d+(ms|s|m|h))+)"  # machines/kv/autocompaction.py reads it
+RETENTION = r"(?a:\d{1,18}|(?=.{1,18}\Z)(\d+(ms|s|m|h))+)"  # etcd/autocompaction.py reads it
 
 Check = Callable[[Any], object]
 """Raises ConfigError or ValueError if the value is invalid. The message continues a sentence that starts with the
@@ -118,7 +118,7 @@ def check_urls(values: tuple[str, ...]) -> None:
 
 def check_cipher_suites(values: tuple[str, ...]) -> None:
     for value in values:
-        from paxos_rsm.ground.tls import openssl_suite  # few servers need it
+        from paxos_rsm.util.tls.tls import openssl_suite  # few servers need it
 
         openssl_suite(value)
 

@@ -19,9 +19,6 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground.addresses import is_secure, parse_host_address, socket_path
-from paxos_rsm.ground.home import with_home
-from paxos_rsm.ground.structs import frozen
 from paxos_rsm.settings.checks import (
     UNSPECIFIED_HOSTS,
     Check,
@@ -41,6 +38,9 @@ from paxos_rsm.settings.checks import (
     parse_initial_cluster,
     url_address,
 )
+from paxos_rsm.util.addresses import is_secure, parse_host_address, socket_path
+from paxos_rsm.util.home import with_home
+from paxos_rsm.util.structs import frozen
 
 ENVIRONMENT_PREFIX = "PAXOS_RSM_"
 
@@ -52,7 +52,7 @@ KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
 DAY_MS = 86_400_000
 
 IDENTITY = "identity"
-"""A file in every data directory (storage/identity.py)."""
+"""A file in every data directory (core/datadir/identity.py)."""
 
 # ---- the settings ----------------------------------------------------------------------------------------
 
@@ -257,7 +257,7 @@ class Tuning:
 
     @property
     def read_hold_us(self) -> int:
-        """Microseconds for which a member that has confirmed a leader follows no other (paxos/read_leases.py)."""
+        """Microseconds for which a member that has confirmed a leader follows no other (core/paxos/read_leases.py)."""
         return self.read_lease_ms * (100 + self.read_lease_drift_percent) * 10
 
     @property
@@ -534,7 +534,7 @@ class ServerConfig:
         members = self.members
         if self.name not in members:
             if (self.directory / "identity").exists():
-                return  # the server may have a new name, see `renamed` in server/joining.py
+                return  # the server may have a new name, see `renamed` in server/bootstrap/joining.py
             raise ConfigError(
                 f"--initial-cluster names {', '.join(members)}, but not this member, --name {self.name}"
             )

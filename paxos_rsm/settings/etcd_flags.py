@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from enum import Enum
 
-from paxos_rsm.ground.structs import frozen
 from paxos_rsm.settings.definitions import OPTIONS, Option
+from paxos_rsm.util.structs import frozen
 
 VARIABLE_PREFIX = "ETCD_"
 

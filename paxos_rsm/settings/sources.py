@@ -13,12 +13,6 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground import system
-from paxos_rsm.ground.home import with_home
-from paxos_rsm.ground.missing_packages import remedy
-from paxos_rsm.ground.spelling import nearest
-from paxos_rsm.ground.structs import mutable
-from paxos_rsm.ground.text_files import listed, open_text, unquoted
 from paxos_rsm.settings.definitions import ENVIRONMENT_PREFIX, OPTIONS, Option
 from paxos_rsm.settings.etcd_flags import (
     ETCD_FLAGS,
@@ -29,6 +23,12 @@ from paxos_rsm.settings.etcd_flags import (
     EtcdFlag,
 )
 from paxos_rsm.settings.values import is_unset
+from paxos_rsm.util import system
+from paxos_rsm.util.home import with_home
+from paxos_rsm.util.missing_packages import remedy
+from paxos_rsm.util.spelling import nearest
+from paxos_rsm.util.structs import mutable
+from paxos_rsm.util.text_files import listed, open_text, unquoted
 
 CONFIG_FILE_VARIABLE = "PAXOS_RSM_CONFIG_FILE"
 ETCD_FILE_VARIABLE = "ETCD_CONFIG_FILE"

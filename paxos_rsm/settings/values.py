@@ -4,10 +4,10 @@ from pathlib import Path
 from typing import Any
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground.text_files import listed, unquoted
-from paxos_rsm.ground.units import parse_switch, parse_whole
 from paxos_rsm.settings.checks import OneOf, check_initial_cluster, check_retention
 from paxos_rsm.settings.definitions import Option
+from paxos_rsm.util.text_files import listed, unquoted
+from paxos_rsm.util.units import parse_switch, parse_whole
 
 KINDS = {bool: "neither on nor off", int: "not a whole number", str: "not a text"}
 """What is wrong with a value of another type."""

@@ -2,7 +2,7 @@
 
 ``simulate`` looks for bugs in a state machine, ``simulate_program`` in a whole program. ``LocalCluster`` runs servers
 in separate processes, ``InProcessCluster`` in this one. pytest finds the fixtures ``paxos_cluster`` and
-``paxos_cluster_inprocess`` automatically.
+``paxos_cluster_inprocess`` automatically. Read ``simulation`` first. Most other names come from ``paxos_rsm.lab``.
 
 Each name is imported on first use, because pytest imports this package in every project where it is installed.
 """
@@ -11,13 +11,13 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from paxos_rsm.local.cluster import LocalCluster, LocalServer
-    from paxos_rsm.local.errors import FaultUnavailable, LocalClusterError
-    from paxos_rsm.local.in_process import InProcessCluster
-    from paxos_rsm.local.links import CLIENTS, Links
-    from paxos_rsm.local.ports import PortHolder, port_is_free
+    from paxos_rsm.lab.local.cluster import LocalCluster, LocalServer
+    from paxos_rsm.lab.local.errors import FaultUnavailable, LocalClusterError
+    from paxos_rsm.lab.local.in_process import InProcessCluster
+    from paxos_rsm.lab.local.links import CLIENTS, Links
+    from paxos_rsm.lab.local.ports import PortHolder, port_is_free
+    from paxos_rsm.lab.world.program import ProgramFailed, World, simulate_program
     from paxos_rsm.testing.simulation import CommandWorkload, SimulationFailed, SimulationReport, simulate
-    from paxos_rsm.testing.world.program import ProgramFailed, World, simulate_program
 
 __all__ = [
     "CLIENTS",
@@ -39,13 +39,13 @@ __all__ = [
 ]
 
 _NAMES = {
-    "paxos_rsm.local.cluster": ("LocalCluster", "LocalServer"),
-    "paxos_rsm.local.errors": ("FaultUnavailable", "LocalClusterError"),
-    "paxos_rsm.local.in_process": ("InProcessCluster",),
-    "paxos_rsm.local.links": ("CLIENTS", "Links"),
-    "paxos_rsm.local.ports": ("PortHolder", "port_is_free"),
+    "paxos_rsm.lab.local.cluster": ("LocalCluster", "LocalServer"),
+    "paxos_rsm.lab.local.errors": ("FaultUnavailable", "LocalClusterError"),
+    "paxos_rsm.lab.local.in_process": ("InProcessCluster",),
+    "paxos_rsm.lab.local.links": ("CLIENTS", "Links"),
+    "paxos_rsm.lab.local.ports": ("PortHolder", "port_is_free"),
     "paxos_rsm.testing.simulation": ("CommandWorkload", "SimulationFailed", "SimulationReport", "simulate"),
-    "paxos_rsm.testing.world.program": ("ProgramFailed", "World", "simulate_program"),
+    "paxos_rsm.lab.world.program": ("ProgramFailed", "World", "simulate_program"),
 }
 
 
@@ -55,7 +55,7 @@ def __getattr__(name: str) -> Any:
             try:
                 return getattr(import_module(module), name)
             except ModuleNotFoundError as error:
-                from paxos_rsm.ground.missing_packages import explained
+                from paxos_rsm.util.missing_packages import explained
 
                 raise explained(error) from None
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -17,9 +17,9 @@ from hashlib import blake2b
 from random import Random
 from typing import NamedTuple, TypeVar
 
+from paxos_rsm.lab.engine.another_day import another_day
+from paxos_rsm.lab.engine.faults import chance
 from paxos_rsm.machines.base import BatchStateMachine, Position, StateMachine
-from paxos_rsm.sim.faults import chance
-from paxos_rsm.testing.another_day import another_day
 from paxos_rsm.testing.shared_state import changed_values, shared_values
 
 POINTS_MAX = 16

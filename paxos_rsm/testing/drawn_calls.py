@@ -13,9 +13,9 @@ from msgspec import inspect
 
 from paxos_rsm.objects import Replicated
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.encodings import ELEMENTS, Encoding, known
 from paxos_rsm.objects.methods import Method, Outcome
 from paxos_rsm.objects.replicated import NotInFolder, NotOnAllServers
+from paxos_rsm.objects.state.encodings import ELEMENTS, Encoding, known
 
 EXPECTED = (NotInFolder.__name__.encode(), NotOnAllServers.__name__.encode())
 """Errors of correct classes: a simulation has only one object, and its servers are upgraded one after the other."""

@@ -22,11 +22,11 @@ from hashlib import blake2b
 from typing import IO, Any
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground.interpreter import python
+from paxos_rsm.lab.engine.another_day import OFFSET_S, another_day
 from paxos_rsm.machines.base import Position
-from paxos_rsm.server.machine_loading import as_machine
-from paxos_rsm.testing.another_day import OFFSET_S, another_day
+from paxos_rsm.server.bootstrap.machine_loading import as_machine
 from paxos_rsm.testing.contract import LoggedCommand, short
+from paxos_rsm.util.interpreter import python
 
 ERROR_LINES = 12
 HASH_SEEDS = 2**32
@@ -302,7 +302,7 @@ def _play(
     make: Callable[[], Any], workload: Any, seed: int, events: int, changes: Mapping[str, Any]
 ) -> dict[str, Any]:
     # Imported late: most processes do not simulate, and start in a quarter of the time without this.
-    from paxos_rsm.sim.simulation import Simulation
+    from paxos_rsm.lab.sim.simulation import Simulation
     from paxos_rsm.testing.simulated_machine import Subject, maker_of
 
     new_workload = maker_of(workload)

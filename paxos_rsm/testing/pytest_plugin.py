@@ -28,8 +28,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from paxos_rsm.local.cluster import LocalCluster
-    from paxos_rsm.local.in_process import InProcessCluster
+    from paxos_rsm.lab.local.cluster import LocalCluster
+    from paxos_rsm.lab.local.in_process import InProcessCluster
 
 __all__ = ["paxos_cluster", "paxos_cluster_inprocess", "pytest_configure"]
 
@@ -79,7 +79,7 @@ def paxos_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> "Iterator[L
     and ``restart()``. Its ``client()`` returns a :class:`paxos_rsm.Client`. If the test fails, the last lines of the
     servers' logs are shown.
     """
-    from paxos_rsm.local.cluster import LocalCluster
+    from paxos_rsm.lab.local.cluster import LocalCluster
 
     servers, machine, options = _marked(request, LocalCluster)
     options.setdefault("directory", tmp_path / "paxos_cluster")
@@ -105,7 +105,7 @@ def paxos_cluster_inprocess(request: pytest.FixtureRequest, tmp_path: Path) -> "
     It is a :class:`paxos_rsm.testing.InProcessCluster` with ``endpoints``, ``client()``, ``cluster["n1"].machine``,
     ``await cluster["n1"].stop()``, ``start()`` and ``restart()``.
     """
-    from paxos_rsm.local.in_process import InProcessCluster
+    from paxos_rsm.lab.local.in_process import InProcessCluster
 
     servers, machine, options = _marked(request, InProcessCluster)
     options.setdefault("directory", tmp_path / "paxos_cluster_inprocess")

@@ -8,6 +8,9 @@ from random import Random
 from typing import Any, TypeVar
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.engine.faults import chance
+from paxos_rsm.lab.sim.simulation import Simulation
 from paxos_rsm.machines.base import (
     BatchStateMachine,
     FormedStateMachine,
@@ -16,10 +19,7 @@ from paxos_rsm.machines.base import (
     TimedStateMachine,
     Timeout,
 )
-from paxos_rsm.server.machine_loading import is_replicated
-from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.faults import chance
-from paxos_rsm.sim.simulation import Simulation
+from paxos_rsm.server.bootstrap.machine_loading import is_replicated
 from paxos_rsm.testing.contract import Breach, Guarded, LoggedCommand, raised, short
 
 QUERIES_KEPT = 32

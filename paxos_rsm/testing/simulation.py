@@ -6,7 +6,7 @@
     simulate(LockService, LockWorkload, seeds=200)
     simulate(Inventory)  # a replicated object, whose types say what to call
 
-Each seed simulates a cluster that runs the machine under faults (``paxos_rsm.sim``). Then single machines get the
+Each seed simulates a cluster that runs the machine under faults (``paxos_rsm.lab.sim``). Then single machines get the
 commands of its log (``contract.py``), which names an error precisely and finds the few commands that show it. At the
 end, other processes execute the commands of all seeds with other values of PYTHONHASHSEED and on other days
 (``hash_seeds.py``).
@@ -29,13 +29,13 @@ from paxos_rsm._version import __version__
 from paxos_rsm.checker import Operation, Verdict, check
 from paxos_rsm.checker.history import Status
 from paxos_rsm.errors import ConfigError, PaxosRsmError
+from paxos_rsm.lab.engine.another_day import OFFSET_S
+from paxos_rsm.lab.engine.failure import SimFailure
+from paxos_rsm.lab.engine.faults import MEMBER_FAULTS
+from paxos_rsm.lab.sim.scenario import TICK_UNITS
+from paxos_rsm.lab.sim.simulation import Simulation
 from paxos_rsm.machines.base import Position, StateMachine
-from paxos_rsm.server.machine_loading import as_machine, check_machine
-from paxos_rsm.sim.failure import SimFailure
-from paxos_rsm.sim.faults import MEMBER_FAULTS
-from paxos_rsm.sim.scenario import TICK_UNITS
-from paxos_rsm.sim.simulation import Simulation
-from paxos_rsm.testing.another_day import OFFSET_S
+from paxos_rsm.server.bootstrap.machine_loading import as_machine, check_machine
 from paxos_rsm.testing.contract import Breach, Case, Contract, LoggedCommand, fewest, short
 from paxos_rsm.testing.hash_seeds import (
     HASH_SEEDS,
@@ -501,7 +501,7 @@ def _is_number(value: Any, least: int, most: float = math.inf) -> bool:
 def _strict() -> Iterator[None]:
     """Turns mistakes that real servers only log into exceptions."""
     module: Any = sys.modules.get(
-        "paxos_rsm.objects.given"
+        "paxos_rsm.objects.state.given"
     )  # Without it, the machine is no replicated object.
     if module is None:
         yield

@@ -1,4 +1,4 @@
-"""gRPC over HTTP/2 on asyncio. Knows nothing of Paxos.
+"""gRPC over HTTP/2 on asyncio. Knows nothing of Paxos. Read ``server_call`` or ``channel`` first.
 
 ::
 
@@ -13,5 +13,5 @@
 The core (``http2``, ``header_blocks``, ``metadata``, ``codes``, ``limits``) has no clock and no socket.
 ``inner_channel`` connects a channel to a server in the same process.
 
-``lone_call`` uses none of them. It makes one call for a process that exits afterwards.
+``lone_call`` uses none of them. It makes one call for a process that exits afterwards. ``http1`` serves HTTP/1.1.
 """

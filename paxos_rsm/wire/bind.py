@@ -3,7 +3,7 @@
 import errno
 import socket
 
-from paxos_rsm.ground.addresses import host_and_port, socket_path
+from paxos_rsm.util.addresses import host_and_port, socket_path
 from paxos_rsm.wire.unix_sockets import SocketFile
 
 BACKLOG = 4096

@@ -16,9 +16,9 @@ from dataclasses import field
 from functools import cache, partial
 from typing import Any
 
-from paxos_rsm.ground.addresses import host_and_port, socket_path
-from paxos_rsm.ground.process import reserve_standard_descriptors
-from paxos_rsm.ground.structs import frozen
+from paxos_rsm.util.addresses import host_and_port, socket_path
+from paxos_rsm.util.process import reserve_standard_descriptors
+from paxos_rsm.util.structs import frozen
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch, code_of_http_status, code_of_reset
 from paxos_rsm.wire.handshake import mismatch
 from paxos_rsm.wire.header_blocks import Head, encode_field, encode_fields

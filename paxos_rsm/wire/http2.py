@@ -20,7 +20,7 @@ from dataclasses import field
 from struct import iter_unpack, pack
 from typing import Any, TypeVar
 
-from paxos_rsm.ground.structs import mutable
+from paxos_rsm.util.structs import mutable
 from paxos_rsm.wire.handshake import SPEAKS_TLS
 from paxos_rsm.wire.header_blocks import Head, HeaderDecoder, HeaderError
 from paxos_rsm.wire.http2_frames import (

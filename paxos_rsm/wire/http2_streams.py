@@ -10,7 +10,7 @@ from dataclasses import field
 from struct import pack
 from typing import Any
 
-from paxos_rsm.ground.structs import mutable
+from paxos_rsm.util.structs import mutable
 from paxos_rsm.wire.account import TOO_SLOW, Account, Holding
 from paxos_rsm.wire.header_blocks import Head
 from paxos_rsm.wire.http2_frames import (

@@ -3,7 +3,7 @@
 The bytes that clients make a server hold are limited for all connections together, in ``account.py``.
 """
 
-from paxos_rsm.ground.structs import frozen
+from paxos_rsm.util.structs import frozen
 
 KIB = 1024
 MIB = 1024 * KIB

@@ -23,9 +23,9 @@ from dataclasses import field
 from enum import Enum, auto
 from typing import Any
 
-from paxos_rsm.ground.histogram import Histogram
-from paxos_rsm.ground.loop_clock import clock_of
-from paxos_rsm.ground.structs import frozen, mutable
+from paxos_rsm.util.histogram import Histogram
+from paxos_rsm.util.loop_clock import clock_of
+from paxos_rsm.util.structs import frozen, mutable
 from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, LOOK_S, TOO_SLOW, Account, Holding
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.header_blocks import Field, Head, encode_field, encode_fields

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable
 from typing import TypeAlias, cast
 
-from paxos_rsm.ground.loop_clock import clock_of
+from paxos_rsm.util.loop_clock import clock_of
 from paxos_rsm.wire.after_read import reading, run_after_read
 from paxos_rsm.wire.handshake import mismatch
 from paxos_rsm.wire.header_blocks import Head

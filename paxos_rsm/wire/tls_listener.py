@@ -12,7 +12,7 @@ import ssl
 from collections.abc import Callable, Mapping
 from typing import Any, cast
 
-from paxos_rsm.ground.structs import frozen
+from paxos_rsm.util.structs import frozen
 from paxos_rsm.wire.handshake import mismatch
 from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import ErrorCode

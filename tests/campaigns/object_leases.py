@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.errors import LeaseLost
+from paxos_rsm.lab.engine.loop import here
 from paxos_rsm.recipes import Semaphore
-from paxos_rsm.sim.engine.loop import here
 from paxos_rsm.testing import World
 from tests.campaigns.store import until
 

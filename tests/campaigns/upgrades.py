@@ -4,8 +4,8 @@ import asyncio
 import re
 
 from paxos_rsm.errors import InvalidArgument, MachineFailed
-from paxos_rsm.server.machine_loading import as_machine, load_store
-from paxos_rsm.sim.engine.loop import here
+from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
 from tests.campaigns.class_versions import draw_versions
 from tests.campaigns.store import CLIENT_TIMEOUT_S, until
 

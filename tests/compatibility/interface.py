@@ -15,12 +15,13 @@ import click
 from google.protobuf import descriptor_pb2
 
 from paxos_rsm import _proto
-from paxos_rsm.cli import check, failures
+from paxos_rsm.cli import failures
 from paxos_rsm.cli.app import cli
+from paxos_rsm.cli.lab import check
 from paxos_rsm.config import OPTIONS
-from paxos_rsm.server.etcd.gateway_calls import ROUTES
-from paxos_rsm.server.etcd.gateway_http import PREFIXES
-from paxos_rsm.server.etcd.services import ANY_MACHINE, STORE_ONLY, names_of
+from paxos_rsm.etcd.gateway.gateway_calls import ROUTES
+from paxos_rsm.etcd.gateway.gateway_http import PREFIXES
+from paxos_rsm.etcd.services import ANY_MACHINE, STORE_ONLY, names_of
 
 __all__ = ["broken", "interface"]
 

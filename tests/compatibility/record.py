@@ -2,7 +2,8 @@
 
     python -m tests.compatibility.record COMMIT
 
-The release itself does this: the package of that commit comes first on the path, here and in its servers.
+The release itself does this: the package of that commit comes first on the path, here and in its servers. Run it
+in a checkout of that commit, because it imports internal modules.
 """
 
 import json
@@ -13,7 +14,6 @@ import tarfile
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from importlib.util import find_spec
 from io import BytesIO
 from pathlib import Path
 from typing import BinaryIO
@@ -23,6 +23,7 @@ from paxos_rsm.config import OPTIONS
 from paxos_rsm.testing import LocalCluster
 from tests.compatibility import FOLDER
 from tests.compatibility.interface import interface
+from tests.compatibility.recipes import recorded_forms
 from tests.compatibility.stores import contents, fill, fill_more
 from tests.compatibility.transcript import COMMANDS, transcript
 from tests.integration.command_line import printed
@@ -56,10 +57,7 @@ def record(commit: str) -> None:
     folder.mkdir(exist_ok=True)
     (folder / "interface.txt").write_text("\n".join(interface()) + "\n")
     (folder / "settings.toml").write_text("".join(settings()))
-    if find_spec("paxos_rsm.objects.forms"):
-        from tests.compatibility.recipes import recorded_forms
-
-        (folder / "recipes.json").write_bytes(recorded_forms())
+    (folder / "recipes.json").write_bytes(recorded_forms())
     with LocalCluster(1) as cluster:
         cluster.start()
         (folder / "commands.txt").write_text(transcript(cluster, COMMANDS.splitlines()))

@@ -5,7 +5,7 @@ of a chaos run.
 import re
 from pathlib import Path
 
-from paxos_rsm.testing.chaos import verdict
+from paxos_rsm.lab.chaos import verdict
 from paxos_rsm.testing.contract import ADVICE
 
 OF_A_MACHINE = {

@@ -16,10 +16,10 @@ from hypothesis import strategies as st
 
 from paxos_rsm._proto import kv_pb2 as kv
 from paxos_rsm._proto import lease_pb2 as lease
-from paxos_rsm.codec.kv import encode_command, result_to_pb
-from paxos_rsm.ground.key_ranges import ALL_FROM
+from paxos_rsm.core.codec.kv import encode_command, result_to_pb
+from paxos_rsm.lab.checks.kv_reference import KvReference
 from paxos_rsm.machines.kv.types import Command, DeleteRange, KvError, LeaseRevoke, Put, Range, Txn
-from paxos_rsm.sim.kv_reference import KvReference
+from paxos_rsm.util.key_ranges import ALL_FROM
 from paxos_rsm.wire.codes import StatusCode
 from tests.etcd.real_etcd import etcd_version
 from tests.etcd.stores import Answer, Store

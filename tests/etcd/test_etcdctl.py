@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.etcd.etcdctl import Etcdctl, Running
 
 

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.etcd.real_etcd import RealEtcd, etcd_version
 
 TIMEOUT_S = 30.0

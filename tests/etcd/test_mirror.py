@@ -7,10 +7,10 @@ import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from paxos_rsm.cli.mirror_cluster import MirroredCluster, is_over_a_limit
-from paxos_rsm.cli.mirror_writer import OPERATIONS_MAX, nested
+from paxos_rsm.cli.mirror.mirror_cluster import MirroredCluster, is_over_a_limit
+from paxos_rsm.cli.mirror.mirror_writer import OPERATIONS_MAX, nested
 from paxos_rsm.cli.options import GlobalOptions
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.wire.codes import RpcError
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd

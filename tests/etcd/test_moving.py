@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.databases import content, database_of, random_store, store_in
 from tests.etcd.etcdctl import Etcdctl, etcdctl_at
 from tests.etcd.real_etcd import RealEtcd, restoring_path

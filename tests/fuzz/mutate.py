@@ -10,7 +10,7 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from paxos_rsm.ground.varint import varint
+from paxos_rsm.util.varint import varint
 
 INTERESTING = (
     0,

@@ -2,12 +2,8 @@
 
 import hashlib
 
-from paxos_rsm.codec.kv import KvCodec
-from paxos_rsm.errors import IdentityMismatch, SnapshotDamaged
-from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.store_snapshot import slices_of
-from paxos_rsm.machines.kv.types import Put
-from paxos_rsm.storage.backup_format import (
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.core.datadir.backup_format import (
     CHECKSUM_BYTES,
     END,
     SLICE_HEAD,
@@ -17,8 +13,12 @@ from paxos_rsm.storage.backup_format import (
     padding,
     read_slices,
 )
-from paxos_rsm.storage.etcd_backup import check_etcd_backup, read_etcd_backup
-from paxos_rsm.storage.memory import MemoryFiles
+from paxos_rsm.errors import IdentityMismatch, SnapshotDamaged
+from paxos_rsm.etcd.files.etcd_backup import check_etcd_backup, read_etcd_backup
+from paxos_rsm.lab.engine.memory import MemoryFiles
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.store_snapshot import slices_of
+from paxos_rsm.machines.kv.types import Put
 from tests.databases import content, database_of, random_store
 from tests.fuzz.target import Target, require
 

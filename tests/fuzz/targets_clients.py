@@ -7,20 +7,20 @@ from google.protobuf.message import Message as PbMessage
 
 from paxos_rsm._proto import admin_pb2, kv_pb2, session_pb2
 from paxos_rsm.client import commands, members, txn
-from paxos_rsm.client.calls import opened
-from paxos_rsm.client.endpoints import advertised
-from paxos_rsm.client.session import SessionStream
-from paxos_rsm.client.stream import LostError
-from paxos_rsm.codec import kv as codec
-from paxos_rsm.codec.frames import decode_frame, encode_frame, register_frame
+from paxos_rsm.client.transport.calls import opened
+from paxos_rsm.client.transport.endpoints import advertised
+from paxos_rsm.client.transport.session import SessionStream
+from paxos_rsm.client.transport.stream import LostError
+from paxos_rsm.core.api.rpc import parse
+from paxos_rsm.core.codec import kv as codec
+from paxos_rsm.core.codec.frames import decode_frame, encode_frame, register_frame
+from paxos_rsm.core.paxos.types import join_frames, split_frames
 from paxos_rsm.errors import ClientError, InvalidArgument
 from paxos_rsm.machines.frames import BadFrame, Frame
 from paxos_rsm.machines.kv import types as kv
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.validation import check, is_read_only
 from paxos_rsm.machines.sessions import SessionMachine
-from paxos_rsm.paxos.types import join_frames, split_frames
-from paxos_rsm.server.rpc import parse
 from paxos_rsm.wire.codes import RpcError
 from tests.fuzz import values
 from tests.fuzz.target import Answered, Target, drawn, require, run, take_with

@@ -8,18 +8,18 @@ from types import SimpleNamespace
 from google.protobuf import json_format
 
 from paxos_rsm._proto import cluster_pb2, kv_pb2, lease_pb2, watch_pb2
-from paxos_rsm.client.calls import Calls, opened
-from paxos_rsm.client.keep_alive_stream import KeepAliveStream
 from paxos_rsm.client.leases import list_leases, time_to_live
 from paxos_rsm.client.members import list_members
-from paxos_rsm.client.stream import LostError
 from paxos_rsm.client.subscription import Subscription
+from paxos_rsm.client.transport.calls import Calls, opened
+from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
+from paxos_rsm.client.transport.stream import LostError
 from paxos_rsm.client.watch_stream import WatchStream
-from paxos_rsm.server.etcd.gateway_calls import _from_json, json_objects, to_json
-from paxos_rsm.server.http_connection import BodyTooLarge, HttpConnection
-from paxos_rsm.server.http_responses import Response
+from paxos_rsm.etcd.gateway.gateway_calls import _from_json, json_objects, to_json
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
+from paxos_rsm.wire.http1.http_connection import BodyTooLarge, HttpConnection
+from paxos_rsm.wire.http1.http_responses import Response
 from tests.fuzz import values
 from tests.fuzz.target import Answered, Target, require, run, take_with
 

@@ -6,13 +6,13 @@ from enum import Enum
 from random import Random
 
 from examples.inventory import Inventory
-from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Position, Timeout
-from paxos_rsm.machines.kv.with_objects import StoreWithObjects
-from paxos_rsm.machines.object_folder import ObjectFolder
-from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects import Replicated, command
+from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.with_objects import StoreWithObjects
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing.drawn_calls import DrawnCalls
 from tests.fuzz.target import Answered, Target

@@ -6,15 +6,17 @@ from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import admin_pb2
 from paxos_rsm._proto import paxos_pb2 as pb
-from paxos_rsm.codec.entries import entry_from_kind, entry_from_pb, entry_to_kind, entry_to_pb
-from paxos_rsm.codec.messages import NUMBER_MAX, MalformedMessage, decode_message, encode_message
-from paxos_rsm.errors import ConfigError, RefusedByCluster, UnknownEntry
-from paxos_rsm.paxos.types import ConfigChange, join_frames, split_frames
-from paxos_rsm.server.overview import parse_report
-from paxos_rsm.server.problems import problems_of
-from paxos_rsm.transport.describe import Description, decode_description, encode_description, join_identity
-from paxos_rsm.transport.handshake import TEXT_CHARS_MAX, PeerBook, Refusal, check_hello
-from paxos_rsm.transport.peer_frames import (
+from paxos_rsm.core.codec.entries import entry_from_kind, entry_from_pb, entry_to_kind, entry_to_pb
+from paxos_rsm.core.codec.messages import NUMBER_MAX, MalformedMessage, decode_message, encode_message
+from paxos_rsm.core.paxos.types import ConfigChange, join_frames, split_frames
+from paxos_rsm.core.transport.describe import (
+    Description,
+    decode_description,
+    encode_description,
+    join_identity,
+)
+from paxos_rsm.core.transport.handshake import TEXT_CHARS_MAX, PeerBook, Refusal, check_hello
+from paxos_rsm.core.transport.peer_frames import (
     Assembler,
     Cutter,
     decode_frame,
@@ -24,7 +26,10 @@ from paxos_rsm.transport.peer_frames import (
     encode_reply,
     pack,
 )
-from paxos_rsm.transport.signs_of_life import decode_alive
+from paxos_rsm.core.transport.signs_of_life import decode_alive
+from paxos_rsm.errors import ConfigError, RefusedByCluster, UnknownEntry
+from paxos_rsm.server.monitoring.overview import parse_report
+from paxos_rsm.server.monitoring.problems import problems_of
 from tests.fuzz import values
 from tests.fuzz.target import Answered, Target, codec, require
 

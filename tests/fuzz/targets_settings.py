@@ -9,13 +9,13 @@ from tempfile import NamedTemporaryFile
 
 from paxos_rsm import config
 from paxos_rsm.cli.options import parse_duration_s
-from paxos_rsm.client.endpoints import parse_endpoints
+from paxos_rsm.client.transport.endpoints import parse_endpoints
 from paxos_rsm.errors import ConfigError, InvalidArgument
-from paxos_rsm.ground.addresses import parse_address
-from paxos_rsm.ground.tls import _lists_in
-from paxos_rsm.ground.units import parse_whole
-from paxos_rsm.machines.kv.autocompaction import AutoCompaction, CompactionMode, parse_retention
+from paxos_rsm.etcd.autocompaction import AutoCompaction, CompactionMode, parse_retention
 from paxos_rsm.settings import sources
+from paxos_rsm.util.addresses import parse_address
+from paxos_rsm.util.tls.tls import _lists_in
+from paxos_rsm.util.units import parse_whole
 from tests.fuzz import values
 from tests.fuzz.target import Target, codec, require
 

@@ -2,8 +2,9 @@
 
 from zlib import crc32
 
-from paxos_rsm.codec.frames import decode_frame, encode_frame, register_frame
-from paxos_rsm.codec.kv import KvCodec, encode_command
+from paxos_rsm.core.api.identity import SERVER
+from paxos_rsm.core.codec.frames import decode_frame, encode_frame, register_frame
+from paxos_rsm.core.codec.kv import KvCodec, encode_command
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines import session_snapshots
 from paxos_rsm.machines.base import Caller
@@ -23,7 +24,6 @@ from paxos_rsm.machines.kv.store_snapshot import MAGIC as KV_MAGIC
 from paxos_rsm.machines.kv.types import SetQuota, SetRules
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.machines.slices import SliceReader, cut, sealed
-from paxos_rsm.server.identity import SERVER
 from tests.fuzz import values
 from tests.fuzz.target import Target, require
 from tests.unit.machines.kv.invariants import require_invariants

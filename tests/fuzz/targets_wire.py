@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from hpack import Decoder, Encoder, HPACKError
 
-from paxos_rsm.paxos.types import join_frames, split_frames
+from paxos_rsm.core.paxos.types import join_frames, split_frames
 from paxos_rsm.wire.account import Account
 from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError

@@ -14,7 +14,7 @@ from typing import get_args
 
 import pytest
 
-from paxos_rsm.paxos.messages import Message
+from paxos_rsm.core.paxos.messages import Message
 from tests.fuzz import values
 from tests.fuzz.target import judge
 from tests.fuzz.targets import TARGETS
@@ -44,33 +44,32 @@ LEFT_OUT = {
     "_proto": "generated",
     "checker": "reads the histories of tests",
     "cli": "reads what the same command wrote, or its own children; what a user types has other targets",
-    "local": "reads its own children",
-    "sim": "makes its own input",
+    "lab": "makes its own input, or reads its own children",
     "testing": "reads its own children",
 }
 
 NOT_FROM_OUTSIDE = {
-    "client.credentials:_token_of": "reads a text from a message; anything else becomes an error",
-    "codec.kv:part_from_pb": "makes a transaction of what the decoders of request_from_pb return",
+    "client.transport.credentials:_token_of": "reads a text from a message; anything else becomes an error",
+    "core.codec.kv:part_from_pb": "makes a transaction of what the decoders of request_from_pb return",
     "settings.definitions:_id_of": "bytes of a hash",
-    "replica.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
-    "replica.snapshot_keeper:SnapshotKeeper._restore_fetched": "passes on the result of SnapshotStore.read",
+    "core.replica.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
+    "core.replica.snapshot_keeper:SnapshotKeeper._restore_fetched": "passes on the result of SnapshotStore.read",
     "machines.base:SimpleMachine.restore": "joins slices for the user's own load",
     "machines.base:StateMachine.restore": "a Protocol",
     "machines.kv.machine:CommandCodec.decode": "a Protocol",
-    "objects.encodings:Encoding.decode": "abstract",
+    "objects.state.encodings:Encoding.decode": "abstract",
     "objects.packing:Packing.pack": "unpacks what it has just packed",
-    "replica.founding:restore_initial": "passes on the result of read_slices",
-    "replica.loop:ReplicaLoop._restore": "calls SnapshotKeeper.restore",
-    "server.etcd.gateway_lines:JsonLines.parts": "reads the responses of the same server",
-    "server.etcd.gateway_lines:_value_of": "reads the same responses",
-    "server.machine_code:MachineCode.check": "reads its own file, which has a checksum",
-    "server.machine_code:accept_new_code": "reads the same file",
-    "server.reflection:_v1alpha_pool": "reads our own descriptors",
+    "core.replica.founding:restore_initial": "passes on the result of read_slices",
+    "core.replica.loop:ReplicaLoop._restore": "calls SnapshotKeeper.restore",
+    "etcd.gateway.gateway_lines:JsonLines.parts": "reads the responses of the same server",
+    "etcd.gateway.gateway_lines:_value_of": "reads the same responses",
+    "server.bootstrap.machine_code:MachineCode.check": "reads its own file, which has a checksum",
+    "server.bootstrap.machine_code:accept_new_code": "reads the same file",
+    "core.api.reflection:_v1alpha_pool": "reads our own descriptors",
     "server.shared_process:object_in": "reads what a process of the same user wrote",
     "server.shared_process:settings_of": "reads what it has just written",
-    "server.slow_requests:SlowRequests.frame": "reads a frame that the session service has checked",
-    "storage.restore:restore_directory": "checks the backup that it has just written",
+    "server.monitoring.slow_requests:SlowRequests.frame": "reads a frame that the session service has checked",
+    "core.datadir.restore:restore_directory": "checks the backup that it has just written",
 }
 """Functions that look like decoders but have no target, each with the reason."""
 
@@ -148,7 +147,7 @@ def test_the_search_finds_what_it_should():
     source += "def parse_x(t): ...\ndef c(): ...\n"
     found = [name for name, function in functions(ast.parse(source)) if is_decoder(function)]
     assert found == ["a", "B.restore", "parse_x"]
-    assert "codec.messages:decode_message" in decoders()
+    assert "core.codec.messages:decode_message" in decoders()
 
 
 def test_every_message_between_servers_is_made():

@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.codec.kv import PUT_TAG
-from paxos_rsm.codec.messages import MalformedMessage
+from paxos_rsm.core.codec.kv import PUT_TAG
+from paxos_rsm.core.codec.messages import MalformedMessage
 from paxos_rsm.machines.kv.types import Put
 from tests.forms import long_only, of_form
 from tests.fuzz import mutate, targets_calls
@@ -98,18 +98,23 @@ def careless_put(data, at):
 @pytest.mark.parametrize(
     ("name", "where", "instead", "said"),
     [
-        ("recovery", "storage.log_records.RecordFormat.damage", lambda *_: None, "are lost without an error"),
-        ("recovery", "storage.log_records.RecordFormat.loss", lambda *_: None, "are lost without an error"),
-        ("recovery", "storage.recovery.SEAL_BYTES", 0, "without an error"),
-        ("entry", "codec.entries.DecodeError", KeyError, "DecodeError"),
-        ("kv-command", "codec.kv._PLAIN", {PUT_TAG: careless_put}, "the two ways of decoding differ"),
+        (
+            "recovery",
+            "core.wal.log_records.RecordFormat.damage",
+            lambda *_: None,
+            "are lost without an error",
+        ),
+        ("recovery", "core.wal.log_records.RecordFormat.loss", lambda *_: None, "are lost without an error"),
+        ("recovery", "core.wal.recovery.SEAL_BYTES", 0, "without an error"),
+        ("entry", "core.codec.entries.DecodeError", KeyError, "DecodeError"),
+        ("kv-command", "core.codec.kv._PLAIN", {PUT_TAG: careless_put}, "the two ways of decoding differ"),
         (
             "peer-pieces",
-            "transport.peer_frames.Assembler.add",
+            "core.transport.peer_frames.Assembler.add",
             lambda self, piece: self._parts.append(piece.data),
             "came back",
         ),
-        ("session-frame", "codec.frames.DecodeError", KeyError, "DecodeError"),
+        ("session-frame", "core.codec.frames.DecodeError", KeyError, "DecodeError"),
     ],
 )
 def test_a_bug_planted_in_a_decoder_is_found(name, where, instead, said, monkeypatch):
@@ -127,15 +132,15 @@ def careless_parse(kind, data):
 @pytest.mark.parametrize(
     ("method", "where", "instead", "said"),
     [
-        ("Watch/Watch", "server.etcd.watch_service.parse", careless_parse, "DecodeError"),
+        ("Watch/Watch", "etcd.watch.watch_service.parse", careless_parse, "DecodeError"),
         (
             "Watch/Watch",
-            "server.etcd.watch_service._WatchCall._forget",
+            "etcd.watch.watch_service._WatchCall._forget",
             lambda *_: None,
             "still stored|not exist",
         ),
-        ("Lease/LeaseKeepAlive", "server.etcd.keep_alives.parse", careless_parse, "DecodeError"),
-        ("Auth/RoleAdd", "server.rpc.parse", careless_parse, "DecodeError"),
+        ("Lease/LeaseKeepAlive", "etcd.keep_alives.parse", careless_parse, "DecodeError"),
+        ("Auth/RoleAdd", "core.api.rpc.parse", careless_parse, "DecodeError"),
     ],
 )
 def test_a_bug_planted_in_a_service_is_found(method, where, instead, said, monkeypatch):

@@ -7,7 +7,7 @@ from typing import Protocol
 
 import pytest
 
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.conftest import MEASURED
 
 FOLDER = Path(__file__).resolve().parent

@@ -10,7 +10,7 @@ import pytest
 
 from paxos_rsm import AsyncClient
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.local.cluster import server_command
+from paxos_rsm.lab.local.cluster import server_command
 from tests.campaigns.class_versions import FIRST, SAFE, TEXT
 from tests.compatibility.record import unpack_package
 from tests.integration.conftest import ROOT

@@ -19,9 +19,9 @@ from click.testing import CliRunner
 
 from paxos_rsm.cli.app import cli
 from paxos_rsm.config import OPTIONS
-from paxos_rsm.local.cluster import LocalServer, server_command
-from paxos_rsm.local.errors import FaultUnavailable
-from paxos_rsm.local.ports import PortHolder
+from paxos_rsm.lab.local.cluster import LocalServer, server_command
+from paxos_rsm.lab.local.errors import FaultUnavailable
+from paxos_rsm.lab.local.ports import PortHolder
 from tests.certificates import HOSTS, Authority
 from tests.forms import long_only
 from tests.integration.conftest import ROOT

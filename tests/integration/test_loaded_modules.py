@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from paxos_rsm.local.cluster import LocalCluster, server_command
+from paxos_rsm.lab.local.cluster import LocalCluster, server_command
 from tests.integration.command_line import of, printed
 
 UNNEEDED = {
@@ -16,14 +16,14 @@ UNNEEDED = {
     "grpc",
     "paxos_rsm.checker",
     "paxos_rsm.client",
-    "paxos_rsm.codec.etcd_database",
-    "paxos_rsm.server.forcing",
-    "paxos_rsm.server.etcd.gateway_calls",
-    "paxos_rsm.server.etcd.gateway_http",
-    "paxos_rsm.server.http_connection",
-    "paxos_rsm.sim",
-    "paxos_rsm.storage.restore",
-    "paxos_rsm.storage.verify",
+    "paxos_rsm.etcd.files.etcd_database",
+    "paxos_rsm.server.bootstrap.forcing",
+    "paxos_rsm.etcd.gateway.gateway_calls",
+    "paxos_rsm.etcd.gateway.gateway_http",
+    "paxos_rsm.wire.http1.http_connection",
+    "paxos_rsm.lab",
+    "paxos_rsm.core.datadir.restore",
+    "paxos_rsm.core.datadir.verify",
     "paxos_rsm.testing",
     "rich.console",
 }
@@ -34,7 +34,7 @@ def test_a_server_loads_nothing_that_it_does_not_serve_with():
     with LocalCluster(1, command=[python, "-X", "importtime", *arguments]) as cluster:
         (server,) = cluster
         loaded = set(re.findall(r"^import time:.*\| +(\S+)$", server.log(), re.M))
-    assert {"paxos_rsm.server.app", "paxos_rsm.storage.writer"} <= loaded
+    assert {"paxos_rsm.server.app", "paxos_rsm.core.wal.writer"} <= loaded
     assert not loaded & UNNEEDED
 
 
@@ -62,7 +62,7 @@ def test_a_plain_get_loads_only_a_socket(server):
         assert not loaded & {"asyncio", "click", "google.protobuf", "hpack", "re", "ssl", "typing"}, line
         ours = {name for name in loaded if name.startswith("paxos_rsm.")}
         assert ours <= {
-            *("paxos_rsm.errors", "paxos_rsm.ground", "paxos_rsm.ground.varint"),
+            *("paxos_rsm.errors", "paxos_rsm.util", "paxos_rsm.util.varint"),
             *("paxos_rsm.cli", "paxos_rsm.cli.quick", "paxos_rsm.wire", "paxos_rsm.wire.lone_call"),
         }
 
@@ -78,14 +78,14 @@ def test_other_commands_load_only_what_they_need(server):
         *("grpc", "rich.console", "json", "pathlib", "fractions", "urllib.parse", "click.shell_completion"),
         *(
             "hashlib",
-            "paxos_rsm.ground.units",
+            "paxos_rsm.util.units",
             "paxos_rsm.settings.definitions",
-            "paxos_rsm.ground.tls",
+            "paxos_rsm.util.tls.tls",
             "paxos_rsm.server",
         ),
     }
     for line in (["put", "a", "b"], ["get", "--prefix", "a"], ["del", "a"], ["lease", "grant", "60"]):
         loaded = run(server, *line)[1]
-        assert "paxos_rsm.client.session" in loaded
+        assert "paxos_rsm.client.transport.session" in loaded
         assert not loaded & unneeded, line
     assert not run(server, "member", "list")[1] & unneeded

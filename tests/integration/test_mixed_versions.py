@@ -11,8 +11,8 @@ import subprocess
 import pytest
 
 from paxos_rsm.client import Client
-from paxos_rsm.local.cluster import server_command
-from paxos_rsm.server.etcd.maintenance_service import ETCD_VERSION
+from paxos_rsm.etcd.maintenance_service import ETCD_VERSION
+from paxos_rsm.lab.local.cluster import server_command
 from tests.compatibility.record import unpack_package
 from tests.integration.clients import DEADLINE_S, at_each_server, check_written, writer
 from tests.integration.conftest import ROOT

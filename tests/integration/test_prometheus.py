@@ -10,7 +10,7 @@ import urllib.request
 import pytest
 import yaml
 
-from paxos_rsm.local.ports import PortHolder
+from paxos_rsm.lab.local.ports import PortHolder
 from tests.integration.conftest import ROOT
 from tests.integration.raw import Calls
 from tests.integration.test_gateway import ETCD_SERIES

@@ -6,13 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from paxos_rsm.core.paxos.configuration_changes import ReplaceMember
+from paxos_rsm.core.transport import transport
+from paxos_rsm.core.transport.handshake import LEVEL, LEVEL_OF
 from paxos_rsm.errors import LogDamaged, RefusedByCluster
-from paxos_rsm.paxos.configuration_changes import ReplaceMember
-from paxos_rsm.server import substitute
 from paxos_rsm.server.app import Server
+from paxos_rsm.server.bootstrap import substitute
 from paxos_rsm.testing import InProcessCluster, PortHolder
-from paxos_rsm.transport import transport
-from paxos_rsm.transport.handshake import LEVEL, LEVEL_OF
 from tests.integration.waiting import until_voter
 from tests.unit.cli.helpers import run
 

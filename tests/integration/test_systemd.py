@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from paxos_rsm.config import OPTIONS, load_config
-from paxos_rsm.ground.certificates import issue
+from paxos_rsm.core.transport.signs_of_life import BUSY_MAX_S
 from paxos_rsm.server.service_manager import PINGS
-from paxos_rsm.transport.signs_of_life import BUSY_MAX_S
+from paxos_rsm.util.tls.certificates import issue
 from tests.integration.conftest import ROOT
 from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.manual import blocks

@@ -1,6 +1,6 @@
 """Three servers that get invalid bytes, are damaged, restarted and killed. All tests share them.
 
-The requests that etcd's services refuse are in ``tests/unit/server/etcd``.
+The requests that etcd's services refuse are in ``tests/unit/etcd``.
 """
 
 import asyncio
@@ -12,8 +12,8 @@ import grpc
 import pytest
 
 from paxos_rsm import Client
+from paxos_rsm.core.paxos.types import Ballot
 from paxos_rsm.errors import DeadlineExceeded, Unavailable, UnknownOutcome
-from paxos_rsm.paxos.types import Ballot
 from tests.forms import of_form
 from tests.integration.clients import (
     at_each_server,

@@ -11,9 +11,9 @@ from contextlib import closing
 import pytest
 
 from paxos_rsm import Client, Tls
-from paxos_rsm.ground import system
-from paxos_rsm.ground.certificates import issue, make_authority
 from paxos_rsm.testing import PortHolder
+from paxos_rsm.util import system
+from paxos_rsm.util.tls.certificates import issue, make_authority
 from tests.integration.conftest import ROOT
 from tests.integration.test_container import instructions
 from tests.integration.units import Host, settings_of
@@ -129,7 +129,7 @@ def test_a_server_survives_a_filter_that_kills(host, ports, unit):
 
 
 def test_the_unit_lets_a_server_ask_about_the_clock(host):
-    ask = sys.executable, "-c", "from paxos_rsm.ground import system; print(system.clock_is_synchronised())"
+    ask = sys.executable, "-c", "from paxos_rsm.util import system; print(system.clock_is_synchronised())"
     assert host.service(SERVER).run(*ask) == f"{system.clock_is_synchronised()}\n"
     assert host.service(KILLING).run(*ask) == "None\n"
 

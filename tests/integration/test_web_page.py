@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from paxos_rsm import Client
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.integration.browser import CHROMIUM, Browser
 from tests.integration.clients import client_at
 from tests.integration.conftest import NewCluster

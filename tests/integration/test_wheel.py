@@ -12,7 +12,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from paxos_rsm._version import RELEASE, __version__
-from paxos_rsm.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.forms import long_only
 from tests.integration.conftest import ROOT
 

@@ -3,7 +3,7 @@
 import asyncio
 import time
 
-from paxos_rsm.local.errors import LocalClusterError
+from paxos_rsm.lab.local.errors import LocalClusterError
 
 TIMEOUT_S = 60.0
 PAUSE_S, PAUSE_MAX_S = 0.02, 0.2

@@ -8,8 +8,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from paxos_rsm.local.ports import PortHolder
-from paxos_rsm.local.proxy import Link
+from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.lab.local.proxy import Link
 from paxos_rsm.wire.rpc_server import RpcServer
 from tests.interop.cases import calls_while_servers_change
 from tests.interop.conftest import CLIENTS, run_client

@@ -10,9 +10,9 @@ from contextlib import closing
 
 import pytest
 
-from paxos_rsm.ground.certificates import issue
-from paxos_rsm.local.errors import FaultUnavailable
-from paxos_rsm.local.shim import ServerFaults, preload_library
+from paxos_rsm.lab.local.errors import FaultUnavailable
+from paxos_rsm.lab.local.shim import ServerFaults, preload_library
+from paxos_rsm.util.tls.certificates import issue
 from tests.integration.units import skip_without_units
 from tests.integration.waiting import eventually
 from tests.interop.computers import HOME, Computers

@@ -12,7 +12,7 @@ from urllib.request import urlopen
 import pytest
 
 from paxos_rsm import AsyncClient
-from paxos_rsm.local.ports import PortHolder, port_is_free
+from paxos_rsm.lab.local.ports import PortHolder, port_is_free
 from tests.interop.processes import run, running
 from tests.interop.programs import ROOT, Unavailable, web_python
 from tests.interop.shared_state import Counter

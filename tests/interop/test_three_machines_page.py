@@ -9,7 +9,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from paxos_rsm.local.errors import FaultUnavailable
+from paxos_rsm.lab.local.errors import FaultUnavailable
 from tests.integration.units import skip_without_units
 from tests.integration.waiting import eventually
 from tests.interop.computers import HOME, Computers
@@ -123,7 +123,7 @@ def test_ten_steps_and_a_bad_night(computers, tell):
     expire = (
         f"for name in {SERVERS}: issue(Path('paxos/certs'), name, [name, {computers.addresses}[name]], 0)"
     )
-    imports = "from pathlib import Path; from paxos_rsm.ground.certificates import issue"
+    imports = "from pathlib import Path; from paxos_rsm.util.tls.certificates import issue"
     reader.type(f'/opt/paxos-rsm/bin/python -c "{imports}\n{expire}"')
     for name in SERVERS:
         reader.type(f"cp paxos/certs/{name}.* paxos/{name}; sh paxos/{name}/install.sh {name}")

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 import pytest_asyncio
 
-from paxos_rsm.local.ports import PortHolder
+from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.testing import InProcessCluster
 from tests.interop.processes import run, running, wait_for_port
 from tests.interop.programs import web_python

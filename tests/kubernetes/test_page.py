@@ -8,7 +8,7 @@ from contextlib import ExitStack, closing
 import pytest
 import yaml
 
-from paxos_rsm.local.errors import FaultUnavailable
+from paxos_rsm.lab.local.errors import FaultUnavailable
 from tests.etcd.real_etcd import HOW_TO_INSTALL, etcd_path, etcd_version
 from tests.integration.namespaces import Network
 from tests.integration.waiting import eventually

@@ -11,7 +11,6 @@ from random import Random
 
 from hypothesis import strategies as st
 
-from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
     Compact,
@@ -27,6 +26,7 @@ from paxos_rsm.machines.kv.types import (
     SetRules,
     Txn,
 )
+from paxos_rsm.util.key_ranges import ALL_FROM
 
 POOL_SIZE = 3_000
 

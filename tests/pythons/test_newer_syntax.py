@@ -6,8 +6,8 @@ from types import ModuleType
 import pytest
 
 from paxos_rsm.machines.base import Position
-from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 
 TEXT = """
 from dataclasses import dataclass

@@ -8,8 +8,8 @@ from types import ModuleType
 
 import pytest
 
+from paxos_rsm.objects.analysis.forms import OwnForm, own_form
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.forms import OwnForm, own_form
 from tests.compatibility.recipes import READ
 from tests.pythons import STORED_FORMS, shop
 from tests.test_house import ROOT

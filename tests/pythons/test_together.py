@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 
-from paxos_rsm.local.cluster import LocalCluster, server_command
+from paxos_rsm.lab.local.cluster import LocalCluster, server_command
 from tests.integration.waiting import eventually, same_state
 from tests.pythons import PYTHONS
 from tests.pythons.shop import Shop

@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from paxos_rsm.sim.failure import Broken
-from paxos_rsm.sim.member_run import MemberRun, pin, read_pin
-from paxos_rsm.sim.workload import KvWorkload
+from paxos_rsm.lab.checks.workload import KvWorkload
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.sim.member_run import MemberRun, pin, read_pin
 
 PINNED = Path(__file__).parent / "pinned"
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.sim.member_run import MemberRun
+from paxos_rsm.lab.sim.member_run import MemberRun
 from tests.forms import of_form
 
 EVENTS = 5000

@@ -44,8 +44,8 @@ def modules_after(*statements):
 
 
 def test_the_pure_floors_do_not_load_grpc():
-    [loaded] = modules_after("import paxos_rsm.paxos.types, paxos_rsm.errors")
-    assert "paxos_rsm.paxos.types" in loaded
+    [loaded] = modules_after("import paxos_rsm.core.paxos.types, paxos_rsm.errors")
+    assert "paxos_rsm.core.paxos.types" in loaded
     assert not {"grpc", "google.protobuf", "asyncio", "paxos_rsm.client"} & loaded
 
 
@@ -57,13 +57,13 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
         "kv_pb2",
         "session_pb2",
     }
-    recipes = ("calls", "elections", "leases", "locks", "members", "scan", "txn", "watch_stream")
+    recipes = ("transport.calls", "elections", "leases", "locks", "members", "scan", "txn", "watch_stream")
     assert not {f"paxos_rsm.client.{name}" for name in recipes} & loaded
     assert not {"grpc", "opentelemetry", "urllib.parse", "paxos_rsm.client.client"} & loaded
     mine = {name.split(".")[1] for name in with_both if name.startswith("paxos_rsm.")}
-    assert mine == {"client", "wire", "_proto", "errors", "ground"}
-    ground = {name.split(".")[2] for name in with_both if name.startswith("paxos_rsm.ground.")}
-    assert ground == {"addresses", "key_ranges", "loop_clock", "process", "structs", "text_files", "varint"}
+    assert mine == {"client", "wire", "_proto", "errors", "util"}
+    util = {name.split(".")[2] for name in with_both if name.startswith("paxos_rsm.util.")}
+    assert util == {"addresses", "key_ranges", "loop_clock", "process", "structs", "text_files", "varint"}
 
 
 def test_the_package_runs_as_a_module():

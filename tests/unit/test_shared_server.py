@@ -6,11 +6,11 @@ import threading
 import pytest
 
 from paxos_rsm import Client, ServerConfig, SharedServer, Tls
-from paxos_rsm.client.endpoints import parse_endpoints
+from paxos_rsm.client.transport.endpoints import parse_endpoints
+from paxos_rsm.core.datadir.identity import Identity, write_identity
+from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.shared_server import _Supervisor
-from paxos_rsm.storage.files import RealFiles
-from paxos_rsm.storage.identity import Identity, write_identity
 
 
 def test_a_server_and_its_clients_can_be_created_without_any_effect(tmp_path):

@@ -11,7 +11,6 @@ from bisect import bisect_right
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from paxos_rsm.ground.key_ranges import ALL_FROM, Span, covers, joined, span
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access_commands import (
     AccessCommand,
@@ -30,6 +29,7 @@ from paxos_rsm.machines.kv.access_commands import (
     SwitchAccessControl,
 )
 from paxos_rsm.machines.kv.types import INVALID_ARGUMENT, KvError
+from paxos_rsm.util.key_ranges import ALL_FROM, Span, covers, joined, span
 
 ROOT = "root"
 """Name of the user without whom access control cannot be enabled, and of the role that may do everything."""

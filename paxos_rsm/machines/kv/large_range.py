@@ -9,7 +9,6 @@ from heapq import merge
 from itertools import islice
 from typing import Any, NamedTuple, TypeAlias, TypeGuard, Union
 
-from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.kv.selection import filtered, first_keys, is_in_order, sort_key_of
 from paxos_rsm.machines.kv.types import (
     DeleteRangeResult,
@@ -21,6 +20,7 @@ from paxos_rsm.machines.kv.types import (
     Range,
     SortOrder,
 )
+from paxos_rsm.util.structs import mutable
 
 LARGE_KEYS = 2_000
 """A range with more keys is read in batches. Fewer keys take only some milliseconds."""

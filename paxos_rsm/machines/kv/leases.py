@@ -8,9 +8,9 @@ with the same id.
 from collections.abc import Iterable, Sequence
 from dataclasses import field
 
-from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.base import Timer
 from paxos_rsm.machines.kv.types import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, KvError
+from paxos_rsm.util.structs import mutable
 
 LEASE_TTL_MIN_S = 2
 """Minimum time to live, in seconds, as in etcd by default. A lease shorter than an election is useless."""

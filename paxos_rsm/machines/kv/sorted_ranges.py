@@ -11,12 +11,12 @@ from typing import Any
 
 from sortedcontainers import SortedList
 
-from paxos_rsm.ground.key_ranges import ALL_FROM
-from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.kv.change_log import ChangeLog
 from paxos_rsm.machines.kv.records import KEY, Record
 from paxos_rsm.machines.kv.selection import SORT_FIELDS
 from paxos_rsm.machines.kv.types import Range, SortOrder, SortTarget
+from paxos_rsm.util.key_ranges import ALL_FROM
+from paxos_rsm.util.structs import mutable
 
 KEYS_PER_RESULT = 50
 """Minimum number of keys in a sorted range for each one that is asked for. Otherwise, sorting them is quicker."""

@@ -31,8 +31,6 @@ from weakref import WeakSet
 
 from sortedcontainers import SortedList
 
-from paxos_rsm.ground.key_ranges import ALL_FROM
-from paxos_rsm.ground.structs import mutable
 from paxos_rsm.machines.kv.change_log import ChangeLog
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS, LargeRange
 from paxos_rsm.machines.kv.leases import GrantedLease, Leases
@@ -71,6 +69,8 @@ from paxos_rsm.machines.kv.types import (
     SetRules,
 )
 from paxos_rsm.machines.kv.view import StoreView
+from paxos_rsm.util.key_ranges import ALL_FROM
+from paxos_rsm.util.structs import mutable
 
 # The last fields of a Range without special options, from keys_only on.
 _PLAIN = Range(b"")[7:]

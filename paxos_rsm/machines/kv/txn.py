@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple, TypeAlias, Union
 
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS, LargeRange, LargeTxn
 from paxos_rsm.machines.kv.records import CREATE, LEASE, MOD, VALUE, VERSION, Record
 from paxos_rsm.machines.kv.store import MultiVersionStore
@@ -28,6 +27,7 @@ from paxos_rsm.machines.kv.types import (
     Range,
     Txn,
 )
+from paxos_rsm.util.key_ranges import ALL_FROM
 
 Step: TypeAlias = Union[Range, Put, DeleteRange, "_Plan"]
 

@@ -12,7 +12,6 @@ an end (a ``range_end`` of one zero byte) is not checked here.
 
 from typing import TypeGuard
 
-from paxos_rsm.ground.key_ranges import Span, covers, joined, span
 from paxos_rsm.machines.kv.types import (
     DUPLICATE_KEY,
     EMPTY_KEY,
@@ -37,6 +36,7 @@ from paxos_rsm.machines.kv.types import (
     SortTarget,
     Txn,
 )
+from paxos_rsm.util.key_ranges import Span, covers, joined, span
 
 TXN_OPS_MAX = 128
 """Maximum number of conditions, or of operations in a branch, until ``SetRules`` sets another one. A nested transaction

@@ -5,7 +5,7 @@ The simulator finds those of the state machine. A whole program and tests find t
 
 from tests.mutants.mutant import Mutant
 
-SERVICE_TESTS = "tests/unit/server/etcd/test_auth_service.py"
+SERVICE_TESTS = "tests/unit/etcd/test_auth_service.py"
 
 USERS = (("users", 0.15),)
 
@@ -39,7 +39,7 @@ ACCESS = (
     ),
     Mutant(
         name="watch-outlives-its-right",
-        at="server.etcd.watch_service:_WatchCall.check_rights",
+        at="etcd.watch.watch_service:_WatchCall.check_rights",
         old="self._service.identities.lasting_refusal(watch.login, watch.range)",
         new="None",
         rule="permissions",
@@ -48,7 +48,7 @@ ACCESS = (
     ),
     Mutant(
         name="login-outlives-its-password",
-        at="server.identity:Identities.has_ended",
+        at="core.api.identity:Identities.has_ended",
         old="password_hash != self._password_hash(caller.user)",
         new="False",
         rule="permissions",
@@ -57,7 +57,7 @@ ACCESS = (
     ),
     Mutant(
         name="new-user-inherits-sessions",
-        at="server.etcd.auth_service:AuthService._change",
+        at="etcd.auth_service:AuthService._change",
         old="await self._end_sessions_of(request.name, call)",
         new="pass",
         rule="permissions",
@@ -66,7 +66,7 @@ ACCESS = (
     ),
     Mutant(
         name="reads-need-no-right",
-        at="server.identity:Identities.query_refusal",
+        at="core.api.identity:Identities.query_refusal",
         old="self._machine.query_refusal(caller, request)",
         new="None",
         rule="permissions",
@@ -75,7 +75,7 @@ ACCESS = (
     ),
     Mutant(
         name="any-certificate-is-a-members",
-        at="transport.peer_tls:PeerTls.refusal",
+        at="core.transport.peer_tls:PeerTls.refusal",
         old="not any(covers(certificate, host) for host in hosts)",
         new="False",
         rule="identities",

@@ -5,7 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 LEARNING = (
     Mutant(
         name="watermark-trusted-across-ballots",
-        at="paxos.decisions:Decisions._take",
+        at="core.paxos.decisions:Decisions._take",
         old="and state.ballot == self._watermark_ballot",
         new="",
         rule="rule 6",
@@ -13,23 +13,23 @@ LEARNING = (
     ),
     Mutant(
         name="deposed-leader-learns-and-announces",
-        at="paxos.node:Node._catch_up_reply",
+        at="core.paxos.node:Node._catch_up_reply",
         old="not self.proposer.leading",
         new="True",
         also=(
             Edit(
-                "paxos.node:Node._look_for_news",
+                "core.paxos.node:Node._look_for_news",
                 "self.election.leader() is None and not self.proposer.leading",
                 "True",
             ),
-            Edit("paxos.node:Node._tick_leading", "or election.outranked(proposer.ballot)", ""),
+            Edit("core.paxos.node:Node._tick_leading", "or election.outranked(proposer.ballot)", ""),
         ),
         rule="rule 6",
         why="a leader learns the decisions of a higher ballot by catching up, and announces them as its own",
     ),
     Mutant(
         name="watermark-ahead-of-decisions",
-        at="paxos.leading:Leading._inform",
+        at="core.paxos.leading:Leading._inform",
         old="Decide(self.ballot, self._announced)",
         new="Decide(self.ballot, self.next_slot - 1)",
         rule="rule 6",
@@ -37,10 +37,10 @@ LEARNING = (
     ),
     Mutant(
         name="hole-skipped",
-        at="paxos.log:SlotLog.advance",
+        at="core.paxos.log:SlotLog.advance",
         old="while (state := slots.get(slot + 1)) is not None and state.decided:",
         new="""
-            from paxos_rsm.paxos.types import Noop
+            from paxos_rsm.core.paxos.types import Noop
 
             while True:
                 state, above = slots.get(slot + 1), slots.get(slot + 2)
@@ -54,12 +54,12 @@ LEARNING = (
     ),
     Mutant(
         name="undecided-vote-released",
-        at="paxos.log:SlotLog.advance",
+        at="core.paxos.log:SlotLog.advance",
         old="and state.decided",
         new="and (state.decided or slot + 2 in slots)",
         also=(
             Edit(
-                "paxos.log:SlotLog.advance",
+                "core.paxos.log:SlotLog.advance",
                 "self.decided_through = slot",
                 """
             for each in range(self.decided_through + 1, slot + 1):
@@ -73,7 +73,7 @@ LEARNING = (
     ),
     Mutant(
         name="slot-applied-twice",
-        at="paxos.log:SlotLog.release",
+        at="core.paxos.log:SlotLog.release",
         old="""
             while self.released_through < self.decided_through:
                 self.released_through += 1
@@ -96,7 +96,7 @@ LEARNING = (
     ),
     Mutant(
         name="votes-recovered-as-decided",
-        at="paxos.node:Node.__init__",
+        at="core.paxos.node:Node.__init__",
         old="ballot is None or slot <= decided_through",
         new="True",
         rule="rule 1",
@@ -104,7 +104,7 @@ LEARNING = (
     ),
     Mutant(
         name="catch-up-asked-once",
-        at="paxos.decisions:Decisions.ask",
+        at="core.paxos.decisions:Decisions.ask",
         old="core.now - self._progress_at < core.settings.answer_ticks",
         new="True",
         rule="all converge once the faults are over",
@@ -112,23 +112,23 @@ LEARNING = (
     ),
     Mutant(
         name="lost-accepts-stay-lost",
-        at="paxos.node:Node._tick_leading",
+        at="core.paxos.node:Node._tick_leading",
         old="leading.is_stalled",
         new="False",
-        also=(Edit("paxos.node:Node._tick_leading", "leading.retransmit()", "pass"),),
+        also=(Edit("core.paxos.node:Node._tick_leading", "leading.retransmit()", "pass"),),
         rule="a write commits soon after the faults are over",
         why="a leader never repeats an Accept",
         core=True,
     ),
     Mutant(
         name="all-that-waits-in-one-message",
-        at="paxos.node:Node.propose",
+        at="core.paxos.node:Node.propose",
         old="_parts(frames, self._core.settings.entry_bytes_max)",
         new="[tuple(frames)]",
         rule="what is sent fits a message",
         why="a follower forwards all waiting commands in one message, which is too large for its peers",
         tests=(
-            "tests/unit/paxos/test_node.py::test_what_waits_at_a_follower_goes_to_the_leader_in_parts_that_a_peer_takes",
+            "tests/unit/core/paxos/test_node.py::test_what_waits_at_a_follower_goes_to_the_leader_in_parts_that_a_peer_takes",
         ),
     ),
 )

@@ -13,7 +13,7 @@ LEASES = (
     ),
     Mutant(
         name="time-out-that-a-renewal-of-an-object-has-overtaken",
-        at="machines.object_machine:ObjectMachine.time_out",
+        at="objects.machine.object_machine:ObjectMachine.time_out",
         old="and armed == self._arming(timer)",
         new="",
         rule="a renewed lease lives",
@@ -32,16 +32,16 @@ LEASES = (
     ),
     Mutant(
         name="keep-alive-that-does-not-count",
-        at="replica.timers:Timers._arm",
+        at="core.replica.timers:Timers._arm",
         old="timer.armed, self.ticks.now",
         new="timer.armed, watched.since or self.ticks.now",
-        also=(Edit("replica.timers:Timers.tick", "restarted.since = self.ticks.now", "pass"),),
+        also=(Edit("core.replica.timers:Timers.tick", "restarted.since = self.ticks.now", "pass"),),
         rule="a lease is never early",
         why="the leader counts from the first arming of a lease, however often it was renewed",
     ),
     Mutant(
         name="lease-shorter-than-granted",
-        at="replica.timers:Timers._due",
+        at="core.replica.timers:Timers._due",
         old="self._base) + watched.ticks + SPARE_TICKS",
         new="self._base) + watched.ticks // 2",
         rule="a lease is never early",
@@ -49,29 +49,29 @@ LEASES = (
     ),
     Mutant(
         name="timer-that-starts-again-with-each-leader",
-        at="replica.timers:Timers._due",
+        at="core.replica.timers:Timers._due",
         old="if once is None:",
         new="if once is None or once.duration_ms is not None:",
         rule="a timer that is never renewed runs on",
         why="each change of the leader delays the calls of objects",
         tests=(
-            "tests/unit/replica/test_timers.py::test_what_cannot_be_renewed_ends_as_soon_as_there_is_a_new_leader",
+            "tests/unit/core/replica/test_timers.py::test_what_cannot_be_renewed_ends_as_soon_as_there_is_a_new_leader",
         ),
     ),
     Mutant(
         name="moment-without-its-time",
-        at="machines.object_machine:ObjectMachine.time_out",
+        at="objects.machine.object_machine:ObjectMachine.time_out",
         old="and not self._is_early(timer)",
         new="",
         rule="a command sees the time for which it was called",
         why="if a change of the leader has lost the time before a time-out, the command sees an earlier one",
         tests=(
-            "tests/unit/machines/test_object_machine.py::test_a_timer_for_a_moment_waits_for_the_time_of_the_cluster",
+            "tests/unit/objects/machine/test_object_machine.py::test_a_timer_for_a_moment_waits_for_the_time_of_the_cluster",
         ),
     ),
     Mutant(
         name="followers-forget-the-timers",
-        at="replica.timers:Timers._take_armed",
+        at="core.replica.timers:Timers._take_armed",
         old="self._arm(timer)",
         new="""
             if self._has_led:
@@ -82,7 +82,7 @@ LEASES = (
     ),
     Mutant(
         name="time-out-proposed-once",
-        at="replica.timers:Timers.tick",
+        at="core.replica.timers:Timers.tick",
         old="ticks_now + self._repeat_ticks",
         new="ticks_now + (1 << 40)",
         rule="a lease ends",
@@ -90,40 +90,40 @@ LEASES = (
     ),
     Mutant(
         name="renewal-without-a-poll",
-        at="replica.timer_requests:TimerRequests._serve",
+        at="core.replica.timer_requests:TimerRequests._serve",
         old="replica.read(confirmed)",
         new="confirmed(replica.machine.applied_slot)",
         rule="a renewed lease lives",
         why="a leader that was replaced acknowledges the renewal of a lease that has expired",
         tests=(
-            "tests/unit/replica/test_timer_requests.py::test_a_leader_that_was_replaced_acknowledges_no_restart",
+            "tests/unit/core/replica/test_timer_requests.py::test_a_leader_that_was_replaced_acknowledges_no_restart",
         ),
     ),
     Mutant(
         name="renewal-confirmed-by-the-next-leader",
-        at="replica.timer_requests:TimerRequests._serve.confirmed",
+        at="core.replica.timer_requests:TimerRequests._serve.confirmed",
         old="or not proposer.leading or proposer.ballot != ballot",
         new="",
         rule="a renewed lease lives",
         why="a leader that was replaced acknowledges a renewal of which its successor does not know",
         tests=(
-            "tests/unit/replica/test_timer_requests.py::test_a_leader_that_was_replaced_acknowledges_no_restart",
+            "tests/unit/core/replica/test_timer_requests.py::test_a_leader_that_was_replaced_acknowledges_no_restart",
         ),
     ),
     Mutant(
         name="renewal-after-the-proposal-of-the-expiry",
-        at="replica.timers:Timers.tick",
+        at="core.replica.timers:Timers.tick",
         old="watched.restartable_in = None",
         new="pass",
         rule="a renewed lease lives",
         why="the leader acknowledges a renewal although its proposal that the lease has expired is being decided",
         tests=(
-            "tests/unit/replica/test_timers.py::test_a_timer_whose_time_out_was_proposed_is_not_restarted_until_it_is_armed_again",
+            "tests/unit/core/replica/test_timers.py::test_a_timer_whose_time_out_was_proposed_is_not_restarted_until_it_is_armed_again",
         ),
     ),
     Mutant(
         name="renewal-of-an-arming-of-an-earlier-leader",
-        at="replica.timers:Timers.restart",
+        at="core.replica.timers:Timers.restart",
         old="or watched.restartable_in != ballot",
         new="",
         rule="a renewed lease lives",
@@ -132,13 +132,13 @@ LEASES = (
     ),
     Mutant(
         name="expiry-by-a-leader-that-has-decided-nothing",
-        at="replica.replica:Replica.tick",
+        at="core.replica.replica:Replica.tick",
         old="and self.machine.applied_slot >= leading.recovery_end",
         new="",
         rule="a renewed lease lives",
         why="a leader that was replaced before it began proposes the expiry of a lease that its successor renews",
         tests=(
-            "tests/unit/replica/test_timer_requests.py::"
+            "tests/unit/core/replica/test_timer_requests.py::"
             "test_a_new_leader_lets_no_timer_run_out_before_it_has_decided_an_entry",
         ),
     ),
@@ -172,22 +172,22 @@ LEASES = (
     ),
     Mutant(
         name="time-out-for-both-twins",
-        at="replica.timers:Timers._timeouts",
+        at="core.replica.timers:Timers._timeouts",
         old="armed += FOR_TWIN if is_twin else NOT_FOR_TWIN",
         new="pass",
         rule="a time-out is never early",
         why="the timer of an object ends a lease with the same number, and the other way round",
         tests=(
-            "tests/unit/machines/kv/test_with_objects.py::test_a_lease_with_any_id_and_a_timer_end_each_at_its_own_time",
+            "tests/unit/objects/machine/test_with_objects.py::test_a_lease_with_any_id_and_a_timer_end_each_at_its_own_time",
         ),
     ),
     Mutant(
         name="sleep-does-not-count",
-        at="ground.kept_alive:KeptAlive.alive",
+        at="util.locking.kept_alive:KeptAlive.alive",
         old="steady_s() < self._deadline",
         new="asyncio.get_running_loop().time() < self._deadline",
         rule="a holder believes in a lease no longer than the cluster",
         why="a machine that has slept believes that it still holds its locks",
-        tests=("tests/unit/ground/test_kept_alive.py::test_a_lease_is_not_alive_after_a_long_sleep",),
+        tests=("tests/unit/util/locking/test_kept_alive.py::test_a_lease_is_not_alive_after_a_long_sleep",),
     ),
 )

@@ -2,12 +2,12 @@
 
 from tests.mutants.mutant import Mutant
 
-STACK = "tests/unit/objects/test_stack.py"
-NESTING = "tests/unit/objects/test_nesting.py"
-ACCIDENTS = "tests/unit/objects/test_accidents.py"
-CACHES = "tests/unit/objects/test_caches.py"
-VALUE_CACHES = "tests/unit/objects/test_value_caches.py"
-NOTICES = "tests/unit/replica/test_notices.py"
+STACK = "tests/unit/objects/state/test_stack.py"
+NESTING = "tests/unit/objects/state/test_nesting.py"
+ACCIDENTS = "tests/unit/objects/state/test_nondeterministic_exceptions.py"
+CACHES = "tests/unit/objects/machine/test_caches.py"
+VALUE_CACHES = "tests/unit/objects/state/test_value_caches.py"
+NOTICES = "tests/unit/core/replica/test_notices.py"
 ANY_PLACE = "no result depends on the stack, the signals or the memory of a server"
 NO_CACHE = "no cache carries anything into a command"
 THROUGH_LOG = "the strict rules begin through the log, when all members know them"
@@ -15,7 +15,7 @@ THROUGH_LOG = "the strict rules begin through the log, when all members know the
 PROCESSES = (
     Mutant(
         name="a-short-stack-fails-a-command",
-        at="objects.accidents:may_be_accident",
+        at="objects.state.nondeterministic_exceptions:may_be_accident",
         old="isinstance(each, RecursionError)",
         new="False",
         rule=ANY_PLACE,
@@ -24,7 +24,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-high-limit-lets-a-command-go-deeper",
-        at="machines.object_machine:ObjectMachine._execute",
+        at="objects.machine.object_machine:ObjectMachine._execute",
         old="getrecursionlimit() <= CALLS_MAX",
         new="True",
         rule=ANY_PLACE,
@@ -33,7 +33,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-command-catches-the-end-of-the-stack",
-        at="machines.object_machine:ObjectMachine._guarded",
+        at="objects.machine.object_machine:ObjectMachine._guarded",
         old="noticing(made.run, has_caches=self._caches.exist)",
         new="made.run",
         rule=ANY_PLACE,
@@ -42,7 +42,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-repetition-draws-other-numbers",
-        at="machines.object_machine:ObjectMachine._conclude",
+        at="objects.machine.object_machine:ObjectMachine._conclude",
         old="journal.rewind_random()",
         new="pass",
         rule=ANY_PLACE,
@@ -51,7 +51,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-deep-value-is-stored",
-        at="objects.shapes:_Value.store",
+        at="objects.state.shapes:_Value.store",
         old="check_nesting(data)",
         new="pass",
         rule=ANY_PLACE,
@@ -60,7 +60,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-snapshot-needs-a-long-stack",
-        at="objects.shapes:Shape.decoded",
+        at="objects.state.shapes:Shape.decoded",
         old="with_room(self.decoder.decode, part)",
         new="self.decoder.decode(part)",
         rule=ANY_PLACE,
@@ -69,7 +69,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-signal-handler-fails-a-command",
-        at="objects.accidents:fatal_in",
+        at="objects.state.nondeterministic_exceptions:fatal_in",
         old="_is_signal_handler(frame)",
         new="False",
         rule=ANY_PLACE,
@@ -78,7 +78,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-command-catches-a-lack-of-memory",
-        at="objects.stack:counted",
+        at="objects.state.stack:counted",
         old="fatal.append(argument[1])",
         new="pass",
         rule=ANY_PLACE,
@@ -87,7 +87,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-query-fills-the-cache-of-commands",
-        at="objects.caches:Caches.query",
+        at="objects.machine.caches:Caches.query",
         old="return run(self._shadow[1], data, waits=waits)",
         new="return run(replicated, data, waits=waits)",
         rule=NO_CACHE,
@@ -96,7 +96,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-memoized-method-keeps-its-results",
-        at="objects.caches:Caches.clear",
+        at="objects.machine.caches:Caches.clear",
         old="function.cache_clear()",
         new="pass",
         rule=NO_CACHE,
@@ -105,7 +105,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-value-keeps-its-cached-property",
-        at="objects.value_caches:_note",
+        at="objects.state.value_caches:_note",
         old="filled.append((value, name))",
         new="pass",
         rule=NO_CACHE,
@@ -114,7 +114,7 @@ PROCESSES = (
     ),
     Mutant(
         name="old-logs-get-the-strict-rules",
-        at="machines.object_machine:ObjectMachine._is_strict",
+        at="objects.machine.object_machine:ObjectMachine._is_strict",
         old="self._has_strict_notice or not self.exists",
         new="True",
         rule=THROUGH_LOG,
@@ -125,7 +125,7 @@ PROCESSES = (
     ),
     Mutant(
         name="strict-rules-before-all-know-them",
-        at="replica.notices:Notices.make",
+        at="core.replica.notices:Notices.make",
         old="self._peers.all_know(BeginStrict)",
         new="True",
         rule=THROUGH_LOG,
@@ -134,7 +134,7 @@ PROCESSES = (
     ),
     Mutant(
         name="the-strict-rules-are-not-in-snapshots",
-        at="machines.object_machine:ObjectMachine._read",
+        at="objects.machine.object_machine:ObjectMachine._read",
         old='"strict" in header',
         new="False",
         rule=THROUGH_LOG,

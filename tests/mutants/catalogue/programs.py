@@ -5,7 +5,7 @@ from tests.mutants.mutant import Mutant
 PROGRAMS = (
     Mutant(
         name="unknown-outcome-told-as-none",
-        at="client.window:Window.expire",
+        at="client.transport.window:Window.expire",
         old="UnknownOutcome(",
         new="(lambda text: pending_error())(",
         rule="rule 11",
@@ -14,7 +14,7 @@ PROGRAMS = (
     ),
     Mutant(
         name="every-read-is-serializable",
-        at="client.session:SessionStream.query",
+        at="client.transport.session:SessionStream.query",
         old="wait_ms), serializable",
         new="wait_ms), True",
         rule="rule 8",
@@ -23,13 +23,13 @@ PROGRAMS = (
     ),
     Mutant(
         name="read-without-a-leader-is-answered",
-        at="server.queries:PendingQuery._confirmed",
+        at="core.api.queries:PendingQuery._confirmed",
         old="applied_slot is None",
         new="False",
         rule="rule 8",
         why="a server answers a read from its own state without a confirmation",
         tests=(
-            "tests/unit/server/test_session_reads.py::test_a_read_without_a_leader_fails_and_the_stream_lives",
+            "tests/unit/core/api/test_session_reads.py::test_a_read_without_a_leader_fails_and_the_stream_lives",
         ),
     ),
     Mutant(
@@ -43,11 +43,11 @@ PROGRAMS = (
     ),
     Mutant(
         name="mirror-reports-without-comparing",
-        at="cli.mirroring:_Mirror._check_end",
+        at="cli.mirror.mirroring:_Mirror._check_end",
         old="await self._compare_keys()",
         new="",
         rule="what is reported as copied was compared",
         why="`mirror` reports success because both clusters have the same revision, although their keys differ",
-        tests=("tests/unit/cli/test_mirroring.py::test_success_is_only_reported_after_a_comparison",),
+        tests=("tests/unit/cli/mirror/test_mirroring.py::test_success_is_only_reported_after_a_comparison",),
     ),
 )

@@ -5,7 +5,7 @@ from tests.mutants.mutant import Edit, Mutant
 PROMISES = (
     Mutant(
         name="promise-not-persisted",
-        at="paxos.acceptor:Acceptor.promise",
+        at="core.paxos.acceptor:Acceptor.promise",
         old="self._core.out.write(WritePromise(ballot))",
         new="pass",
         rule="rules 3 and 4",
@@ -13,7 +13,7 @@ PROMISES = (
     ),
     Mutant(
         name="own-ballot-not-persisted",
-        at="paxos.node:Node.start_election",
+        at="core.paxos.node:Node.start_election",
         old="self.acceptor.promise(ballot)",
         new="self.acceptor.promised = ballot",
         rule="rule 2",
@@ -21,7 +21,7 @@ PROMISES = (
     ),
     Mutant(
         name="prepare-before-own-promise-durable",
-        at="paxos.preparing:Preparing.ask_all",
+        at="core.paxos.preparing:Preparing.ask_all",
         old="core.out.send_after_writes(node, Prepare(",
         new="core.out.send(node, Prepare(",
         rule="rule 2",
@@ -29,7 +29,7 @@ PROMISES = (
     ),
     Mutant(
         name="prepare-repeated-before-own-promise-durable",
-        at="paxos.preparing:Preparing.ask_again",
+        at="core.paxos.preparing:Preparing.ask_again",
         old="self._core.me in self._covering",
         new="True",
         rule="rule 2",
@@ -37,7 +37,7 @@ PROMISES = (
     ),
     Mutant(
         name="promise-said-before-durable",
-        at="paxos.acceptor:Acceptor.prepare",
+        at="core.paxos.acceptor:Acceptor.prepare",
         old="send_after_writes",
         new="send",
         rule="rule 4",
@@ -45,7 +45,7 @@ PROMISES = (
     ),
     Mutant(
         name="accept-does-not-raise-promise",
-        at="paxos.acceptor:Acceptor.accept",
+        at="core.paxos.acceptor:Acceptor.accept",
         old="self.promised = ballot",
         new="pass",
         rule="rule 3",
@@ -53,7 +53,7 @@ PROMISES = (
     ),
     Mutant(
         name="accept-of-lower-ballot-taken",
-        at="paxos.acceptor:Acceptor.accept",
+        at="core.paxos.acceptor:Acceptor.accept",
         old="ballot < self.promised",
         new="False",
         rule="rule 3",
@@ -61,16 +61,16 @@ PROMISES = (
     ),
     Mutant(
         name="reply-before-the-write",
-        at="replica.replica:Replica.turn",
+        at="core.replica.replica:Replica.turn",
         old="self._must_be_durable,",
         new="0,",
-        also=(Edit("replica.replica:Replica.turn", "self._must_be_durable <= self._durable", "True"),),
+        also=(Edit("core.replica.replica:Replica.turn", "self._must_be_durable <= self._durable", "True"),),
         rule="rule 4",
         why="messages that must wait for a write are sent at once",
     ),
     Mutant(
         name="reply-one-batch-early",
-        at="replica.replica:Replica.turn",
+        at="core.replica.replica:Replica.turn",
         old="self._must_be_durable, self.ticks.now",
         new="self._must_be_durable - 1, self.ticks.now",
         rule="rule 4",
@@ -78,7 +78,7 @@ PROMISES = (
     ),
     Mutant(
         name="leader-counts-its-vote-before-durable",
-        at="replica.replica:Replica.turn",
+        at="core.replica.replica:Replica.turn",
         old="if ready.messages_after_writes:",
         new="""
             for own in [e for e in ready.messages_after_writes if e.to == node.me]:
@@ -92,7 +92,7 @@ PROMISES = (
     ),
     Mutant(
         name="vote-not-synced",
-        at="replica.replica:Replica.turn",
+        at="core.replica.replica:Replica.turn",
         old="not _UNSYNCED.issuperset(map(type, ready.writes))",
         new="any(hasattr(w, 'ballot') and not hasattr(w, 'slot') for w in ready.writes)",
         rule="rule 4",
@@ -100,7 +100,7 @@ PROMISES = (
     ),
     Mutant(
         name="phase-1-majority-minus-one",
-        at="paxos.membership:Configuration.is_phase1_quorum",
+        at="core.paxos.membership:Configuration.is_phase1_quorum",
         old="self.quorum.phase1",
         new="max(1, self.quorum.phase1 - 1)",
         rule="rule 10",
@@ -108,7 +108,7 @@ PROMISES = (
     ),
     Mutant(
         name="phase-2-majority-minus-one",
-        at="paxos.membership:Configuration.is_phase2_quorum",
+        at="core.paxos.membership:Configuration.is_phase2_quorum",
         old="self.quorum.phase2",
         new="max(1, self.quorum.phase2 - 1)",
         rule="rule 10",
@@ -116,7 +116,7 @@ PROMISES = (
     ),
     Mutant(
         name="genesis-by-majority",
-        at="paxos.membership:ConfigurationHistory.set_genesis",
+        at="core.paxos.membership:ConfigurationHistory.set_genesis",
         old="replace(forming, quorum=QuorumSizes.unanimous(len(forming.members)))",
         new="forming",
         rule="rule 9",
@@ -124,7 +124,7 @@ PROMISES = (
     ),
     Mutant(
         name="formed-before-all-have-met",
-        at="replica.forming:InitialCluster.complete",
+        at="core.replica.forming:InitialCluster.complete",
         old="self._wanted != self.met.keys()",
         new="2 * len(self.met) <= len(self._wanted)",
         rule="rule 9",
@@ -132,7 +132,7 @@ PROMISES = (
     ),
     Mutant(
         name="older-votes-counted-for-the-new-ballot",
-        at="paxos.preparing:Preparing.promised",
+        at="core.paxos.preparing:Preparing.promised",
         old="best = self._best.get(slot)",
         new="""
             self._core.__dict__.setdefault("_had", {}).setdefault((slot, entry), set()).add(sender)
@@ -140,7 +140,7 @@ PROMISES = (
         """,
         also=(
             Edit(
-                "paxos.leading:Leading._propose",
+                "core.paxos.leading:Leading._propose",
                 "Proposal(entry, core.now)",
                 """
             Proposal(entry, core.now)
@@ -153,7 +153,7 @@ PROMISES = (
     ),
     Mutant(
         name="promise-of-older-ballot-counted",
-        at="paxos.proposer:Proposer.promised",
+        at="core.paxos.proposer:Proposer.promised",
         old="or message.ballot != self.ballot",
         new="",
         rule="rule 5",

@@ -9,7 +9,7 @@ VARIED = (("hold_ticks", 8), ("reads_vary", True))
 READ_WAYS = (
     Mutant(
         name="lease-from-its-confirmation",
-        at="paxos.reads:Reads._conclude",
+        at="core.paxos.reads:Reads._conclude",
         old="waiting.begun_us",
         new="self._core.clock_us",
         rule="rule 8",
@@ -17,7 +17,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="lease-without-those-who-hold",
-        at="paxos.reads:Reads._conclude",
+        at="core.paxos.reads:Reads._conclude",
         old="waiting.holders",
         new="waiting.acks",
         world=VARIED,
@@ -26,7 +26,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="drift-ignored",
-        at="paxos.settings:Settings.read_hold_us",
+        at="core.paxos.settings:Settings.read_hold_us",
         old="-(-self.read_lease_us * (100 + self.read_lease_drift_percent) // 100)",
         new="self.read_lease_us",
         rule="rule 8",
@@ -34,17 +34,17 @@ READ_WAYS = (
     ),
     Mutant(
         name="lease-by-ticks",
-        at="paxos.read_leases:LeaderLease.is_valid_at",
+        at="core.paxos.read_leases:LeaderLease.is_valid_at",
         old="clock_us < self._until",
         new="self._core.now < self._until_tick",
         also=(
             Edit(
-                "paxos.read_leases:LeaderLease.__init__",
+                "core.paxos.read_leases:LeaderLease.__init__",
                 "self._until = 0",
                 "self._until = self._until_tick = 0",
             ),
             Edit(
-                "paxos.read_leases:LeaderLease.confirmed",
+                "core.paxos.read_leases:LeaderLease.confirmed",
                 "self._until = begun",
                 """
             left_us = begun + self._core.settings.read_lease_us - self._core.clock_us
@@ -58,7 +58,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="promise-inside-a-lease",
-        at="paxos.acceptor:Acceptor.prepare",
+        at="core.paxos.acceptor:Acceptor.prepare",
         old="self.holds.forbid_promise_to(sender)",
         new="self.holds.forbid_promise_to(sender) and False",
         rule="rule 8",
@@ -66,7 +66,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="who-holds-stands",
-        at="paxos.node:Node.start_election",
+        at="core.paxos.node:Node.start_election",
         old="self.acceptor.holds.forbid_promise_to(self.me)",
         new="False",
         rule="rule 8",
@@ -74,7 +74,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="hold-forgotten-by-a-restart",
-        at="storage.identity:Identity.started",
+        at="core.datadir.identity:Identity.started",
         old="max(hold_us, self.hold_us)",
         new="0",
         rule="rule 8",
@@ -82,7 +82,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="hold-shortened-by-a-restart",
-        at="storage.identity:Identity.started",
+        at="core.datadir.identity:Identity.started",
         old="max(hold_us, self.hold_us)",
         new="hold_us",
         world=(*VARIED, ("siege", 0.3)),
@@ -91,7 +91,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="lease-after-a-hand-over",
-        at="paxos.read_leases:LeaderLease.give_up",
+        at="core.paxos.read_leases:LeaderLease.give_up",
         old="self._given_up = True self._configuration = None",
         new="pass",
         world=HANDED_OVER,
@@ -100,7 +100,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-of-what-is-decided",
-        at="paxos.quorum_reads:QuorumReads.asked",
+        at="core.paxos.quorum_reads:QuorumReads.asked",
         old="self._core.log.max_slot",
         new="self._core.log.decided_through",
         rule="rule 8",
@@ -108,12 +108,12 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-that-does-not-wait",
-        at="paxos.quorum_reads:QuorumReads.turn",
+        at="core.paxos.quorum_reads:QuorumReads.turn",
         old="question.highest > through or",
         new="",
         also=(
             Edit(
-                "paxos.quorum_reads:QuorumReads.turn",
+                "core.paxos.quorum_reads:QuorumReads.turn",
                 "question.highest if",
                 "min(question.highest, through) if",
             ),
@@ -123,7 +123,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-of-any-quorum",
-        at="paxos.quorum_reads:QuorumReads.turn",
+        at="core.paxos.quorum_reads:QuorumReads.turn",
         old="is_phase1_quorum(question.answered)",
         new="is_phase2_quorum(question.answered)",
         rule="rule 10",
@@ -131,12 +131,12 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-counts-learners",
-        at="paxos.quorum_reads:QuorumReads.ask",
+        at="core.paxos.quorum_reads:QuorumReads.ask",
         old="configuration.nodes",
         new="configuration.everybody",
         also=(
             Edit(
-                "paxos.quorum_reads:QuorumReads.turn",
+                "core.paxos.quorum_reads:QuorumReads.turn",
                 "not question.configuration.is_phase1_quorum(question.answered)",
                 "len(question.answered) < question.configuration.quorum.phase1",
             ),
@@ -147,7 +147,7 @@ READ_WAYS = (
     ),
     Mutant(
         name="quorum-read-without-itself",
-        at="paxos.quorum_reads:QuorumReads.ask",
+        at="core.paxos.quorum_reads:QuorumReads.ask",
         old="core.log.max_slot",
         new="0",
         rule="rule 8",

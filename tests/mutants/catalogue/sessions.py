@@ -2,7 +2,9 @@
 
 from tests.mutants.mutant import Edit, Mutant
 
-LEARNED_LATE = ("tests/unit/sim/test_unary_client.py::test_commands_that_a_server_learns_from_a_snapshot",)
+LEARNED_LATE = (
+    "tests/unit/lab/sim/test_unary_client.py::test_commands_that_a_server_learns_from_a_snapshot",
+)
 """Simulates a situation that random worlds rarely create."""
 
 SESSIONS = (
@@ -92,7 +94,7 @@ SESSIONS = (
     ),
     Mutant(
         name="nonce-not-unique",
-        at="replica.replica:Replica.attach",
+        at="core.replica.replica:Replica.attach",
         old="self.node.draw_nonce()",
         new="len(self.local) + 1 + 0 * self.node.draw_nonce()",
         rule="rule 11",
@@ -100,7 +102,7 @@ SESSIONS = (
     ),
     Mutant(
         name="resumed-from-a-stale-state",
-        at="replica.replica:Replica.attach",
+        at="core.replica.replica:Replica.attach",
         old="self.read(lambda applied: self._resumed(handle, applied))",
         new="self._resumed(handle, self.machine.applied_slot)",
         rule="rule 11",
@@ -108,7 +110,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unary-calls-share-a-number",
-        at="replica.own_sessions:_OwnSender.send",
+        at="core.api.own_sessions:_OwnSender.send",
         old="self._next_seq += count",
         new="self._next_seq += 1",
         rule="rule 11",
@@ -116,7 +118,7 @@ SESSIONS = (
     ),
     Mutant(
         name="refused-unary-call-is-executed",
-        at="replica.own_sessions:OwnSessions.send",
+        at="core.api.own_sessions:OwnSessions.send",
         old="raise ResourceExhausted(",
         new="""
             self._waiting.append((command, waiter, caller))
@@ -127,7 +129,7 @@ SESSIONS = (
     ),
     Mutant(
         name="ended-session-is-not-replaced",
-        at="replica.own_sessions:OwnSessions.replace",
+        at="core.api.own_sessions:OwnSessions.replace",
         old="self._fill()",
         new="pass",
         rule="liveness",
@@ -136,7 +138,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unary-result-acknowledged-before-received",
-        at="replica.own_sessions:_OwnSender.send",
+        at="core.api.own_sessions:_OwnSender.send",
         old="self._received_below, commands",
         new="first_seq, commands",
         rule="rule 11",
@@ -145,7 +147,7 @@ SESSIONS = (
     ),
     Mutant(
         name="unknown-outcome-of-a-unary-call-told-as-refusal",
-        at="replica.own_sessions:_OwnSender.failed",
+        at="core.api.own_sessions:_OwnSender.failed",
         old="self.fail(UnknownOutcome(",
         new="self.fail(Unavailable(",
         rule="rule 11",
@@ -154,33 +156,35 @@ SESSIONS = (
     ),
     Mutant(
         name="backlog-counts-as-silence",
-        at="replica.expiry:Expiry.tick",
+        at="core.replica.expiry:Expiry.tick",
         old="now - lag_ticks - since",
         new="now - since",
         rule="a connected client keeps its session",
         why="a session expires while its signs of life wait in the leader's queue",
-        tests=("tests/unit/replica/test_expiry.py::test_an_idle_session_outlasts_disks_that_stand_still",),
+        tests=(
+            "tests/unit/core/replica/test_expiry.py::test_an_idle_session_outlasts_disks_that_stand_still",
+        ),
     ),
     Mutant(
         name="dropped-frames-show-no-life",
-        at="replica.expiry:Expiry.dropped",
+        at="core.replica.expiry:Expiry.dropped",
         old="self._seen.pop(frame.session, None)",
         new="pass",
         rule="a connected client keeps its session",
         why="a session expires because the leader's full queue has dropped its signs of life",
         tests=(
-            "tests/unit/replica/test_expiry.py::test_a_session_stays_although_a_full_queue_drops_its_signs_of_life",
+            "tests/unit/core/replica/test_expiry.py::test_a_session_stays_although_a_full_queue_drops_its_signs_of_life",
         ),
     ),
     Mutant(
         name="leader-expires-attached-sessions",
-        at="replica.expiry:Expiry.tick",
+        at="core.replica.expiry:Expiry.tick",
         old="or info.session in attached",
         new="",
         rule="a connected client keeps its session",
         why="a session expires while its large frames wait for room at the leader",
         tests=(
-            "tests/unit/replica/test_expiry.py::test_sessions_stay_while_their_large_frames_wait_for_room",
+            "tests/unit/core/replica/test_expiry.py::test_sessions_stay_while_their_large_frames_wait_for_room",
         ),
     ),
 )

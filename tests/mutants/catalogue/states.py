@@ -5,7 +5,7 @@ from tests.mutants.mutant import Mutant
 STATES = (
     Mutant(
         name="restored-joiner-given-the-log",
-        at="paxos.decisions:Decisions.answer",
+        at="core.paxos.decisions:Decisions.answer",
         old="message.first == 1",
         new="message.first < 1",
         rule="rule 7",
@@ -13,7 +13,7 @@ STATES = (
     ),
     Mutant(
         name="restored-state-put-in-once-only",
-        at="storage.directory:DataDirectory.initial",
+        at="core.datadir.directory:DataDirectory.initial",
         old="self.recovered.compacted_through",
         new="not self.recovered.is_empty",
         rule="rule 7",
@@ -21,7 +21,7 @@ STATES = (
     ),
     Mutant(
         name="state-gone-taken-for-an-empty-one",
-        at="paxos.node:Node._start_from",
+        at="core.paxos.node:Node._start_from",
         old="log.waits_for_state = True",
         new="pass",
         rule="rule 7",
@@ -29,7 +29,7 @@ STATES = (
     ),
     Mutant(
         name="majority-blamed",
-        at="replica.comparison:Comparison._find",
+        at="core.replica.comparison:Comparison._find",
         old="""
             if digest != mine:
                 return self._difference(StateVerdict.MINORITY, [n for n in said if said[n] == digest])
@@ -43,7 +43,7 @@ STATES = (
     ),
     Mutant(
         name="wrong-state-goes-on",
-        at="replica.replica:Replica._compare",
+        at="core.replica.replica:Replica._compare",
         old="self.node.wait_for_state(True)",
         new="pass",
         rule="rule 7",
@@ -51,7 +51,7 @@ STATES = (
     ),
     Mutant(
         name="wrong-state-is-read",
-        at="replica.replica:Replica.apply",
+        at="core.replica.replica:Replica.apply",
         old="and not self.node.log.waits_for_state",
         new="",
         rule="rule 8",
@@ -60,7 +60,7 @@ STATES = (
     ),
     Mutant(
         name="rebuilt-beside-its-old-snapshots",
-        at="replica.transfer:Transfer.drop",
+        at="core.replica.transfer:Transfer.drop",
         old="self._tasks.append(DropSnapshots())",
         new="pass",
         rule="rule 7",

@@ -13,16 +13,16 @@ import pytest
 
 from paxos_rsm import cli
 from paxos_rsm.cli import connect
-from paxos_rsm.sim.engine.loop import CURRENT, Process
+from paxos_rsm.lab.engine.loop import CURRENT, Process
 from paxos_rsm.testing import PortHolder
 from tests.stage import staged_cluster
 from tests.unit.cli.fake_client import FakeClient
 from tests.unit.client.taps import Tap
 
 # Commands are loaded when they are first used. Under a fixture, they would import its replacements and keep them.
-for module in pkgutil.iter_modules(cli.__path__):
-    if module.name != "__main__":
-        importlib.import_module(f"paxos_rsm.cli.{module.name}")
+for module in pkgutil.walk_packages(cli.__path__, "paxos_rsm.cli."):
+    if not module.name.endswith("__main__"):
+        importlib.import_module(module.name)
 
 
 @pytest.fixture

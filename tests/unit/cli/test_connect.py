@@ -7,7 +7,7 @@ from paxos_rsm.cli.connect import dial, dialled, different_clusters, missing_quo
 from paxos_rsm.cli.failures import BadConnection
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client import MemberStatus
-from paxos_rsm.client.endpoints import EndpointRing, open_channel, parse_endpoints
+from paxos_rsm.client.transport.endpoints import EndpointRing, open_channel, parse_endpoints
 from tests.network import unknown_names
 from tests.unit.cli.helpers import refused
 from tests.unit.wire.helpers import running_server

@@ -8,9 +8,9 @@ import click
 import pytest
 
 from paxos_rsm.cli.app import cli
+from paxos_rsm.cli.diagnose.support_bundle import of_logs, write_bundle
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, seekable
-from paxos_rsm.cli.support_bundle import of_logs, write_bundle
 from tests.unit.cli.helpers import refused
 
 
@@ -64,7 +64,7 @@ def test_input_from_a_pipe_can_be_read_twice():
 
 
 def test_a_bundle_takes_the_end_of_a_pipe_and_goes_into_a_pipe(monkeypatch):
-    monkeypatch.setattr("paxos_rsm.cli.support_bundle.LOG_BYTES_MAX", 4)
+    monkeypatch.setattr("paxos_rsm.cli.diagnose.support_bundle.LOG_BYTES_MAX", 4)
     with pipe_with(b"0123456789") as log:
         logs = of_logs([log])
     reading, writing = os.pipe()

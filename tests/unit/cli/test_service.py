@@ -6,11 +6,11 @@ import pytest
 
 from paxos_rsm.cli.service import as_owner, repair_config
 from paxos_rsm.config import ServerConfig, load_config
+from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.storage.files import RealFiles
 from tests.unit.cli.helpers import run
-from tests.unit.storage.helpers import backup_bytes
-from tests.unit.storage.test_owners import OWNER, directory_of_owner
+from tests.unit.core.datadir.helpers import backup_bytes
+from tests.unit.core.datadir.test_owners import OWNER, directory_of_owner
 
 BACKUP = backup_bytes([b"state"])
 SETTINGS = """\ufeff# comment\r
@@ -28,7 +28,7 @@ def settings(tmp_path, monkeypatch):
     """The settings of the service."""
     file = tmp_path / "paxos-rsm"
     file.write_bytes(SETTINGS.encode())
-    monkeypatch.setattr("paxos_rsm.ground.system.SERVICE_SETTINGS", str(file))
+    monkeypatch.setattr("paxos_rsm.util.system.SERVICE_SETTINGS", str(file))
     monkeypatch.chdir(tmp_path)
     return file
 

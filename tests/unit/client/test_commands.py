@@ -15,7 +15,7 @@ from paxos_rsm.client.commands import (
     to_bytes,
 )
 from paxos_rsm.client.leases import GrantResult
-from paxos_rsm.client.reads import Answer
+from paxos_rsm.client.transport.reads import Answer
 from paxos_rsm.errors import ClientError, InvalidArgument
 
 HEADER = pb.ResponseHeader(cluster_id=1, member_id=2, revision=42, raft_term=3)

@@ -10,7 +10,7 @@ import pytest
 import pytest_asyncio
 
 from paxos_rsm.client import core
-from paxos_rsm.local.in_process import maker
+from paxos_rsm.lab.local.in_process import maker
 from paxos_rsm.testing import InProcessCluster
 from tests.forms import of_form
 from tests.stage import simulated, staged

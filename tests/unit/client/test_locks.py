@@ -1,4 +1,4 @@
-"""The client's locks: their leases, time-outs, and nothing left behind. tests/unit/locking has the recipe."""
+"""The client's locks: their leases, time-outs, and nothing left behind. tests/unit/util/locking has the recipe."""
 
 import asyncio
 from contextlib import nullcontext
@@ -6,9 +6,9 @@ from contextlib import nullcontext
 import pytest
 
 from paxos_rsm import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable
-from paxos_rsm.codec.frames import expire_frame
+from paxos_rsm.core.codec.frames import expire_frame
 from tests.stage import settle, simulated
-from tests.unit.locking.contenders import expire
+from tests.unit.util.locking.contenders import expire
 
 pytestmark = simulated
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client import Problem
-from paxos_rsm.client.endpoints import EndpointRing
 from paxos_rsm.client.overview import BusyKey, ClientName, Place, QueueOverview, Step, ask_overview
+from paxos_rsm.client.transport.endpoints import EndpointRing
 from paxos_rsm.errors import Unavailable
 
 MEMBERS = [

@@ -9,8 +9,8 @@ import pytest_asyncio
 from paxos_rsm import AsyncClient, Compacted, InvalidArgument, ResourceExhausted, Unavailable
 from paxos_rsm._proto import watch_pb2
 from paxos_rsm.client import watch_stream
-from paxos_rsm.client.patience import Lookout, Patience
-from paxos_rsm.client.session import SessionStream
+from paxos_rsm.client.transport.patience import Lookout, Patience
+from paxos_rsm.client.transport.session import SessionStream
 from tests.stage import simulated, until
 from tests.unit.client.calls import LONG_S
 

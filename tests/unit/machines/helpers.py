@@ -2,7 +2,7 @@
 
 import json
 
-from paxos_rsm.codec.frames import commands_frame, decode_frame, expire_frame, register_frame
+from paxos_rsm.core.codec.frames import commands_frame, decode_frame, expire_frame, register_frame
 from paxos_rsm.machines.base import Position, Timer
 from paxos_rsm.machines.sessions import SessionMachine
 

@@ -11,7 +11,7 @@ from zlib import crc32
 
 import pytest
 
-from paxos_rsm.codec.frames import commands_frame, expire_frame, register_frame
+from paxos_rsm.core.codec.frames import commands_frame, expire_frame, register_frame
 from paxos_rsm.errors import InvariantViolation, MachineFailed
 from paxos_rsm.machines import sessions
 from paxos_rsm.machines.frames import Executed
@@ -209,8 +209,8 @@ def test_a_server_that_restored_answers_like_one_that_applied_everything():
 
 
 SCRIPT = """
-from paxos_rsm.codec.frames import decode_frame, commands_frame, encode_frame, register_frame
-from paxos_rsm.codec.kv import KvCodec, encode_command
+from paxos_rsm.core.codec.frames import decode_frame, commands_frame, encode_frame, register_frame
+from paxos_rsm.core.codec.kv import KvCodec, encode_command
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
 from paxos_rsm.machines.sessions import SessionMachine

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.codec.frames import caller_field, commands_frame, decode_frame
+from paxos_rsm.core.codec.frames import caller_field, commands_frame, decode_frame
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.frames import Executed, Expired, Frame

@@ -4,7 +4,7 @@ from functools import partial
 
 import pytest
 
-from paxos_rsm.codec.frames import commands_frame, decode_frame, register_frame, timeouts_frame
+from paxos_rsm.core.codec.frames import commands_frame, decode_frame, register_frame, timeouts_frame
 from paxos_rsm.errors import InvariantViolation, MachineFailed
 from paxos_rsm.machines import sessions
 from paxos_rsm.machines.base import Timeout, Timer

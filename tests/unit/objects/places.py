@@ -6,8 +6,8 @@ from contextlib import contextmanager
 from inspect import stack
 
 from paxos_rsm.machines.base import VERSION, Position, Timeout
-from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 
 AT = Position(5, 0)
 

@@ -9,10 +9,10 @@ import pytest
 
 from paxos_rsm import CommandFailed, InvalidArgument, LeaseLost
 from paxos_rsm.machines.base import Position, Timeout, Timer
-from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects import Leased, Replicated, Seconds, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import END, RENEW
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.testing import InProcessCluster, simulate
 from tests.stage import until
 

@@ -5,13 +5,13 @@ from functools import cached_property
 
 import pytest
 
-from paxos_rsm.codec.frames import decode_frame
+from paxos_rsm.core.codec.frames import decode_frame
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import VERSION, Position, Timeout
-from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.objects import Packing, Replicated, command
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.testing import SimulationFailed, simulate
 
 AT = Position(5, 0)

@@ -8,8 +8,8 @@ import pytest
 from examples.inventory import Inventory, OutOfStock
 from paxos_rsm import AsyncClient
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument
-from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects import AsyncStub, Replicated, query
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.remote import AsyncObject
 from paxos_rsm.testing import InProcessCluster
 

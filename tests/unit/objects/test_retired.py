@@ -3,8 +3,8 @@
 import pytest
 
 from paxos_rsm.objects import Replicated, Retired, command
+from paxos_rsm.objects.analysis.forms import own_form
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.forms import own_form
 
 
 def test_the_form_of_the_class_lacks_what_is_retired():

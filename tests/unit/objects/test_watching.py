@@ -6,10 +6,10 @@ import pytest
 
 from paxos_rsm import Client, DeadlineExceeded, EventsLost, InvalidArgument
 from paxos_rsm.machines.base import Position
-from paxos_rsm.machines.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.remote import AsyncObject
 from paxos_rsm.testing import InProcessCluster
-from tests.unit.objects.test_events import Auction, Bid
+from tests.unit.objects.state.test_events import Auction, Bid
 
 AT = Position(1, 0)
 

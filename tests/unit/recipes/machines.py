@@ -1,8 +1,8 @@
 """Runs a recipe as a server does, with a clock that the test moves."""
 
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
-from paxos_rsm.machines.object_machine import ObjectMachine
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 
 AT = Position(1, 0)
 

@@ -6,8 +6,13 @@ from types import SimpleNamespace
 
 import grpc
 
-from paxos_rsm.codec.kv import encode_command
 from paxos_rsm.config import Tuning
+from paxos_rsm.core.api.identity import SERVER
+from paxos_rsm.core.api.rpc import status_of_error
+from paxos_rsm.core.codec.kv import encode_command
+from paxos_rsm.core.paxos.membership import Configuration
+from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.etcd.screening import Screen
 from paxos_rsm.machines.kv.access_commands import (
     AddRole,
     AddUser,
@@ -17,12 +22,7 @@ from paxos_rsm.machines.kv.access_commands import (
     SwitchAccessControl,
 )
 from paxos_rsm.machines.kv.types import Put, Range
-from paxos_rsm.paxos.membership import Configuration
-from paxos_rsm.paxos.quorum import QuorumSizes
-from paxos_rsm.server.etcd.screening import Screen
-from paxos_rsm.server.identity import SERVER
 from paxos_rsm.server.listening import client_account
-from paxos_rsm.server.rpc import status_of_error
 from paxos_rsm.wire.codes import StatusError
 from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCalls

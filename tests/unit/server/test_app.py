@@ -19,8 +19,8 @@ from examples.counter import Counter
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.errors import ConfigError, DirectoryLocked, DirectoryUnusable, IdentityMismatch
-from paxos_rsm.local.in_process import InProcessCluster
-from paxos_rsm.local.ports import PortHolder
+from paxos_rsm.lab.local.in_process import InProcessCluster
+from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.server import app
 from paxos_rsm.server.app import Server, run_server
 from paxos_rsm.server.service_manager import ServiceManager

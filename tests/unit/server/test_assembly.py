@@ -4,22 +4,22 @@ from contextlib import closing
 
 import pytest
 
-from paxos_rsm.codec.kv import KvCodec
 from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.api.identity import SERVER
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.core.paxos.ready import WriteCompacted, WriteDecided, WriteDecidedThrough
+from paxos_rsm.core.paxos.types import Batch, ConfigChange, Noop, join_frames
 from paxos_rsm.errors import LogDamaged
+from paxos_rsm.etcd.housekeeping import RULES_LEVEL
+from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import SetRules
-from paxos_rsm.paxos.membership import Configuration, Member
-from paxos_rsm.paxos.quorum import QuorumSizes
-from paxos_rsm.paxos.ready import WriteCompacted, WriteDecided, WriteDecidedThrough
-from paxos_rsm.paxos.types import Batch, ConfigChange, Noop, join_frames
 from paxos_rsm.server.assembly import ServerHost, make_replica
-from paxos_rsm.server.etcd.housekeeping import RULES_LEVEL
-from paxos_rsm.server.identity import SERVER
-from paxos_rsm.storage.memory import MemoryFiles
-from paxos_rsm.storage.snapshot_format import SnapshotMeta
-from tests.unit.replica.harness import Journal
-from tests.unit.storage import helpers
+from tests.unit.core.datadir import helpers
+from tests.unit.core.replica.harness import Journal
 
 CONFIG = ServerConfig(name="n1")
 

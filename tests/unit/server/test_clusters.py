@@ -9,7 +9,7 @@ from paxos_rsm.machines.kv.types import DeleteRange
 from paxos_rsm.machines.sessions import DIGEST_SLOTS
 from paxos_rsm.wire.codes import StatusCode
 from tests.stage import simulated, staged_cluster, until
-from tests.unit.locking.contenders import begin, keys
+from tests.unit.util.locking.contenders import begin, keys
 
 pytestmark = simulated
 
@@ -90,7 +90,7 @@ async def test_a_user_through_a_leaders_death_and_a_revoked_role():
 
 
 async def test_where_two_differ_it_is_said_and_both_go_on(caplog):
-    """``unit/replica/test_rebuilding.py`` shows what follows if a majority agrees."""
+    """``unit/core/replica/test_rebuilding.py`` shows what follows if a majority agrees."""
     async with staged_cluster(2) as stages, stages[0].client() as client:
         await client.put("lost", "")
         await until(lambda: len(stages[1].machine))

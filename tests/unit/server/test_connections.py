@@ -9,8 +9,8 @@ from dataclasses import replace
 import pytest
 
 from paxos_rsm import AsyncClient
-from paxos_rsm.local.ports import PortHolder
-from paxos_rsm.local.proxy import Proxy
+from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.lab.local.proxy import Proxy
 from paxos_rsm.testing import InProcessCluster
 
 

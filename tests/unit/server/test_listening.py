@@ -11,10 +11,10 @@ from h2.events import DataReceived, PingReceived, StreamEnded
 
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground import system
-from paxos_rsm.local.ports import PortHolder
+from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.server import listening
 from paxos_rsm.server.listening import client_server, require_free
+from paxos_rsm.util import system
 from paxos_rsm.wire.server_call import RpcMethod
 from tests.network import refuse_binds, unknown_names
 

@@ -5,9 +5,9 @@ import sys
 import pytest
 
 from paxos_rsm.config import ServerConfig, load_config
+from paxos_rsm.core.datadir.identity import Identity, write_identity
+from paxos_rsm.core.wal.files import RealFiles
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.storage.files import RealFiles
-from paxos_rsm.storage.identity import Identity, write_identity
 
 PEER, OTHER_PEER = "http://127.0.0.1:2380", "http://127.0.0.1:2382"
 

@@ -7,8 +7,8 @@ from random import Random
 import pytest
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.lab.engine.another_day import OFFSET_S
 from paxos_rsm.machines.base import Position
-from paxos_rsm.testing.another_day import OFFSET_S
 from paxos_rsm.testing.contract import LoggedCommand
 from paxos_rsm.testing.hash_seeds import (
     OtherProcess,

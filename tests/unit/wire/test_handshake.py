@@ -1,4 +1,4 @@
-"""The messages about failed handshakes. tests/unit/client/test_tls_connections.py has real ones."""
+"""The messages about failed handshakes. tests/unit/client/transport/test_tls_connections.py has real ones."""
 
 import ssl
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from paxos_rsm.ground.tls import Tls
+from paxos_rsm.util.tls.tls import Tls
 from paxos_rsm.wire import tls_listener
 from paxos_rsm.wire.channel import Channel, ChannelOptions
 from paxos_rsm.wire.codes import RpcError, TlsMismatch

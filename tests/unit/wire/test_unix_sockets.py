@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm.client.endpoints import open_channel, parse_endpoints
+from paxos_rsm.client.transport.endpoints import open_channel, parse_endpoints
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.ground.tls import Tls
 from paxos_rsm.server.listening import client_server, require_free
+from paxos_rsm.util.tls.tls import Tls
 from paxos_rsm.wire import unix_sockets
 from paxos_rsm.wire.bind import bind
 from paxos_rsm.wire.codes import RpcError, StatusCode

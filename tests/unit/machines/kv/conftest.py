@@ -1,6 +1,6 @@
 import pytest
 
-from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 
 

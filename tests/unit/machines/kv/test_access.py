@@ -1,6 +1,5 @@
 """Users, roles and permissions: etcd's rules and messages, and who may read or write which range."""
 
-from paxos_rsm.ground.key_ranges import ALL_FROM, prefix_end
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv import access as rules
 from paxos_rsm.machines.kv.access import ROOT, AccessControl
@@ -19,6 +18,7 @@ from paxos_rsm.machines.kv.access_commands import (
     Right,
     SwitchAccessControl,
 )
+from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
 
 READ, WRITE, READ_WRITE = Right
 

@@ -1,6 +1,6 @@
 """The commands of access control: they survive their encoding, and never show a secret."""
 
-from paxos_rsm.codec.kv import decode_command, encode_command
+from paxos_rsm.core.codec.kv import decode_command, encode_command
 from paxos_rsm.machines.kv.access import User
 from paxos_rsm.machines.kv.access_commands import (
     AddUser,

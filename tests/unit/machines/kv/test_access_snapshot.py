@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.access import ROOT

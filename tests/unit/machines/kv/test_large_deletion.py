@@ -4,10 +4,10 @@ import random
 
 import pytest
 
-from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.txn import execute_txn
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Range, Txn
+from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.forms import of_form
 from tests.unit.machines.kv.invariants import require_invariants
 

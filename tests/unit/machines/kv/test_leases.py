@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import TimedStateMachine
 from paxos_rsm.machines.kv.leases import LEASE_TTL_MAX_S, LEASE_TTL_MIN_S, Leases

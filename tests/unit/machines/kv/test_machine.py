@@ -7,7 +7,7 @@ from zlib import crc32
 
 import pytest
 
-from paxos_rsm.codec.kv import KvCodec, encode_command, encode_result
+from paxos_rsm.core.codec.kv import KvCodec, encode_command, encode_result
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import BatchStateMachine, Position
 from paxos_rsm.machines.kv import types

@@ -2,7 +2,7 @@
 
 import pytest
 
-from paxos_rsm.codec.kv import KvCodec, encode_command
+from paxos_rsm.core.codec.kv import KvCodec, encode_command
 from paxos_rsm.machines.base import Caller, GuardedStateMachine, Position
 from paxos_rsm.machines.kv.access import OLD_REVISION, PERMISSION_DENIED, ROOT, USER_EMPTY
 from paxos_rsm.machines.kv.access_commands import (

@@ -4,7 +4,7 @@ from itertools import count
 
 import pytest
 
-from paxos_rsm.codec.kv import KvCodec, encode_command, encode_result
+from paxos_rsm.core.codec.kv import KvCodec, encode_command, encode_result
 from paxos_rsm.machines.base import Caller, Position, Timeout
 from paxos_rsm.machines.kv import access_commands as access
 from paxos_rsm.machines.kv.access import PERMISSION_DENIED

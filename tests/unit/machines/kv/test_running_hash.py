@@ -2,7 +2,7 @@
 
 import random
 
-from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.machines.base import CheckedStateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.running_hash import STRIDE

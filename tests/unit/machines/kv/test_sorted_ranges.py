@@ -5,12 +5,12 @@ from itertools import pairwise
 
 import pytest
 
-from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv import sorted_ranges
 from paxos_rsm.machines.kv.large_range import LARGE_KEYS
 from paxos_rsm.machines.kv.selection import selected
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Range, SortOrder, SortTarget
+from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.forms import of_form
 from tests.unit.machines.kv.invariants import require_invariants
 

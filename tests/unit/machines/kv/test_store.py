@@ -4,7 +4,6 @@ import random
 
 import pytest
 
-from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.leases import Leases
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import (
@@ -16,6 +15,7 @@ from paxos_rsm.machines.kv.types import (
     SortOrder,
     SortTarget,
 )
+from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.raised import raised
 
 ALL = Range(b"\0", ALL_FROM)

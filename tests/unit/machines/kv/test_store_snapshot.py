@@ -4,9 +4,8 @@ from zlib import crc32
 
 import pytest
 
-from paxos_rsm.codec.kv import KvCodec
+from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.errors import ConfigError, MachineFailed
-from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.access_commands import AddUser
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import PACKED, packed
@@ -27,6 +26,7 @@ from paxos_rsm.machines.kv.types import (
     SetQuota,
 )
 from paxos_rsm.machines.slices import SliceReader
+from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.databases import SERVER
 from tests.unit.machines.kv.invariants import require_invariants
 

@@ -3,7 +3,6 @@
 import pytest
 
 from paxos_rsm.errors import InvariantViolation
-from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.txn import execute_txn
 from paxos_rsm.machines.kv.types import (
@@ -18,6 +17,7 @@ from paxos_rsm.machines.kv.types import (
     Txn,
 )
 from paxos_rsm.machines.kv.validation import check
+from paxos_rsm.util.key_ranges import ALL_FROM
 from tests.unit.machines.kv.invariants import require_invariants
 
 

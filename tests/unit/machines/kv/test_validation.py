@@ -1,6 +1,5 @@
 """Commands that are refused in any state, with etcd's messages."""
 
-from paxos_rsm.ground.key_ranges import ALL_FROM
 from paxos_rsm.machines.kv import validation
 from paxos_rsm.machines.kv.types import (
     DUPLICATE_KEY,
@@ -21,6 +20,7 @@ from paxos_rsm.machines.kv.types import (
     Txn,
 )
 from paxos_rsm.machines.kv.validation import TXN_DEPTH_MAX, TXN_OPS_MAX, check, is_read_only
+from paxos_rsm.util.key_ranges import ALL_FROM
 
 
 def txn(*success, failure=()):

@@ -1,0 +1,144 @@
+"""``paxos-rsm backup``: saves backups into a directory, tests each by a restore, and removes old ones.
+
+A backup is received and restored in ``DIR/unfinished``, and gets its name in DIR only then. So each file with such a
+name has been restored once. Old backups are removed after that.
+"""
+
+import contextlib
+import os
+import re
+import shutil
+import time
+from calendar import timegm
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import click
+
+from paxos_rsm.cli.admin.snapshot import restore_to, save_backup
+from paxos_rsm.cli.answers import print_values
+from paxos_rsm.cli.failures import Failure, describe
+from paxos_rsm.cli.options import DURATION, GlobalOptions, UserPath, WholeRange, option, subcommand
+from paxos_rsm.cli.service import as_owner
+from paxos_rsm.config import ServerConfig
+from paxos_rsm.errors import PaxosRsmError
+from paxos_rsm.util.units import human_bytes
+
+NAME = re.compile(r"paxos-(\d{8}T\d{6}Z)-r\d+\.db")
+TIME = "%Y%m%dT%H%M%SZ"
+LOCK_NAME = "LOCK"
+RETRY_S = 60.0
+"""Seconds between a failed backup and the next attempt."""
+
+
+@subcommand("backup")
+@option(
+    "--to DIR",
+    "Directory for the backups of this cluster. It is created if necessary.",
+    UserPath(file_okay=False),
+    name="directory",
+    required=True,
+)
+@option(
+    "--every",
+    "Save the next backup this long after the newest one in DIR, until Ctrl-C. [default: save one now]",
+    DURATION,
+    name="every_s",
+)
+@option("--keep N", "Keep only the newest N backups in DIR. [default: keep all]", WholeRange(1))
+def backup(settings: GlobalOptions, directory: Path, every_s: float | None, keep: int | None) -> None:
+    """Save a backup of the state in DIR, and test it by a restore into a temporary directory there.
+
+    The file gets its name, with the time in UTC and the revision, after a successful test. Only then are older backups
+    removed. Other files in DIR stay. During the test, DIR needs space for one more backup.
+
+    Examples:
+      paxos-rsm backup --to /var/backups/paxos                       once, for cron
+      paxos-rsm backup --to /var/backups/paxos --every 1h --keep 24
+      paxos-rsm snapshot restore /var/backups/paxos/paxos-20261221T040000Z-r48211.db
+
+    With --every, a failure is reported on stderr, and the next attempt follows after a minute.
+    """
+    if every_s is None:
+        _save_as_owner(settings, directory, keep)
+        return
+    click.echo(f"saving a backup every {every_s:g} s, until Ctrl-C", err=True)
+    with suppress(KeyboardInterrupt):
+        while True:
+            time.sleep(_pause_s(directory, every_s))
+            try:
+                settings.prepare_endpoints()  # logs in again, and reads new certificates
+                _save_as_owner(settings, directory, keep)
+            except (PaxosRsmError, click.ClickException, OSError) as error:
+                click.echo(f"Error: {describe(error)}", err=True)
+                time.sleep(min(every_s, RETRY_S))
+
+
+def _pause_s(directory: Path, every_s: float) -> float:
+    """Returns the seconds until the next backup. It counts from the newest file, so restarts cause no extra backups."""
+    newest = max(_backups(directory), default=None)
+    match = newest and NAME.fullmatch(newest.name)
+    if not match:
+        return 0.0
+    age_s = time.time() - timegm(time.strptime(match[1], TIME))
+    return min(max(0.0, every_s - age_s), every_s)  # the clock may have been set back
+
+
+def _backups(directory: Path) -> list[Path]:
+    return [path for path in directory.glob("paxos-*.db") if NAME.fullmatch(path.name)]
+
+
+def _save_as_owner(settings: GlobalOptions, directory: Path, keep: int | None) -> None:
+    from paxos_rsm.core.datadir.owners import check_owners
+
+    with as_owner(directory, LOCK_NAME):
+        check_owners(directory, what="directory for backups")
+        _save_and_test(settings, directory, keep)
+
+
+def _save_and_test(settings: GlobalOptions, directory: Path, keep: int | None) -> None:
+    from paxos_rsm.core.wal.files import RealFiles
+
+    directory.mkdir(parents=True, exist_ok=True)
+    with _alone_in(directory) as unfinished:
+        started = time.strftime(TIME, time.gmtime())
+        received = unfinished / "backup.db"
+        saved = save_backup(settings, received)
+        revision = _restore_on_trial(received, unfinished / "restored")
+        path = directory / f"paxos-{started}-r{revision}.db"
+        received.replace(path)
+        RealFiles().sync_directory(str(directory))
+    others = sorted(set(_backups(directory)) - {path}, reverse=True)
+    removed = others[keep - 1 :] if keep else []
+    for each in removed:
+        each.unlink(missing_ok=True)
+    shown: dict[str, Any] = {**saved, "path": str(path), "revision": revision}
+    if not print_values(settings, {**shown, "removed": len(removed)}):
+        click.echo(f"Backup saved at {path} ({human_bytes(path.stat().st_size)}); a test restore succeeded")
+
+
+@contextlib.contextmanager
+def _alone_in(directory: Path) -> Iterator[Path]:
+    """Locks the directory. Yields an empty directory in it, which is removed at the end."""
+    from paxos_rsm.core.wal.files import RealFiles
+
+    unfinished = directory / "unfinished"
+    try:
+        lock = RealFiles().lock(str(directory / LOCK_NAME), b"%d\n" % os.getpid())
+    except BlockingIOError:
+        raise Failure(f"another backup into {directory} is in progress; nothing was changed") from None
+    with contextlib.closing(lock):
+        shutil.rmtree(unfinished, ignore_errors=True)  # of a process that was killed
+        unfinished.mkdir(0o700)
+        try:
+            yield unfinished
+        finally:
+            shutil.rmtree(unfinished, ignore_errors=True)
+
+
+def _restore_on_trial(file: Path, directory: Path) -> int:
+    """Restores a backup as ``snapshot restore`` does. Returns its revision."""
+    _, _, restored = restore_to(ServerConfig(data_dir=str(directory)), file)
+    return restored.head.revision

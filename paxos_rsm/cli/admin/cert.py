@@ -1,0 +1,58 @@
+"""`paxos-rsm cert`: an authority and certificates for a cluster."""
+
+from pathlib import Path
+
+import click
+
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.options import UserPath, WholeRange, option, subcommand
+from paxos_rsm.util.tls.certificates import AUTHORITY, check_names, issue, make_authority
+
+
+@subcommand("cert", connects=False)
+@click.argument("hosts", nargs=-1, metavar="[HOST]...")
+@option(
+    "--user NAME",
+    "Also make a client's certificate for this user. May be given several times.",
+    str,
+    name="users",
+    multiple=True,
+)
+@option(
+    "--to DIR",
+    "Directory for the files. An authority that is there already signs the new certificates.",
+    UserPath(file_okay=False),
+    name="directory",
+    default=Path("certs"),
+)
+@option(
+    "--days N",
+    "Days until the certificates expire. The authority lasts ten times as long.",
+    WholeRange(1),
+    default=825,
+)
+def cert(hosts: tuple[str, ...], users: tuple[str, ...], directory: Path, days: int) -> None:
+    """Make an authority, and a certificate for the server on each HOST.
+
+    A server uses its certificate for clients and for its peers. HOST is the name or the IP address in its URLs; several
+    names of one server are joined by commas. Keep ca.key away from the servers: it can sign new members.
+
+    Examples:
+      paxos-rsm cert db1 db2 db3                 certs/ca.crt, certs/db1.crt, certs/db1.key, ...
+      paxos-rsm cert 127.0.0.1,localhost         a cluster on this machine
+      paxos-rsm cert --user root --user app      certificates for two users
+    """
+    if not hosts and not users:
+        raise click.UsageError("give the host of at least one server, or a --user")
+    named = {host.split(",")[0].strip("[]*."): [each for each in host.split(",") if each] for host in hosts}
+    taken = {AUTHORITY} & {*named, *users} or set(named) & set(users)
+    if taken:
+        raise Failure(f"the name {min(taken)!r} would stand for two files; rename one of them")
+    wanted = {**named, **{user: [] for user in users}}
+    for name, names in wanted.items():
+        check_names(name, names)
+    if make_authority(directory, 10 * days):
+        click.echo(directory / f"{AUTHORITY}.crt")
+    for name, names in wanted.items():
+        issue(directory, name, names, days)
+        click.echo(directory / f"{name}.crt")

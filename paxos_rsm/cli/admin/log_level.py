@@ -1,0 +1,36 @@
+"""``log-level``: changes what running servers log."""
+
+import click
+
+from paxos_rsm.cli.admin.endpoint import cluster_option, tell_each
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.options import DURATION, GlobalOptions, option, subcommand
+
+USUAL = "usual"
+
+
+@subcommand("log-level")
+@click.argument(
+    "level", type=click.Choice(["debug", "info", "warning", "error", USUAL], case_sensitive=False)
+)
+@option("--for", "Time after which the server logs as before.", DURATION, name="duration_s", default="10m")
+@cluster_option
+def log_level(settings: GlobalOptions, level: str, duration_s: float) -> None:
+    """Change the log level of running servers for a while.
+
+    LEVEL is the lowest level that is logged. `usual` ends the change at once. Restart the server with --log-level to
+    change it for good. With access control, this needs the role root.
+
+    Examples:
+      paxos-rsm log-level debug --for 5m --endpoints 127.0.0.1:2381
+      paxos-rsm log-level usual --cluster
+    """
+    wanted = "" if level == USUAL else level
+    seconds = max(1, round(duration_s)) if wanted else 0
+    errors = tell_each(settings, "Admin/SetLogLevel", level=wanted, seconds=seconds)
+    for name, error in errors.items():
+        if not error and settings.write_out != "json":
+            click.echo(f"{name}: {f'{level} for {duration_s:g} s' if wanted else 'the usual level'}")
+    if any(errors.values()):
+        named = (error if name in error else f"{name}: {error}" for name, error in errors.items() if error)
+        raise Failure("; ".join(named))

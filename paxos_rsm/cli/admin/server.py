@@ -1,0 +1,236 @@
+"""``paxos-rsm server``: runs one server in the foreground until SIGTERM or Ctrl-C.
+
+The options come from the table in `paxos_rsm.config`, so flags, environment variables and configuration file match.
+"""
+
+import os
+import secrets
+import signal
+import threading
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from paxos_rsm.cli.admin.etcd_options import EtcdCommand, by_flag, show_versions
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.files import InputPath
+from paxos_rsm.cli.options import SectionOption, option, subcommand
+from paxos_rsm.cli.service import as_owner, repair_config, warn
+from paxos_rsm.cli.variables import misspelled_for_etcd
+from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
+from paxos_rsm.errors import ConfigError, DirectoryLocked
+from paxos_rsm.settings.definitions import IDENTITY
+
+TUNING_SECTION = "Tuning (the same on every member)"
+TLS_SECTION = "TLS"
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def _metavar(option: Option) -> str:
+    if option.kind is int:
+        return "N"
+    if option.kind is bool:
+        return "[true|false]"
+    if option.field == "objects":
+        return "NAME=MODULE:CLASS,..."
+    if option.kind is tuple:
+        return "URL,..." if option.field.endswith("_urls") or option.field == "cors" else "TEXT,..."
+    if option.field.endswith("_file"):
+        return "FILE"
+    return {
+        "data_dir": "DIR",
+        "initial_cluster": "NAME=URL,...",
+        "peer_dial_urls": "NAME=URL,...",
+        "machine": "MODULE:CLASS",
+    }.get(option.field, "TEXT")
+
+
+def _help(option: Option) -> str:
+    default = ",".join(option.default) if option.kind is tuple else option.default
+    if option.kind is bool:
+        default = "true" if default else None
+    sentence = option.description[0].upper() + option.description[1:]
+    return f"{sentence}. [default: {default}]" if default not in (None, "") else f"{sentence}."
+
+
+def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Callable[[F], F]:
+    """Declares the ``chosen`` options of the table. With ``environment``, click also reads environment variables."""
+
+    def decorate(function: F) -> F:
+        for setting in reversed([each for each in OPTIONS if chosen(each)]):
+            section = TUNING_SECTION if setting.tuning else TLS_SECTION if setting.tls else None
+            # A switch may be given without a value, as in etcd.
+            switch = {"is_flag": False, "flag_value": "true"} if setting.kind is bool else {}
+            function = click.option(
+                f"--{setting.flag}",
+                setting.field,
+                cls=SectionOption,
+                section=section,
+                metavar=_metavar(setting),
+                default=None,
+                help=_help(setting),
+                allow_from_autoenv=environment,
+                **switch,
+            )(function)
+        return function
+
+    return decorate
+
+
+@subcommand("server", cls=EtcdCommand, connects=False)
+@server_options(lambda option: True, environment=False)
+@option(
+    "--config-file",
+    "File with any of these settings: TOML, variables as in /etc/default/paxos-rsm, or etcd's YAML.",
+    InputPath(exists=False, dir_okay=True),
+    allow_from_autoenv=False,
+)
+@option(
+    "--force-new-cluster",
+    "If a majority of the members is lost for good: continue as a cluster of one with this server's data. "
+    "Without --yes, only shows what would be lost. Without other settings, uses those of the service.",
+    allow_from_autoenv=False,
+)
+@option("--yes", "Confirm --force-new-cluster.", allow_from_autoenv=False)
+@option(
+    "--require-initial-cluster",
+    "Refuse the first start without --initial-cluster, instead of founding a cluster of one.",
+    allow_from_autoenv=False,
+)
+@option(
+    "--version",
+    "Show the version of etcd's API and of this program, and exit.",
+    is_eager=True,
+    expose_value=False,
+    callback=show_versions,
+    allow_from_autoenv=False,
+)
+@option("--until-stdin-closes", "Stop as soon as that happens.", hidden=True, allow_from_autoenv=False)
+def server(
+    config_file: Path | None,
+    require_initial_cluster: bool,
+    until_stdin_closes: bool,
+    force_new_cluster: bool,
+    yes: bool,
+    **flags: Any,
+) -> None:
+    """Run one server in the foreground. Without options, it is a cluster of one.
+
+    The server listens for clients and for its peers on separate addresses. SIGTERM and Ctrl-C shut it down gracefully:
+    it completes the requests in progress, and the other members continue.
+
+    Examples:
+      paxos-rsm server                                a cluster of one, clients on port 2379
+      paxos-rsm server --name n1 --data-dir d1 \\
+          --listen-client-urls http://127.0.0.1:2379 --listen-peer-urls http://127.0.0.1:2380 \\
+          --initial-cluster n1=http://127.0.0.1:2380,n2=http://127.0.0.1:2382,n3=http://127.0.0.1:2384
+      paxos-rsm server --object shop=shop:Inventory   your object beside the store
+      PAXOS_RSM_NAME=n1 paxos-rsm server --config-file n1.toml
+      paxos-rsm server --config-file n1.toml --force-new-cluster    shows what would be lost; add --yes to do it
+
+    Every option can also be set in a TOML file (by its name without the leading dashes) and as an environment variable
+    (PAXOS_RSM_DATA_DIR). Options override the environment, and the environment overrides the file. The flags,
+    variables (ETCD_DATA_DIR) and YAML file of etcd are accepted, too. Started by root, the server acts as the owner
+    of its data directory.
+    """
+    if until_stdin_closes:
+        threading.Thread(target=_end_with_stdin, name="stdin", daemon=True).start()
+    if yes and not force_new_cluster:
+        raise click.UsageError("--yes needs --force-new-cluster")
+    for each in OPTIONS:
+        if flags.get(each.field) == "":  # the variable of a script may be unset
+            warn(f"--{each.flag} is empty and has no effect")
+    for sentence in misspelled_for_etcd(os.environ):
+        warn(sentence)
+    if force_new_cluster:
+        config = repair_config(by_flag(flags), config_file, needs_data=True)
+    else:
+        config = load_config(by_flag(flags), os.environ, config_file, warn=warn, probe=_probe)
+    # Imported here because help and usage errors do not need the server.
+    from paxos_rsm.core.datadir.owners import check_owners
+    from paxos_rsm.server.app import run_server
+
+    with as_owner(config.directory):
+        check_owners(config.directory)
+        _check_first_start(config, require_initial_cluster)
+        if force_new_cluster:
+            _force(config, yes)
+        code = run_server(config)
+    if code:
+        raise click.exceptions.Exit(code)
+
+
+def _probe(config: ServerConfig) -> None:
+    """Opens and closes the ports, peer certificates, token keys and log files. Raises ConfigError."""
+    from paxos_rsm.core.api.signed_tokens import signed_tokens
+    from paxos_rsm.server.listening import require_all_free
+    from paxos_rsm.server.tls_setup import peer_tls
+    from paxos_rsm.util.logging import check_outputs
+
+    with as_owner(config.directory):
+        require_all_free(config)
+        peer_tls(config, accepts=False)
+        signed_tokens(config.tuning.auth_token)
+        check_outputs(config.log_outputs)
+
+
+def _check_first_start(config: ServerConfig, require_initial_cluster: bool) -> None:
+    directory = config.directory
+    inside = [] if (directory / IDENTITY).exists() else sorted(directory.glob(f"*/{IDENTITY}"))
+    if inside:
+        raise Failure(
+            f"{directory} has no data of a server, and {inside[0].parent} has: use that --data-dir, or a new one"
+        )
+    if require_initial_cluster and not config.initial_cluster and not (directory / IDENTITY).exists():
+        raise ConfigError(
+            "this server has no data and no --initial-cluster, so it does not start. Name all members in "
+            "PAXOS_RSM_INITIAL_CLUSTER (under systemd in /etc/default/paxos-rsm). For a cluster of one, name only this "
+            f"server: {config.name}={config.peer_url}"
+        )
+
+
+def _force(config: ServerConfig, yes: bool) -> None:
+    """Makes the server the only member of a new cluster. Without ``yes``, changes nothing and raises Failure."""
+    from paxos_rsm.core.datadir.dry_files import DryFiles
+    from paxos_rsm.core.datadir.identity import NEXT_IDENTITY_NAME
+    from paxos_rsm.core.wal.files import RealFiles
+    from paxos_rsm.server.app import choose_machine
+    from paxos_rsm.server.bootstrap.forcing import Survivor
+
+    is_decided = yes or (config.directory / NEXT_IDENTITY_NAME).exists()  # by a command that was interrupted
+    try:
+        survivor = Survivor(config, RealFiles() if is_decided else DryFiles(), secrets.randbits)
+    except DirectoryLocked as error:
+        raise Failure(
+            f"{str(error).rpartition('. ')[0]}. Stop that server, then repeat this command"
+        ) from None
+    with survivor:
+        if survivor.is_alone:
+            # Not an error, so that a supervisor can restart the server with the same flags.
+            click.echo(
+                f"{survivor.path} is already a cluster of one: --force-new-cluster changes nothing", err=True
+            )
+            return
+        for sentence in (*survivor.warnings(), *survivor.loss.describe(survivor.path)):
+            click.echo(sentence, err=True)
+        if not yes:
+            raise Failure(
+                "nothing was changed. Back up the directory, make sure that the other members never start again, then "
+                "add --yes"
+            )
+        identity = survivor.force(choose_machine(config))
+    click.echo(
+        f"done: {survivor.path} now belongs to the new cluster {identity.cluster_id:x}. This process is its server. "
+        "To let the service take over, press Ctrl-C and start the service",
+        err=True,
+    )
+
+
+def _end_with_stdin() -> None:
+    """Ends a server that another process owns when that process dies, which closes the pipe."""
+    while os.read(0, 4096):
+        pass
+    os.kill(os.getpid(), signal.SIGTERM)

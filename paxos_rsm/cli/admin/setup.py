@@ -1,0 +1,222 @@
+"""``paxos-rsm setup``: reads the machines of a cluster from the command line, and says what to do with their folders.
+
+The directory remembers the plan, so a later run names only what changes. The command connects to no machine.
+"""
+
+import json
+import re
+import shlex
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import asdict, replace
+from ipaddress import ip_address
+from itertools import count
+from pathlib import Path
+
+import click
+
+from paxos_rsm.cli.admin.setup_folders import (
+    ADMIN_SETTINGS,
+    CERTIFICATES,
+    CLIENTS,
+    ClusterPlan,
+    is_address,
+    write_folders,
+)
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.options import UserPath, WholeRange, option, subcommand
+from paxos_rsm.util.text_files import listed, open_text
+from paxos_rsm.util.tls.certificates import AUTHORITY, check_names
+
+PLAN = "setup.json"
+NAME = re.compile(r"[a-z0-9]([a-z0-9_.-]{0,61}[a-z0-9])?", re.IGNORECASE | re.ASCII)
+"""Name of a member. It is also the name of a folder, and a host in a certificate."""
+PORT = WholeRange(1, 65_535)
+DAYS = WholeRange(1, 36_500)
+
+
+@subcommand("setup", connects=False)
+@click.argument("machines", nargs=-1, metavar="[[NAME=]ADDRESS]...")
+@option(
+    "--user NAME",
+    "Also make a client's certificate for this user. May be given several times.",
+    str,
+    name="users",
+    multiple=True,
+)
+@option(
+    "--to DIR", "Directory for the files.", UserPath(file_okay=False), name="directory", default=Path("paxos")
+)
+@option(
+    "--remove NAME", "Forget this machine. May be given several times.", str, name="removed", multiple=True
+)
+@option(
+    "--new", "Forget all machines of earlier runs, and found a new cluster. The authority and the users stay."
+)
+@option("--existing", "Let servers with an empty disk join the cluster, as after --force-new-cluster.")
+@option("--client-port PORT", "Port for clients. [default: 2379]", PORT)
+@option("--peer-port PORT", "Port for the other servers. [default: 2380]", PORT)
+@option("--days N", "Days until the certificates expire.", DAYS, default=825)
+def setup(
+    machines: tuple[str, ...],
+    users: tuple[str, ...],
+    directory: Path,
+    removed: tuple[str, ...],
+    new: bool,
+    existing: bool,
+    client_port: int | None,
+    peer_port: int | None,
+    days: int,
+) -> None:
+    """Write the settings, certificates and systemd unit for each machine.
+
+    DIR gets a folder for each server, one for backups and one for Prometheus, each with a script that installs it.
+    ADDRESS is an IP address or a host name. A certificate is valid for NAME, ADDRESS, and further hosts after commas.
+
+    Each later run keeps the authority and the machines, and renews all certificates. Keep DIR secret and safe.
+
+    Examples:
+      paxos-rsm setup 10.0.0.1 10.0.0.2 10.0.0.3            the members n1, n2 and n3
+      paxos-rsm setup db1=10.0.0.1,db1.example.com db2=10.0.0.2 db3=10.0.0.3 --user app
+      paxos-rsm setup                                       later: renew the certificates
+      paxos-rsm setup db4=10.0.0.4                          later: one more machine
+      paxos-rsm setup db2=10.0.0.7                          later: db2 has another address
+    """
+    before = _without_machines(directory) if new else _remembered(directory)
+    if unknown := set(removed) - set(before.machines):
+        raise Failure(f"{directory / PLAN} has no machine {min(unknown)!r} to remove")
+    staying = {name: hosts for name, hosts in before.machines.items() if name not in removed}
+    wanted = staying | _named(machines, before.machines)
+    if not wanted:
+        raise click.UsageError("give the addresses of the machines, or --to the directory of an earlier run")
+    has_grown = bool(before.machines and wanted.keys() - before.machines)
+    plan = ClusterPlan(
+        machines=wanted,
+        users=sorted(
+            {*before.users, *(user for each in users for user in listed(each) or [each])} - set(CLIENTS)
+        ),
+        client_port=client_port or before.client_port,
+        peer_port=peer_port or before.peer_port,
+        is_existing=existing or before.is_existing or has_grown,
+    )
+    _check(plan)
+    write_folders(directory, plan, days)
+    (directory / PLAN).write_text(json.dumps(asdict(plan), indent=2) + "\n", encoding="utf-8")
+    click.echo("\n".join(_next_steps(directory, before, plan)))
+
+
+def _remembered(directory: Path) -> ClusterPlan:
+    file, authority = directory / PLAN, directory / CERTIFICATES / f"{AUTHORITY}.crt"
+    if not file.exists():
+        return ClusterPlan()
+    if not authority.exists():
+        raise Failure(
+            f"{authority} is missing, and the servers would refuse certificates of another authority. "
+            "Bring it back, or start again with --new"
+        )
+    try:
+        with open_text(file) as text:
+            return ClusterPlan(**json.load(text))
+    except (TypeError, ValueError) as error:
+        raise Failure(f"{file} is damaged ({error}). Delete it, and name all machines again") from None
+
+
+def _without_machines(directory: Path) -> ClusterPlan:
+    """Keeps the users, whose certificates later runs must still renew, and the ports."""
+    with suppress(Failure):
+        return replace(_remembered(directory), machines={}, is_existing=False)
+    return ClusterPlan()
+
+
+def _named(machines: Sequence[str], known: dict[str, list[str]]) -> dict[str, list[str]]:
+    """Returns the hosts of each machine by its name. A machine that was given by a known host keeps its name."""
+    found: dict[str, list[str]] = {}
+    taken = {*known, *(each.partition("=")[0] for each in machines)}
+    free = (name for number in count(1) if (name := f"n{number}") not in taken)
+    for machine in machines:
+        name, _, rest = machine.rpartition("=")
+        hosts = [_host_of(each) for each in listed(rest)]
+        if not hosts or "=" in name or (len(hosts) > 1 and not name):
+            raise click.UsageError(
+                f"{machine!r} is not one machine: write it like 10.0.0.1 or db1=10.0.0.1, with spaces between machines"
+            )
+        if not name:
+            name = next((each for each in known if hosts[0] in (each, *known[each])), "")
+            hosts = known.get(name, hosts)
+        name = name or (next(free) if is_address(hosts[0]) else hosts[0])
+        if name in found:
+            raise click.UsageError(f"the machine {name} is given twice")
+        found[name] = hosts
+    return found
+
+
+def _host_of(text: str) -> str:
+    """Returns an IP address in its usual spelling, so that equal ones compare equal. Leaves other text as it is."""
+    address = text.strip("[]")
+    return str(ip_address(address)) if is_address(address) else text
+
+
+def _check(plan: ClusterPlan) -> None:
+    """Refuses a plan before any file is written."""
+    for user in plan.users:
+        check_names(user, ())
+    if AUTHORITY in plan.users:
+        raise Failure(f"{AUTHORITY!r} is the name of the authority's files; choose another user")
+    if plan.client_port == plan.peer_port:
+        raise Failure(f"clients and peers cannot share the port {plan.peer_port}; choose another one")
+    owners: dict[str, str] = {}
+    reserved = AUTHORITY, CERTIFICATES, PLAN, ADMIN_SETTINGS, *CLIENTS, *plan.users
+    for name, hosts in plan.machines.items():
+        check_names("host", hosts)
+        for host in hosts:
+            if host.replace(".", "").isdecimal() and not is_address(host):
+                raise Failure(f"{host} is not an IP address; write it like 10.0.0.1")
+            if "%" in host:
+                raise Failure(
+                    f"{host!r} has a zone, which is valid on one machine only; give another address"
+                )
+        if hosts[0] in ("0.0.0.0", "::") or hosts[0].startswith("*"):
+            raise Failure(f"other machines cannot connect to {hosts[0]}; give the address of {name}")
+        if not NAME.fullmatch(name):
+            raise Failure(f"{name!r} cannot name a machine: use up to 63 letters, digits, dots and hyphens")
+        if name.lower() in map(str.lower, reserved):
+            raise Failure(f"the name {name!r} is that of a user or a folder; give the machine another one")
+        if twins := [each for each in plan.machines if each != name and each.lower() == name.lower()]:
+            raise Failure(f"{name} and {twins[0]} are the same host name; use one spelling")
+        if (owner := owners.setdefault(hosts[0].lower(), name)) != name:
+            raise Failure(
+                f"{owner} and {name} both have the address {hosts[0]}. If one replaces the other, add --remove {owner}"
+            )
+
+
+def _next_steps(directory: Path, before: ClusterPlan, plan: ClusterPlan) -> Iterator[str]:
+    folder = shlex.quote(str(directory))
+    yield f"Wrote {directory}, with new certificates. Keep it secret, and keep a copy."
+    if not before.machines and len(plan.machines) % 2 == 0:
+        yield (
+            f"Note: {len(plan.machines)} machines ({', '.join(plan.machines)}) survive no more failures than "
+            f"{len(plan.machines) - 1}. To choose others, repeat the command with --new."
+        )
+    yield "Install its folders as root:\n"
+    for name, hosts in plan.machines.items():
+        wheel = "" if before.machines.get(name, [""])[0] == hosts[0] else " dist/*.whl"
+        yield f"  sh {folder}/{name}/install.sh root@{hosts[0]}{wheel}"
+    yield f"  sh {folder}/backup/install.sh"
+    yield f"  sh {folder}/prometheus/install.sh"
+    yield f"\nAfter `. {folder}/{ADMIN_SETTINGS}`, commands use this cluster as the user root."
+    if not before.machines:
+        yield "Start each server with `systemctl enable --now paxos-rsm`, then run `paxos-rsm doctor`."
+    elif changes := list(_member_changes(before, plan)):
+        yield "Tell the running cluster, one change at a time, and start each new server after its change:\n"
+        yield from (f"  paxos-rsm member {change}" for change in changes)
+        yield "\nIf the cluster has never run, repeat `paxos-rsm setup` with all machines and --new instead."
+
+
+def _member_changes(before: ClusterPlan, plan: ClusterPlan) -> Iterator[str]:
+    yield from (f"remove {name}" for name in before.machines if name not in plan.machines)
+    for name in plan.machines:
+        if name not in before.machines:
+            yield f"add {name} --peer-urls {plan.peer_url(name)}"
+        elif before.peer_url(name) != plan.peer_url(name):
+            yield f"update {name} --peer-urls {plan.peer_url(name)}"
+            yield f"replace {name}    # only if its data is lost"

@@ -1,0 +1,138 @@
+"""Writes the files of ``paxos-rsm setup``: a folder for each server, one for backups, and one for Prometheus.
+
+The units, the alerts and the script that installs a folder are those of ``deploy/``. The package has links to them,
+and a wheel has their contents.
+"""
+
+import json
+import shlex
+import shutil
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from importlib import resources
+from ipaddress import ip_address
+from pathlib import Path
+
+from paxos_rsm.util.tls.certificates import AUTHORITY, issue, make_authority
+
+CERTIFICATES = "certs"
+"""Folder with the authority and all certificates."""
+ADMIN_SETTINGS = "admin.env"
+CLIENTS = "root", "backup", "prometheus"
+"""Users that always get a certificate."""
+INSTALLED = "/etc/paxos-rsm"
+"""Directory into which install.sh copies the certificates."""
+
+SETTINGS = """\
+# BEGIN paxos-rsm setup: install.sh replaces these lines.
+{}# END paxos-rsm setup. Your own settings go below; they stay, and win. After a change, restart the service.
+"""
+RETENTION = """
+# History to keep. Deleted keys can be brought back only that far, but without a limit old versions fill the quota.
+PAXOS_RSM_AUTO_COMPACTION_MODE=revision
+PAXOS_RSM_AUTO_COMPACTION_RETENTION=500000
+"""
+"""Stands outside the replaced lines, so a server that has settings already keeps its history."""
+
+
+@dataclass(frozen=True)
+class ClusterPlan:
+    """A cluster, as ``setup.json`` remembers it."""
+
+    machines: dict[str, list[str]] = field(default_factory=dict)
+    """The hosts of each member. The first one is in its URLs."""
+    users: list[str] = field(default_factory=list)
+    client_port: int = 2379
+    peer_port: int = 2380
+    is_existing: bool = False
+    """Whether the cluster differs from the one that was founded. A server with an empty disk must then join it."""
+
+    def client_url(self, name: str) -> str:
+        return _url(self.machines[name][0], self.client_port)
+
+    def peer_url(self, name: str) -> str:
+        return _url(self.machines[name][0], self.peer_port)
+
+
+def is_address(host: str) -> bool:
+    """Whether a host is an IP address."""
+    try:
+        ip_address(host)
+    except ValueError:
+        return False
+    return True
+
+
+def write_folders(directory: Path, plan: ClusterPlan, days: int) -> None:
+    """Writes all files, with new certificates. An authority that is there stays. Raises ConfigError."""
+    certificates = directory / CERTIFICATES
+    directory.mkdir(0o700, parents=True, exist_ok=True)
+    make_authority(certificates, 10 * days)
+    for name, hosts in plan.machines.items():
+        issue(certificates, name, dict.fromkeys([name, *hosts]), days)
+    for user in (*CLIENTS, *plan.users):
+        issue(certificates, user, (), days)
+
+    for name in plan.machines:
+        settings = SETTINGS.format(_assignments(_server(plan, name))) + RETENTION
+        _write_folder(directory / name, ("paxos-rsm.service",), {"paxos-rsm.default": settings})
+    settings = SETTINGS.format(_assignments(_client(plan, INSTALLED, "backup")))
+    _write_folder(directory / "backup", ("paxos-rsm-backup.service",), {"paxos-rsm-backup.default": settings})
+    targets = [{"targets": [plan.client_url(name).removeprefix("https://") for name in plan.machines]}]
+    _write_folder(
+        directory / "prometheus", ("prometheus.yml", "alerts.yml"), {"targets.json": json.dumps(targets)}
+    )
+    exports = _assignments(_client(plan, str(certificates.resolve()), "root"), "export ")
+    servers = " ".join(plan.machines)
+    (directory / ADMIN_SETTINGS).write_text(f"{exports}SERVERS='{servers}'\n", encoding="utf-8")
+
+
+def _server(plan: ClusterPlan, name: str) -> dict[str, str]:
+    host = plan.machines[name][0]
+    # Debian resolves the name of a machine to a loopback address on that machine.
+    listen = host if is_address(host) else "0.0.0.0"
+    tls = {
+        "CERT_FILE": f"{INSTALLED}/{name}.crt",
+        "KEY_FILE": f"{INSTALLED}/{name}.key",
+        "TRUSTED_CA_FILE": f"{INSTALLED}/{AUTHORITY}.crt",
+    }
+    return {
+        "NAME": name,
+        "DATA_DIR": "/var/lib/paxos-rsm",
+        "INITIAL_CLUSTER": ",".join(f"{each}={plan.peer_url(each)}" for each in plan.machines),
+        "INITIAL_CLUSTER_STATE": "existing" if plan.is_existing else "new",
+        "LISTEN_PEER_URLS": _url(listen, plan.peer_port),
+        "LISTEN_CLIENT_URLS": _url(listen, plan.client_port),
+        "ADVERTISE_CLIENT_URLS": plan.client_url(name),
+        **tls,
+        **{f"PEER_{key}": file for key, file in tls.items()},
+    }
+
+
+def _client(plan: ClusterPlan, certificates: str, user: str) -> dict[str, str]:
+    return {
+        "ENDPOINTS": ",".join(map(plan.client_url, plan.machines)),
+        "CACERT": f"{certificates}/{AUTHORITY}.crt",
+        "CERT": f"{certificates}/{user}.crt",
+        "KEY": f"{certificates}/{user}.key",
+    }
+
+
+def _url(host: str, port: int) -> str:
+    return f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
+
+
+def _assignments(settings: Mapping[str, str], prefix: str = "") -> str:
+    """Returns lines that both systemd and a shell read."""
+    return "".join(f"{prefix}PAXOS_RSM_{key}={shlex.quote(value)}\n" for key, value in settings.items())
+
+
+def _write_folder(folder: Path, shipped: tuple[str, ...], texts: Mapping[str, str]) -> None:
+    """Writes a folder with files of the package, with texts, and with the certificate that has the folder's name."""
+    folder.mkdir(0o700, exist_ok=True)
+    for name in ("install.sh", *shipped):
+        (folder / name).write_bytes((resources.files("paxos_rsm.cli") / "deploy" / name).read_bytes())
+    for name, text in texts.items():
+        (folder / name).write_bytes(text.encode())
+    for name in (f"{AUTHORITY}.crt", f"{folder.name}.crt", f"{folder.name}.key"):
+        shutil.copy(folder.parent / CERTIFICATES / name, folder)

@@ -1,0 +1,424 @@
+"""``snapshot``: saves backups of the state, checks them, and creates new clusters from them.
+
+The server streams its state, followed by the SHA-256 of the data, which stays at the end of the file. A file gets
+its name only if the checksum matches (``files.py``).
+
+The ID of a new cluster depends on the backup, so members that were restored from different backups never form one.
+"""
+
+import asyncio
+import contextlib
+import hashlib
+import secrets
+import sys
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, cast
+
+import click
+
+from paxos_rsm.cli.admin.server import server_options
+from paxos_rsm.cli.answers import print_fields, print_values
+from paxos_rsm.cli.connect import dial
+from paxos_rsm.cli.direct import PACKAGE, ask_each, error_from
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, seekable
+from paxos_rsm.cli.options import GlobalOptions, WholeRange, command_group, option, subcommand
+from paxos_rsm.cli.output import print_json, print_table
+from paxos_rsm.cli.service import as_owner, repair_config
+from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.datadir.backup_format import STORE, STORE_WITH_OBJECTS
+from paxos_rsm.errors import ClientError, Unavailable
+from paxos_rsm.util.units import human_bytes
+
+if TYPE_CHECKING:
+    from paxos_rsm.core.datadir.backup_format import Backup, BackupHead
+    from paxos_rsm.core.wal.files import File
+    from paxos_rsm.machines.kv.store_snapshot import Restored
+
+CHECKSUM_BYTES = hashlib.sha256().digest_size
+ETCD_PACKAGE = "etcdserverpb"
+METHOD = "Maintenance/Snapshot"
+MEMBER_OPTIONS = frozenset(
+    ["name", "data_dir", "initial_cluster", "initial_cluster_token", "initial_advertise_peer_urls"]
+)
+
+file_argument = click.argument("file", type=InputPath())
+
+
+@command_group("snapshot")
+def snapshot() -> None:
+    """Save backups of the state, and create new clusters from them.
+
+    Examples:
+      paxos-rsm snapshot save backup.db
+      paxos-rsm snapshot status backup.db -w table
+      paxos-rsm snapshot restore backup.db --name n1 --data-dir new/n1
+    """
+
+
+# ---- save, take --------------------------------------------------------------------------------------------
+
+
+@subcommand("save", snapshot)
+@click.argument("file", type=OutputPath())
+def save(settings: GlobalOptions, file: Path) -> None:
+    """Save a backup of the state to FILE.
+
+    The backup comes from the first of --endpoints that answers and is consistent. --command-timeout limits the wait for
+    each part of it. FILE contains only the state, without sessions, members and votes, so any new cluster can start
+    with it (snapshot restore). The server may also be an etcd. FILE may be a pipe; - is standard output.
+
+    Examples:
+      paxos-rsm snapshot save backup.db
+      paxos-rsm snapshot save backup.db --endpoints 127.0.0.1:2381
+      paxos-rsm snapshot save - | gzip > backup.db.gz
+    """
+    saved = save_backup(settings, file)
+    if not print_values(settings, saved):
+        click.echo(f"Snapshot saved at {file}")
+
+
+@subcommand("take", snapshot)
+def take(settings: GlobalOptions) -> None:
+    """Make each of --endpoints take a snapshot on its own disk.
+
+    The server then drops the log before the snapshot. Servers also do this automatically, depending on
+    --snapshot-log-bytes. Use this command before a planned restart.
+    """
+    asked = ask_each(settings.endpoints, "Admin/TakeSnapshot", settings.command_timeout_s)
+    failed: Failure | None = None
+    for endpoint, answer in asyncio.run(asked).items():
+        if isinstance(answer, ClientError):
+            failed = failed or Failure(_named(endpoint, answer))
+            continue
+        taken = {name: getattr(answer, name) for name in ("slot", "bytes", "log_bytes")}
+        if not print_values(settings, {"endpoint": endpoint, **taken}):
+            new = f"{answer.bytes} bytes" if answer.bytes else "unchanged since the last one"
+            click.echo(f"{endpoint}: snapshot of slot {answer.slot} ({new}); log {answer.log_bytes} bytes")
+    if failed is not None:
+        raise failed
+
+
+def save_backup(settings: GlobalOptions, file: Path) -> dict[str, object]:
+    """Saves a backup from the first endpoint that sends one. Returns where it is and what it is."""
+    with OutputFile(file, "backup") as out:
+        return {"path": str(file), **asyncio.run(_receive_from_any(settings, out))}
+
+
+async def _receive_from_any(settings: GlobalOptions, out: OutputFile) -> dict[str, object]:
+    await dial(settings.endpoints, settings.dial_timeout_s)
+    why: list[str] = []
+    for endpoint in settings.endpoints:
+        try:
+            size, checksum = await receive(out, _blobs(endpoint, settings.command_timeout_s))
+        except Unavailable as error:
+            why.append(_named(endpoint, error))
+        else:
+            return {"endpoint": endpoint, "size": size, "sha256": checksum}
+        if not out.start_again():
+            why.append("the output has only a part of the backup. Discard it, and save the backup again")
+            break
+    raise Failure("; ".join(why) or "no endpoint was given")
+
+
+def _named(endpoint: str, error: ClientError) -> str:
+    text = str(error)
+    return text if endpoint in text else f"{endpoint}: {text}"
+
+
+async def _blobs(endpoint: str, timeout_s: float, package: str = PACKAGE) -> AsyncIterator[bytes]:
+    """Yields the parts that a server streams. Raises ClientError if it refuses or a part takes too long."""
+    from paxos_rsm._proto import maintenance_pb2
+    from paxos_rsm.client.transport.endpoints import open_channel
+    from paxos_rsm.wire.codes import RpcError, StatusCode
+
+    channel = open_channel(endpoint)
+    try:
+        async with asyncio.timeout(timeout_s):
+            call = await channel.stream(f"/{package}.{METHOD}")
+        call.write_nowait(maintenance_pb2.SnapshotRequest().SerializeToString(), end=True)
+        while True:
+            async with asyncio.timeout(timeout_s):
+                data = await call.read()
+            if data is None:
+                return
+            yield maintenance_pb2.SnapshotResponse.FromString(data).blob
+    except TimeoutError:
+        raise Unavailable(f"{endpoint}: the snapshot stalled: no data for {timeout_s:.3g} s") from None
+    except RpcError as error:
+        if error.code != StatusCode.UNIMPLEMENTED or package == ETCD_PACKAGE:
+            raise error_from(error, endpoint, METHOD, timeout_s) from None
+        # The server may be an etcd. Its backups end with their SHA-256, too.
+        async for blob in _blobs(endpoint, timeout_s, ETCD_PACKAGE):
+            yield blob
+    finally:
+        await channel.close()
+
+
+async def receive(out: OutputFile, blobs: AsyncIterator[bytes]) -> tuple[int, str]:
+    """Writes and checks a backup. Returns the size in bytes and the checksum."""
+    digest = hashlib.sha256()
+    held = b""  # the last bytes, which may belong to the checksum
+    size = 0
+    async for blob in blobs:
+        held += blob
+        digest.update(held[:-CHECKSUM_BYTES])
+        held = held[-CHECKSUM_BYTES:]
+        out.write(blob)
+        size += len(blob)
+    if len(held) < CHECKSUM_BYTES or digest.digest() != held:
+        raise Failure(
+            f"the received snapshot ({size} bytes) is incomplete or damaged: its checksum does not match"
+        )
+    return size, held.hex()
+
+
+class _CountedFile:
+    """An open file. ``advance`` gets the number of bytes that were read."""
+
+    def __init__(self, file: "File", advance: Callable[[int], None]) -> None:
+        self._file = file
+        self._advance = advance
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._file, name)
+
+    def pread(self, length: int, offset: int) -> bytes:
+        self._advance(length)
+        return self._file.pread(length, offset)
+
+
+@contextlib.contextmanager
+def opened(path: Path) -> Iterator["File"]:
+    """Opens a backup. Shows the progress of reading it if stderr is a terminal."""
+    from paxos_rsm.core.wal.files import open_read_only
+
+    with seekable(path) as source, contextlib.closing(open_read_only(source.fileno())) as file:
+        if not sys.stderr.isatty():
+            yield file
+            return
+        from rich.console import Console
+        from rich.progress import Progress
+
+        with Progress(console=Console(stderr=True), transient=True) as progress:
+            # A backup is read twice: once to check it, and once for its content.
+            task = progress.add_task(f"reading {path.name}", total=2 * file.size())
+            yield cast("File", _CountedFile(file, partial(progress.advance, task)))
+
+
+# ---- status ------------------------------------------------------------------------------------------------
+
+
+@subcommand("status", snapshot, logs_in=False)
+@file_argument
+def status(settings: GlobalOptions, file: Path) -> None:
+    """Verify the backup FILE. Shows its hash, revision, number of keys and size.
+
+    Only backups of the key-value store have keys and a revision. FILE may also be a backup of etcd. Then the figures
+    are those of its etcdutl, which before 3.6 also counts old versions.
+
+    Examples:
+      paxos-rsm snapshot status backup.db
+      paxos-rsm snapshot status backup.db -w table
+    """
+    from paxos_rsm.core.datadir.backup_format import check_backup
+    from paxos_rsm.etcd.files.etcd_backup import check_etcd_backup, is_etcd_backup
+
+    with opened(file) as source:
+        if is_etcd_backup(source):
+            found = check_etcd_backup(source, str(file))
+            version: dict[str, object] = {"version": found.version} if found.version else {}
+            _show_status(settings, f"{found.hash:x}", found.revision, found.keys, found.size, version)
+            return
+        backup = check_backup(source, str(file))
+    head = backup.head
+    more = {
+        "sha256": backup.sha256,
+        "version": head.version,
+        "machine": head.machine,
+        "applied_slot": head.applied_slot,
+        "cluster_id": f"{head.cluster_id:x}",
+        "member_id": f"{head.member_id:x}",
+    }
+    _show_status(settings, backup.sha256[:8], head.revision, head.keys, backup.size, more)
+
+
+def _show_status(
+    settings: GlobalOptions, digest: str, revision: int, keys: int | None, size: int, more: dict[str, object]
+) -> None:
+    """Prints the same figures as etcdctl. ``-w json`` and ``-w fields`` have ``more``."""
+    number = int(digest, 16)
+    if settings.write_out == "json":
+        print_json({"hash": number, "revision": revision, "totalKey": keys, "totalSize": size, **more})
+    elif settings.write_out == "fields":
+        shown = {"Hash": number, "Revision": revision, "Keys": keys, "Size": size}
+        names = {"sha256": "SHA256", "machine": "Machine"} if "sha256" in more else {"version": "Version"}
+        print_fields(shown | {name: more[key] for key, name in names.items() if key in more})
+    elif settings.write_out == "table":
+        columns = ("hash", "revision", "total keys", "total size")
+        row = (digest, str(revision), "" if keys is None else str(keys), human_bytes(size))
+        print_table(columns, [row], columns[1:])
+    else:
+        click.echo(f"{digest}, {revision}, {keys or '-'}, {human_bytes(size)}")
+
+
+# ---- restore -----------------------------------------------------------------------------------------------
+
+
+@subcommand("restore", snapshot, logs_in=False)
+@file_argument
+@server_options(lambda option: option.field in MEMBER_OPTIONS, environment=False)
+@option(
+    "--config-file",
+    "Settings of the server, such as /etc/default/paxos-rsm. Only those above are used.",
+    InputPath(exists=False, dir_okay=True),
+    allow_from_autoenv=False,
+)
+@option(
+    "--bump-revision N",
+    "Increase the store's revision by N, so that watches and caches notice the restore. Needs --mark-compacted.",
+    WholeRange(1),
+)
+@option(
+    "--mark-compacted",
+    "Compact the store at the increased revision, so that old watches end. Needs --bump-revision.",
+)
+def restore(
+    settings: GlobalOptions,
+    /,
+    file: Path,
+    config_file: Path | None,
+    bump_revision: int | None,
+    mark_compacted: bool,
+    **flags: Any,
+) -> None:
+    """Create the data directory of a new member from the backup FILE.
+
+    The member belongs to a new cluster, which starts with the state in FILE. Needs no running server. The directory
+    must be empty or must not exist. If FILE is damaged, nothing is changed. Run this command for every member of
+    --initial-cluster, with the same FILE and options, before you start any of them. Run by root, it writes as the
+    owner of the directory.
+
+    FILE may also be a backup of etcd 3.4 to 3.7, or the database of a stopped member, member/snap/db.
+
+    Examples:
+      paxos-rsm snapshot restore backup.db                     a cluster of one, in default.paxos
+      paxos-rsm snapshot restore backup.db --name n1 --data-dir new/n1 \\
+          --initial-cluster n1=http://10.0.0.1:2380,n2=http://10.0.0.2:2380,n3=http://10.0.0.3:2380
+      gunzip < backup.db.gz | paxos-rsm snapshot restore -
+      paxos-rsm snapshot restore backup.db --bump-revision 1000000000 --mark-compacted
+
+    Then start the server with the same --name, --data-dir, --initial-cluster and --initial-cluster-token. A cluster of
+    one that uses another peer port than 2380 also needs the same --initial-advertise-peer-urls.
+    """
+    if (bump_revision is None) is mark_compacted:
+        raise click.UsageError(
+            "--bump-revision and --mark-compacted must be used together: the skipped revisions do not exist"
+        )
+    config = repair_config(flags, config_file, needs_data=False)
+    _show_restored(settings, config, file, *restore_to(config, file, bump_revision or 0))
+
+
+def restore_to(config: ServerConfig, file: Path, bump: int = 0) -> tuple[int, int, "Backup"]:
+    """Creates the data directory. Returns the IDs of cluster and member, and the initial state."""
+    from paxos_rsm.core.datadir.owners import check_owners
+    from paxos_rsm.core.datadir.restore import restore_directory
+    from paxos_rsm.core.wal.files import RealFiles
+    from paxos_rsm.etcd.files.etcd_backup import is_etcd_backup
+
+    # The backup is opened first, because the directory's owner may not be allowed to.
+    with opened(file) as source, as_owner(config.directory):
+        check_owners(config.directory)
+        identity, initial = restore_directory(
+            RealFiles(),
+            config.directory,
+            (_from_etcd if is_etcd_backup(source) else _from_ours)(source, str(file), bump),
+            name=config.name,
+            member_id=config.member_id,
+            cluster_id_of=lambda sha256: replace(config, restored_from=sha256).cluster_id,
+            draw_bits=secrets.randbits,
+        )
+    return identity.cluster_id, identity.member_id, initial
+
+
+def _from_ours(source: "File", path: str, bump: int) -> Callable[["File"], None]:
+    """Reads a backup. Returns a function that writes the initial state."""
+    from paxos_rsm.core.datadir.backup_format import check_backup, read_slices
+    from paxos_rsm.core.datadir.restore import copy_backup
+    from paxos_rsm.machines.kv.store_snapshot import read
+    from paxos_rsm.machines.slices import SliceReader
+
+    backup = check_backup(source, path)
+    machine = backup.head.machine
+    if backup.head.version == 1 and machine != STORE:
+        raise Failure(
+            f"the backup {path} has format 1, which does not record the slices of the state, and {machine} may need "
+            "them. Save the backup again with this version of paxos_rsm"
+        )
+    if not bump:
+        return copy_backup(source)
+    if machine != STORE:
+        raise click.UsageError(
+            f"--bump-revision needs a backup of the key-value store, but this one is of {machine}, which has no "
+            "revisions"
+        )
+    content = read(SliceReader(read_slices(source, backup), "the key-value store"))
+    return _store_writer(backup.head, content, bump)
+
+
+def _from_etcd(source: "File", path: str, bump: int) -> Callable[["File"], None]:
+    """Like :func:`_from_ours`, for a backup of etcd."""
+    from paxos_rsm.core.datadir.backup_format import BackupHead
+    from paxos_rsm.etcd.files.etcd_backup import read_etcd_backup
+
+    content, objects = read_etcd_backup(
+        source, path, lambda loss: click.echo(f"Warning: {path}: {loss}", err=True)
+    )
+    machine = STORE_WITH_OBJECTS if objects else STORE
+    head = BackupHead(bytes=0, cluster_id=0, member_id=0, applied_slot=0, revision=0, machine=machine)
+    return _store_writer(head, content, bump, objects)
+
+
+def _store_writer(
+    head: "BackupHead", content: "Restored", bump: int, objects: Sequence[bytes] = ()
+) -> Callable[["File"], None]:
+    from paxos_rsm.core.datadir.backup_format import write_backup
+    from paxos_rsm.machines.kv.store_snapshot import slices_of
+
+    if bump:
+        content = content.bumped(bump)
+    store = content.store
+    head = replace(head, revision=store.revision, keys=len(store))
+    return lambda file: write_backup(file, head, chain(objects, slices_of(content)))
+
+
+def _show_restored(
+    settings: GlobalOptions,
+    config: ServerConfig,
+    file: Path,
+    cluster_id: int,
+    member_id: int,
+    initial: "Backup",
+) -> None:
+    shown: dict[str, object] = {
+        "path": str(file),
+        "data_dir": str(config.directory),
+        "name": config.name,
+        "cluster_id": f"{cluster_id:x}",
+        "member_id": f"{member_id:x}",
+        "revision": initial.head.revision,
+        "totalKey": initial.head.keys,
+        "sha256": initial.sha256,
+    }
+    if print_values(settings, shown):
+        return
+    click.echo(
+        f"created {config.directory} from {file}: the data directory of {config.name}, member {member_id:x} of the "
+        f"new cluster {cluster_id:x}"
+    )
+    if (others := len(config.members) - 1) > 0:
+        click.echo(f"next, restore the other members ({others}) from the same file, then start all servers")

@@ -1,0 +1,339 @@
+"""``user``, ``role`` and ``auth``: access control, with the arguments and the output of etcdctl."""
+
+import os
+import sys
+from typing import TYPE_CHECKING
+
+import click
+
+from paxos_rsm.cli.answers import show, show_or_say
+from paxos_rsm.cli.direct import ask_any
+from paxos_rsm.cli.one_call import NAME, one_call
+from paxos_rsm.cli.options import GlobalOptions, command_group, option, subcommand
+from paxos_rsm.cli.output import print_lines
+from paxos_rsm.cli.stdin import text_lines
+from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
+
+if TYPE_CHECKING:
+    from paxos_rsm._proto import access_pb2
+
+ROOT = "root"
+NO_ROOT_ROLE = "etcdserver: root user does not have root role"
+ROLE_EXISTS = "etcdserver: role name already exists"
+
+
+def _new_password(name: str, interactive: bool) -> str:
+    """Asks for a password twice on a terminal. Otherwise reads a line of standard input."""
+    if interactive and sys.stdin.isatty():
+        again = f"Type password of {name} again for confirmation"
+        password: str = click.prompt(
+            f"Password of {name}", hide_input=True, confirmation_prompt=again, err=True
+        )
+        return password
+    password = next(text_lines(), "")
+    if not password:
+        raise click.UsageError("the new password is missing: type it, or write it to standard input")
+    return password
+
+
+interactive_option = option(
+    "--interactive",
+    "false: read the password from standard input, even on a terminal.",
+    click.BOOL,
+    default=True,
+)
+
+# ---- users -----------------------------------------------------------------------------------------------
+
+
+@command_group("user")
+def user() -> None:
+    """Add, change and list the users of the cluster.
+
+    Examples:
+      paxos-rsm user add ann                          asks for a password
+      paxos-rsm user grant-role ann app
+      paxos-rsm user get ann --detail
+      paxos-rsm --user ann put app/greeting hello     works as this user
+    """
+
+
+one_call(user, "list", "Auth/UserList", "List the users.", lambda answer: answer.users)
+one_call(user, "delete ann", "Auth/UserDelete", "Delete a user.", "User {name} deleted", name="NAME")
+one_call(
+    user,
+    "grant-role ann app",
+    "Auth/UserGrantRole",
+    "Give USER the permissions of ROLE.",
+    "Role {role} is granted to user {user}",
+    user="USER",
+    role="ROLE",
+)
+one_call(
+    user,
+    "revoke-role ann app",
+    "Auth/UserRevokeRole",
+    "Take the permissions of ROLE from USER. This ends watches that need them.",
+    "Role {role} is revoked from user {name}",
+    name="USER",
+    role="ROLE",
+)
+
+
+@subcommand("add", user)
+@click.argument("name", type=NAME, metavar="NAME[:PASSWORD]")
+@interactive_option
+@option("--new-user-password PASSWORD", "Password of the new user.", str)
+@option("--no-password", "The user has a client certificate with this common name.")
+def add_user(
+    settings: GlobalOptions, name: str, interactive: bool, new_user_password: str | None, no_password: bool
+) -> None:
+    """Add a user.
+
+    Other users of this machine can see a password on the command line, and the shell may keep it. So let the command
+    ask for it, or write it to standard input.
+
+    Examples:
+      paxos-rsm user add ann
+      paxos-rsm user add ann < password.txt
+      paxos-rsm user add app --no-password
+    """
+    password = new_user_password or ""
+    if not no_password and not password:
+        name, has_password, password = name.partition(":")
+        if not name:
+            raise click.UsageError("empty user name is not allowed")
+        if not has_password:
+            password = _new_password(name, interactive)
+        elif not password:
+            raise click.UsageError(
+                f"the password after {name!r} is empty; --no-password adds a user without one"
+            )
+    options = {"no_password": no_password}
+    answer = ask_any(settings, "Auth/UserAdd", name=name, password=password, options=options)
+    show_or_say(settings, answer, f"User {name} created")
+
+
+@subcommand("get", user)
+@click.argument("name", type=NAME)
+@option("--detail", "Also print the permissions of the user's roles.")
+def get_user(settings: GlobalOptions, name: str, detail: bool) -> None:
+    """Print the roles of a user.
+
+    Examples:
+      paxos-rsm user get ann --detail
+    """
+    answer = ask_any(settings, "Auth/UserGet", name=name)
+    if not detail:
+        show_or_say(settings, answer, f"User: {name}", " ".join(("Roles:", *answer.roles)))
+        return
+    print_lines([f"User: {name}".encode()])
+    for each in answer.roles:
+        print_lines([b""])
+        _show_role(settings, each)
+
+
+@subcommand("passwd", user)
+@click.argument("name", type=NAME)
+@interactive_option
+def change_password(settings: GlobalOptions, name: str, interactive: bool) -> None:
+    """Change the password of a user. Tokens that were issued for the old one end at once.
+
+    Examples:
+      paxos-rsm user passwd ann
+      paxos-rsm user passwd ann < password.txt
+    """
+    answer = ask_any(
+        settings, "Auth/UserChangePassword", name=name, password=_new_password(name, interactive)
+    )
+    show_or_say(settings, answer, "Password updated")
+
+
+# ---- roles -----------------------------------------------------------------------------------------------
+
+
+@command_group("role")
+def role() -> None:
+    """Add, change and list roles. A role is a set of permissions for keys and ranges.
+
+    Examples:
+      paxos-rsm role add app
+      paxos-rsm role grant-permission app readwrite app/ --prefix
+      paxos-rsm role get app
+    """
+
+
+one_call(role, "list", "Auth/RoleList", "List the roles.", lambda answer: answer.roles)
+one_call(
+    role, "add app", "Auth/RoleAdd", "Add a role without permissions.", "Role {name} created", name="NAME"
+)
+one_call(
+    role,
+    "delete app",
+    "Auth/RoleDelete",
+    "Delete a role, also from all users.",
+    "Role {role} deleted",
+    role="NAME",
+)
+
+
+@subcommand("get", role)
+@click.argument("name", type=NAME)
+def get_role(settings: GlobalOptions, name: str) -> None:
+    """Print the permissions of a role.
+
+    Examples:
+      paxos-rsm role get app
+    """
+    _show_role(settings, name)
+
+
+def _show_role(settings: GlobalOptions, name: str) -> None:
+    from paxos_rsm._proto import access_pb2
+
+    answer = ask_any(settings, "Auth/RoleGet", role=name)
+    if settings.write_out in ("json", "fields"):
+        show(settings, answer)
+        return
+    kinds = access_pb2.Permission
+    print_lines(
+        [
+            f"Role {name}".encode(),
+            b"KV Read:",
+            *(_range_of(each) for each in answer.perm if each.permType != kinds.WRITE),
+            b"KV Write:",
+            *(_range_of(each) for each in answer.perm if each.permType != kinds.READ),
+        ]
+    )
+
+
+def _range_of(permission: "access_pb2.Permission") -> bytes:
+    key, end = permission.key, permission.range_end
+    if not end:
+        return b"\t" + key
+    shown = b"\t[%s, %s" % (key, b"<open ended>" if end == ALL_FROM else end + b")")
+    return shown + (b" (prefix %s)" % key if key and end == prefix_end(key) else b"")
+
+
+prefix_option = option("--prefix", "All keys that start with KEY.")
+from_key_option = option("--from-key", "All keys from KEY on.")
+
+
+def _key_range(key: str, end: str | None, prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
+    if prefix and from_key:
+        raise click.UsageError("--prefix and --from-key cannot be combined")
+    if end is not None and (prefix or from_key):
+        raise click.UsageError(f"ENDKEY cannot be combined with {'--prefix' if prefix else '--from-key'}")
+    first = os.fsencode(key)
+    if prefix:
+        # Without a prefix: all keys. The first possible key is "\0".
+        return (first, prefix_end(first)) if first else (b"\0", ALL_FROM)
+    return first or b"\0", ALL_FROM if from_key else os.fsencode(end or "")
+
+
+@subcommand("grant-permission", role)
+@click.argument("name", type=NAME, metavar="ROLE")
+@click.argument("kind", type=click.Choice(("read", "write", "readwrite"), case_sensitive=False))
+@click.argument("key")
+@click.argument("end", required=False, metavar="[ENDKEY]")
+@prefix_option
+@from_key_option
+def grant_permission(
+    settings: GlobalOptions, name: str, kind: str, key: str, end: str | None, prefix: bool, from_key: bool
+) -> None:
+    """Allow ROLE to read or write KEY, or the keys from KEY up to ENDKEY, which is not included.
+
+    Examples:
+      paxos-rsm role grant-permission app readwrite app/ --prefix
+      paxos-rsm role grant-permission app read settings
+    """
+    first, last = _key_range(key, end, prefix, from_key)
+    permission = {"permType": kind.upper(), "key": first, "range_end": last}
+    answer = ask_any(settings, "Auth/RoleGrantPermission", name=name, perm=permission)
+    show_or_say(settings, answer, f"Role {name} updated")
+    if not key and last == ALL_FROM:
+        click.echo("Warning: KEY was empty, so the permission is for all keys", err=True)
+
+
+@subcommand("revoke-permission", role)
+@click.argument("name", type=NAME, metavar="ROLE")
+@click.argument("key")
+@click.argument("end", required=False, metavar="[ENDKEY]")
+@prefix_option
+@from_key_option
+def revoke_permission(
+    settings: GlobalOptions, name: str, key: str, end: str | None, prefix: bool, from_key: bool
+) -> None:
+    """Take a permission from ROLE. Name the same key or range as when it was granted.
+
+    Examples:
+      paxos-rsm role revoke-permission app app/ --prefix
+    """
+    first, last = _key_range(key, end, prefix, from_key)
+    answer = ask_any(settings, "Auth/RoleRevokePermission", role=name, key=first, range_end=last)
+    if not last:
+        what = f"key {key}"
+    elif last == ALL_FROM:
+        what = f"range [{key}, <open ended>"
+    else:
+        what = f"range [{key}, {os.fsdecode(last)})"
+    show_or_say(settings, answer, f"Permission of {what} is revoked from role {name}")
+
+
+# ---- on and off ------------------------------------------------------------------------------------------
+
+
+@command_group("auth")
+def auth() -> None:
+    """Switch access control on and off.
+
+    Examples:
+      paxos-rsm user add root
+      paxos-rsm auth enable
+      paxos-rsm auth status
+    """
+
+
+one_call(
+    auth,
+    "status",
+    "Auth/AuthStatus",
+    "Print whether access control is on, and its revision, which each change increments.",
+    lambda it: (f"Authentication Status: {str(it.enabled).lower()}", f"AuthRevision: {it.authRevision}"),
+)
+
+
+@subcommand("enable", auth)
+def enable(settings: GlobalOptions) -> None:
+    """Require a user for each call from now on. The user root must exist.
+
+    Gives root the role root if it is missing.
+
+    Examples:
+      paxos-rsm auth enable
+    """
+    try:
+        ask_any(settings, "Auth/AuthEnable")
+    except ClientError as error:
+        if str(error) != NO_ROOT_ROLE:
+            raise
+        try:
+            ask_any(settings, "Auth/RoleAdd", name=ROOT)
+        except InvalidArgument as exists:
+            if str(exists) != ROLE_EXISTS:
+                raise
+        ask_any(settings, "Auth/UserGrantRole", user=ROOT, role=ROOT)
+        ask_any(settings, "Auth/AuthEnable")
+    click.echo("Authentication Enabled")
+
+
+@subcommand("disable", auth)
+def disable(settings: GlobalOptions) -> None:
+    """Allow everything to everybody from now on. Users and roles stay.
+
+    Examples:
+      paxos-rsm --user root auth disable
+    """
+    ask_any(settings, "Auth/AuthDisable")
+    click.echo("Authentication Disabled")

@@ -1,0 +1,332 @@
+"""``put``, ``get``, ``del``, ``cas`` and ``compaction``: the key-value store, with etcdctl's flags."""
+
+import os
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from paxos_rsm.cli.answers import print_values, show, show_or_say
+from paxos_rsm.cli.connect import run
+from paxos_rsm.cli.data.kv_requests import ask_store, range_to_pb, work
+from paxos_rsm.cli.direct import ask_any
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.options import (
+    LEASE_ID,
+    GlobalOptions,
+    WholeRange,
+    consistency_option,
+    option,
+    subcommand,
+    value_bytes,
+)
+from paxos_rsm.cli.output import Style, text_of
+from paxos_rsm.errors import PaxosRsmError
+from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
+
+    from paxos_rsm._proto import kv_pb2 as pb
+    from paxos_rsm.client import AsyncClient, RangeResult
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+FIRST_KEY = b"\0"
+
+SORT_BY = {
+    "KEY": "key",
+    "VALUE": "value",
+    "VERSION": "version",
+    "CREATE": "create_revision",
+    "MODIFY": "mod_revision",
+}
+"""Fields to sort by: etcdctl's name, with the name in the client's API."""
+
+COMPLETIONS_MAX = 100
+COMPLETION_TIMEOUT_S = 0.5
+
+
+def complete_key(ctx: click.Context, param: click.Parameter, incomplete: str) -> "list[CompletionItem]":
+    """Returns keys that start with ``incomplete``, except those that need quotes. Needs one server, no quorum."""
+    import shlex
+
+    from click.shell_completion import CompletionItem
+
+    start = os.fsencode(incomplete)
+    if start != incomplete.encode("utf-8", "surrogateescape"):
+        return []  # arguments are not in UTF-8 here, so completed keys would have the wrong bytes
+    settings = replace(
+        ctx.ensure_object(GlobalOptions),
+        command_timeout_s=COMPLETION_TIMEOUT_S,
+        dial_timeout_s=COMPLETION_TIMEOUT_S,
+    )
+    if settings.user and settings.password is None and ":" not in settings.user:
+        return []  # no prompt for a password in the middle of a command line
+    try:
+        settings.prepare_endpoints()
+        answer = ask_any(
+            settings,
+            "KV/Range",
+            key=start or FIRST_KEY,
+            range_end=prefix_end(start),
+            keys_only=True,
+            serializable=True,
+            limit=COMPLETIONS_MAX,
+        )
+    except (PaxosRsmError, click.ClickException):
+        return []
+    names = [os.fsdecode(kv.key) for kv in answer.kvs]
+    return [CompletionItem(name, key=True) for name in names if shlex.quote(name) == name]
+
+
+def bounds_options(function: F) -> F:
+    """Declares the arguments and options that :func:`bounds_of` takes."""
+    for decorate in (
+        option("--from-key", "Select all keys greater than or equal to KEY."),
+        option("--prefix", "Select all keys that start with KEY."),
+        click.argument("range_end", required=False, shell_complete=complete_key),
+        click.argument("key", required=False, shell_complete=complete_key),
+    ):
+        function = decorate(function)
+    return function
+
+
+def bounds_of(flags: Mapping[str, Any]) -> tuple[bytes, bytes]:
+    """Returns key and range end as on the wire. Raises click.UsageError if the flags contradict each other."""
+    key, range_end, prefix, from_key = (flags[name] for name in ("key", "range_end", "prefix", "from_key"))
+    if prefix and from_key:
+        raise click.UsageError("--prefix and --from-key cannot be used together")
+    if range_end is not None and (prefix or from_key):
+        raise click.UsageError("RANGE_END cannot be used with --prefix or --from-key")
+    if key is None and not (prefix or from_key):
+        raise click.UsageError("Missing argument 'KEY' (--prefix without KEY selects all keys)")
+    start = os.fsencode(key or "")
+    if start.endswith(b"*") and not (prefix or from_key or range_end):
+        click.echo(
+            f"Note: * is part of this key. For all keys that start with {key[:-1]!r}, use --prefix", err=True
+        )
+    if prefix or from_key:
+        return start or FIRST_KEY, prefix_end(start) if prefix else ALL_FROM
+    return start, os.fsencode(range_end or "")
+
+
+# ---- put -------------------------------------------------------------------------------------------------
+
+
+def put_fields(flags: Mapping[str, Any], value: bytes) -> dict[str, Any]:
+    same = {name: flags[name] for name in ("lease", "prev_kv", "ignore_value", "ignore_lease")}
+    return {"key": os.fsencode(flags["key"]), "value": value, **same}
+
+
+@subcommand("put")
+@click.argument("key", shell_complete=complete_key)
+@click.argument("value", required=False)
+@option("--lease", "Attach the key to this lease (hexadecimal ID).", LEASE_ID, default=0)
+@option("--prev-kv", "Also print the previous key-value pair.")
+@option("--ignore-value", "Keep the current value.")
+@option("--ignore-lease", "Keep the current lease.")
+def put(settings: GlobalOptions, /, **flags: Any) -> None:
+    """Write VALUE to KEY. Prints OK once the write is durable on a majority of the servers.
+
+    Without VALUE, reads the value from standard input.
+
+    Examples:
+      paxos-rsm put greeting hello
+      paxos-rsm put config < config.toml              read the value from standard input
+      paxos-rsm put --prev-kv greeting hi             also print the previous value
+      paxos-rsm put worker/7 up --lease 001d77aa9e38260f    attach the key to a lease
+      paxos-rsm put greeting --ignore-value --lease 0       detach it from its lease, keep its value
+      paxos-rsm put -- temperature -5                 a value that starts with a dash
+    """
+    if flags["ignore_value"] and flags["value"] is not None:
+        raise click.UsageError("--ignore-value keeps the current value: VALUE cannot be given")
+    if flags["ignore_lease"] and flags["lease"]:
+        raise click.UsageError("--ignore-lease keeps the current lease: --lease cannot be given")
+    value = b"" if flags["ignore_value"] else value_bytes(flags["value"])
+    show(settings, ask_store(settings, "put", put_fields(flags, value)))
+
+
+# ---- get -------------------------------------------------------------------------------------------------
+
+
+def range_request(flags: Mapping[str, Any]) -> "pb.RangeRequest":
+    from paxos_rsm.client import commands
+
+    return commands.range_request(bounds_of(flags), **_range_options(flags))
+
+
+def _range_options(flags: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the flags of ``get`` as the client's API names them."""
+    return {
+        "limit": flags["limit"],
+        "revision": flags["rev"],
+        "sort_by": SORT_BY.get(flags["sort_by"]),
+        "descending": flags["order"] == "DESCEND",
+        "keys_only": flags["keys_only"],
+        "count_only": flags["count_only"],
+        "serializable": flags["consistency"] == "s",
+    }
+
+
+@subcommand("get")
+@bounds_options
+@option("--rev REV", "Read the state at this revision.", WholeRange(0), default=0)
+@option("--limit N", "Maximum number of keys; 0 for all.", WholeRange(0), default=0)
+@option("--order ASCEND|DESCEND", "Sort order.", click.Choice(["ASCEND", "DESCEND"], case_sensitive=False))
+@option(
+    f"--sort-by {'|'.join(SORT_BY)}", "Field to sort by.", click.Choice(list(SORT_BY), case_sensitive=False)
+)
+@option("--keys-only", "Do not read the values.")
+@option("--count-only", "Print only the number of keys.")
+@option("--print-value-only", "With -w simple: print values without their keys.")
+@consistency_option
+def get(settings: GlobalOptions, /, **flags: Any) -> None:
+    """Read KEY, or the keys from KEY up to RANGE_END (exclusive).
+
+    Prints each key on one line and its value on the next. If there is no such key, prints nothing and exits with 0.
+
+    Examples:
+      paxos-rsm get greeting
+      paxos-rsm get greeting --print-value-only
+      paxos-rsm get greeting --rev 4                  its value at an older revision
+      paxos-rsm get --prefix app/ --keys-only
+      paxos-rsm get --prefix --count-only             number of all keys
+      paxos-rsm get --prefix app/ --sort-by MODIFY --order DESCEND --limit 10
+      paxos-rsm get a c                               keys from a up to c, without c
+      paxos-rsm get greeting --consistency s          answered at once, possibly stale
+      paxos-rsm get greeting -w json | jq -r '.kvs[].value_text'
+
+    In JSON, keys and values are in base64, as with etcdctl. If they are text, key_text and value_text show it.
+    """
+    if flags["keys_only"] and flags["print_value_only"]:
+        raise click.UsageError("--keys-only and --print-value-only cannot be used together")
+    if flags["print_value_only"] and settings.write_out not in (None, "simple"):
+        raise click.UsageError("--print-value-only needs -w simple")
+    key, range_end = bounds_of(flags)
+    options = _range_options(flags)
+    # An answer without a size limit is read in pages, if it is sorted by key and at the current revision.
+    limited = not range_end or any(
+        options[name] for name in ("limit", "revision", "count_only", "serializable")
+    )
+    paged = not limited and flags["sort_by"] in (None, "KEY")
+    found: list[RangeResult] = []
+
+    async def read(client: "AsyncClient") -> "pb.RangeResponse":
+        # Uses the client's API instead of a raw query, because it reads in pages and returns how stale the answer is.
+        if paged:
+            found.append(await _read_in_pages(client, key, range_end, options))
+        else:
+            found.append(await client.range(key, range_end or None, **options))
+        return range_to_pb(found[0])
+
+    answer = work(settings, read)
+    fresh = {}
+    if options["serializable"]:
+        fresh = {"applied_slot": found[0].applied_slot, "leader_age_ms": found[0].leader_age_ms}
+    style = Style(
+        hex=settings.hex,
+        value_only=flags["print_value_only"],
+        with_value=not flags["keys_only"],
+        count_only=flags["count_only"],
+    )
+    show(settings, answer, style, **fresh)
+
+
+async def _read_in_pages(
+    client: "AsyncClient", key: bytes, range_end: bytes, options: Mapping[str, Any]
+) -> "RangeResult":
+    """Reads the whole range at one revision, in pages, so that no server has to build a large answer."""
+    from paxos_rsm.client import RangeResult
+
+    scan = client.scan(key, range_end, descending=options["descending"], keys_only=options["keys_only"])
+    kvs = tuple([kv async for kv in scan])
+    return RangeResult(kvs, len(kvs), False, scan.revision)
+
+
+# ---- del -------------------------------------------------------------------------------------------------
+
+
+def delete_fields(flags: Mapping[str, Any]) -> dict[str, Any]:
+    if flags["key"] is None:
+        raise click.UsageError("Missing argument 'KEY' (to delete all keys: --prefix \"\")")
+    key, range_end = bounds_of(flags)
+    return {"key": key, "range_end": range_end, "prev_kv": flags["prev_kv"]}
+
+
+@subcommand("del")
+@bounds_options
+@option("--prev-kv", "Also print the deleted key-value pairs.")
+def delete(settings: GlobalOptions, /, **flags: Any) -> None:
+    """Delete KEY, or the keys from KEY up to RANGE_END (exclusive). Prints the number of deleted keys.
+
+    Examples:
+      paxos-rsm del greeting
+      paxos-rsm del --prefix app/ --prev-kv           also print the deleted pairs
+      paxos-rsm del a c                               keys from a up to c, without c
+      paxos-rsm del --prefix ""                       all keys; on a terminal, asks first
+    """
+    fields = delete_fields(flags)
+    # An unset variable of a shell is an empty KEY. Scripts cannot answer, and some do want to delete all keys.
+    takes_all = not flags["key"] and fields["range_end"] == ALL_FROM
+    is_asked = takes_all and sys.stdin.isatty()
+    if is_asked and not click.confirm("KEY is empty. Delete all keys?", err=True):
+        raise Failure("nothing was deleted")
+    answer = ask_store(settings, "delete_range", fields)
+    show(settings, answer)
+    if takes_all and answer.deleted and not is_asked:
+        before = answer.header.revision - 1
+        click.echo(
+            f"Warning: KEY was empty, so all keys were deleted. `paxos-rsm get --prefix --rev {before}` shows them "
+            f"until the next compaction, and `paxos-rsm undelete '' --rev {before}` brings them back",
+            err=True,
+        )
+
+
+# ---- cas, compaction -------------------------------------------------------------------------------------
+
+
+@subcommand("cas")
+@click.argument("key", shell_complete=complete_key)
+@click.argument("values", nargs=-1, metavar="[OLD] NEW")
+@option("--absent", "Write only if KEY does not exist; takes no OLD.")
+def cas(settings: GlobalOptions, key: str, values: tuple[str, ...], absent: bool) -> None:
+    """Write NEW to KEY if its value is OLD (compare and swap).
+
+    Prints OK. If KEY has another value, writes nothing and exits with 1.
+
+    Examples:
+      paxos-rsm cas owner me you                      change owner from me to you
+      paxos-rsm cas --absent owner me                 set owner if it does not exist
+      paxos-rsm cas --absent lock "$HOST" && echo mine
+    """
+    wanted = 1 if absent else 2
+    if len(values) != wanted:
+        expected = "KEY and NEW with --absent" if absent else "KEY, OLD and NEW, or --absent with KEY and NEW"
+        raise click.UsageError(f"cas takes {expected}; {1 + len(values)} arguments were given")
+    old = None if absent else os.fsencode(values[0])
+    new = os.fsencode(values[-1])
+    succeeded = run(settings, lambda client: client.compare_and_swap(os.fsencode(key), old, new))
+    if not print_values(settings, {"succeeded": succeeded}) and succeeded:
+        click.echo("OK")
+    if not succeeded:
+        reason = "already exists" if old is None else f"does not have the value {text_of(old)!r}"
+        raise Failure(f"nothing was written: {text_of(os.fsencode(key))!r} {reason}")
+
+
+@subcommand("compaction")
+@click.argument("revision", type=WholeRange(0))
+@option("--physical", "Wait until the space has been freed.")
+def compaction(settings: GlobalOptions, revision: int, physical: bool) -> None:
+    """Discard the history of all keys before REVISION.
+
+    Values that were overwritten or deleted before REVISION can no longer be read. Current keys and values stay.
+
+    Examples:
+      paxos-rsm compaction 1000
+      paxos-rsm compaction $(paxos-rsm get --prefix --count-only -w json | jq .header.revision)
+    """
+    answer = ask_store(settings, "compact", {"revision": revision, "physical": physical})
+    show_or_say(settings, answer, f"compacted revision {revision}")

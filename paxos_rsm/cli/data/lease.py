@@ -1,0 +1,124 @@
+"""``lease``: grant, revoke, timetolive, list, keep-alive.
+
+Changes of leases are commands of the client's session and go through the log. The lease ID is drawn here, so that a
+repeated grant does not create a second lease. An acknowledged keep-alive is in the log. The remaining time comes from
+the leader's clock; any server can ask for it.
+"""
+
+import asyncio
+
+import click
+
+from paxos_rsm.cli.answers import show, show_or_say
+from paxos_rsm.cli.connect import connected
+from paxos_rsm.cli.data.kv_requests import ask_store, execute, work
+from paxos_rsm.cli.direct import ask_any, complete_header
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.one_call import one_call
+from paxos_rsm.cli.options import LEASE_ID, GlobalOptions, WholeRange, command_group, option, subcommand
+from paxos_rsm.cli.output import Style
+from paxos_rsm.util.locking.lease_ids import with_lease_id
+
+NOT_FOUND = "etcdserver: requested lease not found"
+BEATS = 3
+"""Keep-alives per time to live. The lease survives the loss of two."""
+
+
+@command_group("lease")
+def lease() -> None:
+    """Create, renew and revoke leases. When a lease expires, its keys are deleted.
+
+    Examples:
+      paxos-rsm lease grant 60                        prints the lease ID, in hexadecimal
+      paxos-rsm put worker/7 up --lease 001d77aa9e38260f
+      paxos-rsm lease timetolive 001d77aa9e38260f --keys
+      paxos-rsm lease keep-alive 001d77aa9e38260f     renews it until Ctrl-C
+      paxos-rsm lease revoke 001d77aa9e38260f         also deletes its keys
+    """
+
+
+one_call(lease, "list", "Lease/LeaseLeases", "List all leases.")
+
+
+@subcommand("grant", lease)
+@click.argument("ttl", type=WholeRange(1, unit="s"), metavar="TTL")
+@option("--id", "Lease ID, in hexadecimal. [default: a random one]", LEASE_ID, name="number")
+def grant(settings: GlobalOptions, ttl: int, number: int | None) -> None:
+    """Create a lease with a time to live of TTL seconds. The server may grant more.
+
+    Examples:
+      paxos-rsm lease grant 60
+      id=$(paxos-rsm lease grant 60 | cut -d' ' -f2)
+    """
+    answer = work(
+        settings,
+        lambda client: with_lease_id(
+            number or 0, lambda each: execute(client, "lease_grant", {"TTL": ttl, "ID": each})
+        ),
+    )
+    show(settings, answer)
+
+
+@subcommand("revoke", lease)
+@click.argument("lease_id", type=LEASE_ID, metavar="LEASE")
+def revoke(settings: GlobalOptions, lease_id: int) -> None:
+    """Revoke LEASE and delete its keys.
+
+    Examples:
+      paxos-rsm lease revoke 001d77aa9e38260f
+    """
+    answer = ask_store(settings, "lease_revoke", {"ID": lease_id})
+    show_or_say(settings, answer, f"lease {lease_id:016x} revoked")
+
+
+@subcommand("timetolive", lease)
+@click.argument("lease_id", type=LEASE_ID, metavar="LEASE")
+@option("--keys", "Also print the keys that are attached to the lease.")
+def time_to_live(settings: GlobalOptions, lease_id: int, keys: bool) -> None:
+    """Print the remaining time of LEASE. An expired lease is not an error.
+
+    Examples:
+      paxos-rsm lease timetolive 001d77aa9e38260f
+      paxos-rsm lease timetolive 001d77aa9e38260f --keys
+    """
+    answer = ask_any(settings, "Lease/LeaseTimeToLive", ID=lease_id, keys=keys)
+    show(settings, answer, Style(hex=settings.hex, with_keys=keys))
+
+
+@subcommand("keep-alive", lease)
+@click.argument("lease_id", type=LEASE_ID, metavar="LEASE")
+@option("--once", "Renew the lease once and exit.")
+def keep_alive(settings: GlobalOptions, lease_id: int, once: bool) -> None:
+    """Renew LEASE repeatedly. Prints a line for each renewal.
+
+    Examples:
+      paxos-rsm lease keep-alive 001d77aa9e38260f           until Ctrl-C or until the lease ends
+      paxos-rsm lease keep-alive 001d77aa9e38260f --once
+
+    Exit codes: 0 also if the lease expires or is revoked; 1 with --once if there is no such lease.
+    """
+    asyncio.run(_keep_alive(settings, lease_id, once))
+
+
+async def _keep_alive(settings: GlobalOptions, lease_id: int, once: bool) -> None:
+    from paxos_rsm._proto import kv_pb2 as pb
+
+    told = pb.ResponseHeader()
+    timeout_s = settings.command_timeout_s
+    async with connected(settings) as client:
+        await complete_header(settings, told)
+        while True:
+            answer = await execute(client, "lease_keep_alive", {"ID": lease_id}, timeout_s=timeout_s)
+            if answer.TTL <= 0:
+                if once:
+                    raise Failure(NOT_FOUND)
+                click.echo(f"lease {lease_id:016x} expired or revoked.")
+                return
+            told.revision = answer.header.revision
+            answer.header.CopyFrom(told)
+            show(settings, answer)
+            if once:
+                return
+            await asyncio.sleep(answer.TTL / BEATS)
+            # Keeps trying until the lease must have expired.
+            timeout_s = max(settings.command_timeout_s, answer.TTL * (1 - 1 / BEATS))

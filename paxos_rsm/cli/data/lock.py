@@ -1,0 +1,121 @@
+"""``lock`` holds a lock while a command runs, or until Ctrl-C. ``elect`` takes part in an election, or watches one.
+
+The keys are etcd's, so etcdctl and these commands exclude each other.
+"""
+
+import asyncio
+import os
+from typing import TYPE_CHECKING
+
+import click
+
+from paxos_rsm.cli.answers import show
+from paxos_rsm.cli.connect import connected
+from paxos_rsm.cli.data.kv_requests import execute
+from paxos_rsm.cli.data.user_programs import (
+    ExecCommand,
+    child_environment,
+    run_command,
+    terminated_as_interrupted,
+)
+from paxos_rsm.cli.direct import complete_header
+from paxos_rsm.cli.options import GlobalOptions, WholeRange, option, subcommand
+
+if TYPE_CHECKING:
+    from paxos_rsm.client import AsyncClient
+
+
+@subcommand("lock", cls=ExecCommand)
+@click.argument("name")
+@click.argument("command", nargs=-1, metavar="[COMMAND...]")
+@option(
+    "--ttl SECONDS",
+    "Time until the lock is released if its holder dies.",
+    WholeRange(1, unit="s"),
+    default=10,
+)
+@click.pass_context
+def lock(ctx: click.Context, settings: GlobalOptions, name: str, command: tuple[str, ...], ttl: int) -> None:
+    """Hold the lock NAME while COMMAND runs, or until Ctrl-C.
+
+    Waits until the lock is free, so every caller runs COMMAND in turn. For only one run in each interval, see
+    `Schedule` in README.md.
+
+    Examples:
+      paxos-rsm lock nightly-report ./report.sh       exits with the exit code of report.sh
+      paxos-rsm lock --ttl 30 nightly-report -- sh -c 'echo "token $PAXOS_RSM_LOCK_REV"'
+      paxos-rsm lock nightly-report                   prints the key of the lock, holds it until Ctrl-C
+
+    COMMAND gets two environment variables. PAXOS_RSM_LOCK_KEY (also ETCD_LOCK_KEY) is the key that exists while the
+    lock is held. PAXOS_RSM_LOCK_REV (also ETCD_LOCK_REV) is the fencing token, which is higher for each new holder.
+
+    Exit codes: that of COMMAND; 1 also if the lock was lost, which ends COMMAND; 5 interrupted, lock released.
+    """
+    ctx.exit(asyncio.run(_lock(settings, os.fsencode(name), command, ttl)))
+
+
+async def _lock(settings: GlobalOptions, name: bytes, command: tuple[str, ...], ttl_s: int) -> int:
+    ended = terminated_as_interrupted()
+    async with ended, connected(settings) as client, client.lock(name, ttl_s=ttl_s) as held:
+        if not command:
+            await _show_key(settings, client, held.key)
+            await held.guard(asyncio.Event().wait())
+            return 0
+        environment = child_environment("LOCK", {"KEY": held.key, "REV": held.fencing_token})
+        return await held.guard(run_command(command, environment))
+
+
+@subcommand("elect")
+@click.argument("name")
+@click.argument("proposal", required=False)
+@option("-l --listen", "Only watch the election, even with a PROPOSAL.")
+@option(
+    "--ttl SECONDS",
+    "Time until a new leader can be elected if the leader dies.",
+    WholeRange(1, unit="s"),
+    default=10,
+)
+def elect(settings: GlobalOptions, name: str, proposal: str | None, listen: bool, ttl: int) -> None:
+    """Campaign in the election NAME, or watch it.
+
+    PROPOSAL is the value that others see if this client is elected. Without PROPOSAL, prints each new leader.
+
+    Examples:
+      paxos-rsm elect worker host-7                   waits until elected, prints its key, leads until Ctrl-C
+      paxos-rsm elect worker                          prints the leader, and each new one
+      paxos-rsm elect worker -l -w json
+
+    Exit codes: 1 also if the leadership was lost; 5 interrupted, leadership given up.
+    """
+    election = os.fsencode(name)
+    if listen or proposal is None:
+        asyncio.run(_listen(settings, election))
+    else:
+        asyncio.run(_campaign(settings, election, os.fsencode(proposal), ttl))
+
+
+async def _campaign(settings: GlobalOptions, name: bytes, proposal: bytes, ttl_s: int) -> None:
+    ended = terminated_as_interrupted()
+    async with ended, connected(settings) as client, client.election(name, ttl_s=ttl_s) as election:
+        await election.campaign(proposal)
+        await _show_key(settings, client, election.key)
+        await election.guard(asyncio.Event().wait())
+
+
+async def _listen(settings: GlobalOptions, name: bytes) -> None:
+    from paxos_rsm._proto import kv_pb2 as pb
+
+    async with connected(settings) as client:
+        told = pb.ResponseHeader()
+        await complete_header(settings, told)
+        async for leader in client.election(name).observe():
+            told.revision = leader.revision
+            kv = pb.KeyValue(key=leader.key, value=leader.value, create_revision=leader.fencing_token)
+            show(settings, pb.RangeResponse(header=told, kvs=[kv], count=1))
+
+
+async def _show_key(settings: GlobalOptions, client: "AsyncClient", key: bytes) -> None:
+    """Reads and prints the key of a lock or an election, as etcdctl does."""
+    answer = await execute(client, "range", {"key": key})
+    await complete_header(settings, answer.header)
+    show(settings, answer)

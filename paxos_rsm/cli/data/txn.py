@@ -1,0 +1,153 @@
+"""``txn``: reads a transaction from standard input, in etcdctl's grammar, which the help of the command explains.
+
+Every section must end with an empty line, so that truncated input is never taken for a complete transaction.
+"""
+
+import os
+import re
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
+
+import click
+
+from paxos_rsm.cli.answers import show
+from paxos_rsm.cli.data import kv
+from paxos_rsm.cli.data.kv_requests import ask_store
+from paxos_rsm.cli.failures import BadInput
+from paxos_rsm.cli.go_strings import split_words, unquote
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
+from paxos_rsm.cli.stdin import invalid_line, text_lines
+
+if TYPE_CHECKING:
+    from paxos_rsm._proto import kv_pb2 as pb
+
+SECTIONS = ("compares", "success requests (get, put, del)", "failure requests (get, put, del)")
+
+COMPARE = re.compile(
+    r'\s*(?P<target>\w+)\s*\(\s*(?P<key>"(?:[^"\\]|\\.)*")\s*\)\s*(?P<op>\S+?)\s*(?P<value>"(?:[^"\\]|\\.)*")\s*',
+    re.DOTALL,
+)
+TARGETS = {
+    "ver": "VERSION",
+    "version": "VERSION",
+    "c": "CREATE",
+    "create": "CREATE",
+    "m": "MOD",
+    "mod": "MOD",
+    "val": "VALUE",
+    "value": "VALUE",
+    "lease": "LEASE",
+}
+FIELDS = {"VERSION": "version", "CREATE": "create_revision", "MOD": "mod_revision", "LEASE": "lease"}
+OPERATIONS = {"get": kv.get, "put": kv.put, "del": kv.delete}
+OPERATORS = {"=": "EQUAL", "==": "EQUAL", "!=": "NOT_EQUAL", "<": "LESS", ">": "GREATER"}
+
+
+@subcommand("txn")
+@option("-i --interactive", "Print the name of each section before reading it.")
+def txn(settings: GlobalOptions, interactive: bool) -> None:
+    """Execute several requests atomically, depending on comparisons.
+
+    Prints SUCCESS if all comparisons are true and FAILURE otherwise, then the result of each request.
+
+    Examples:
+      paxos-rsm txn -i                                asks for each section
+      paxos-rsm txn <<'TXN'
+      value("owner") = "me"
+      mod("owner") > "0"
+
+      put owner you
+
+      get owner
+
+      TXN
+
+    The input has three sections, each ended by an empty line: comparisons, requests to execute if all comparisons are
+    true, and requests to execute otherwise. A comparison has a target (value, version, create, mod or lease), a key, an
+    operator (= != < >) and a value, with key and value in double quotes. Requests are get, put and del with their
+    flags.
+
+    Exit codes: 0 also if a comparison is false (it prints FAILURE); 3 an invalid transaction.
+    """
+    request = read_txn(text_lines(), click.echo if interactive else lambda heading: None)
+    show(settings, ask_store(settings, "txn", request))
+
+
+def read_txn(lines: Iterator[str], announce: Callable[[str], None] = lambda heading: None) -> "pb.TxnRequest":
+    """Parses ``lines``. Calls ``announce`` with the name of each section before it. Raises BadInput."""
+    from paxos_rsm._proto import kv_pb2 as pb
+
+    txn = pb.TxnRequest()
+    announce(f"{SECTIONS[0]}:")
+    txn.compare.extend(parse_compare(line) for line in _section(lines, SECTIONS[0]))
+    for heading, operations in zip(SECTIONS[1:], (txn.success, txn.failure), strict=True):
+        announce(f"{heading}:")
+        operations.extend(parse_operation(line) for line in _section(lines, heading))
+    return txn
+
+
+def _section(lines: Iterator[str], heading: str) -> Iterator[str]:
+    for line in lines:
+        if not line.strip():
+            return
+        yield line
+    raise BadInput(
+        f"the input ended within the {heading.partition(' (')[0]}: each of the three sections ends with an empty line"
+    )
+
+
+def parse_compare(line: str) -> "pb.Compare":
+    from paxos_rsm._proto import kv_pb2 as pb
+
+    with invalid_line(f"malformed comparison: {line.strip()}"):
+        match = COMPARE.fullmatch(line)
+        if match is None:
+            raise ValueError('write it as mod("key") > "0"')
+        target = TARGETS.get(match["target"])
+        if target is None:
+            known = ", ".join(name for name in TARGETS if len(name) > 1)
+            raise ValueError(f"unknown target {match['target']}; use one of {known}")
+        if match["op"] not in OPERATORS:
+            raise ValueError(f"unknown operator {match['op']}; use one of = != < >")
+        compare = pb.Compare(
+            result=pb.Compare.CompareResult.Value(OPERATORS[match["op"]]),
+            target=pb.Compare.CompareTarget.Value(target),
+            key=unquote(match["key"]),
+        )
+        value = unquote(match["value"])
+        if target == "VALUE":
+            compare.value = value
+        else:
+            setattr(compare, FIELDS[target], _number(value, 16 if target == "LEASE" else 10))
+        return compare
+
+
+def _number(text: bytes, base: int) -> int:
+    try:
+        number = int(text, base)
+    except ValueError:
+        number = 2**63
+    if not -(2**63) <= number < 2**63:
+        kind = "a lease ID in hexadecimal" if base == 16 else "an integer of 64 bits"
+        raise ValueError(f"the value is not {kind}")
+    return number
+
+
+def parse_operation(line: str) -> "pb.RequestOp":
+    """Parses one ``get``, ``put`` or ``del``, with the flags of the command of that name. Raises BadInput."""
+    from paxos_rsm._proto import kv_pb2 as pb
+
+    with invalid_line(f"invalid txn request: {line.strip()}"):
+        name, *arguments = split_words(line)
+        if name not in OPERATIONS:
+            raise click.UsageError("it must start with get, put or del")
+        with OPERATIONS[name].make_context(name, arguments) as context:
+            flags = context.params
+        if name == "get":
+            return pb.RequestOp(request_range=kv.range_request(flags))
+        if name == "del":
+            return pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(**kv.delete_fields(flags)))
+        if (flags["value"] is None) != flags["ignore_value"]:
+            raise click.UsageError("put needs KEY and VALUE here, or KEY with --ignore-value")
+        put = kv.put_fields(flags, os.fsencode(flags["value"] or ""))
+        return pb.RequestOp(request_put=pb.PutRequest(**put))

@@ -1,0 +1,226 @@
+"""``undelete``: brings back the keys of a prefix from the history of the store. `undeletion.py` does the work."""
+
+import os
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from paxos_rsm.cli.connect import run
+from paxos_rsm.cli.data.kv import complete_key
+from paxos_rsm.cli.data.undeletion import Deletion, KeyOutcome, OldKey, Undeletion
+from paxos_rsm.cli.failures import Failure, describe
+from paxos_rsm.cli.go_strings import go_size
+from paxos_rsm.cli.options import GlobalOptions, WholeRange, option, subcommand
+from paxos_rsm.cli.output import escaped, print_json, text_of
+from paxos_rsm.errors import ClientError, Compacted
+from paxos_rsm.util.structs import frozen
+
+if TYPE_CHECKING:
+    from paxos_rsm.client import AsyncClient
+
+REVISION = WholeRange(1, 2**63 - 2)
+KEYS_SHOWN = 10
+DELETIONS_SHOWN = 20
+"""Maximum numbers of lines for each outcome, and for deletions. ``-w json`` has all."""
+
+HEADINGS = {
+    KeyOutcome.RESTORE: "to bring back",
+    KeyOutcome.RESTORED: "brought back",
+    KeyOutcome.UNCHANGED: "already there",
+    KeyOutcome.WRITTEN_SINCE: "kept as written since (see --overwritten)",
+    KeyOutcome.DELETED_SINCE: "left out, deleted by a later change (see --until)",
+    KeyOutcome.LEASED: "left out, had a lease (see --leased)",
+    KeyOutcome.LEASE_ENDED: "left out, the lease has ended",
+    KeyOutcome.TOO_LARGE: "too large",
+}
+ONLY_IN_A_BACKUP = (
+    "Keys that were deleted before are only in a backup. Start a separate server on it (`paxos-rsm snapshot "
+    "restore`) and copy them from there; restoring the cluster itself would lose all later writes"
+)
+
+
+@frozen
+class _Request:
+    prefix: bytes
+    revision: int | None
+    until: int | None
+    overwritten: bool
+    leased: bool
+    yes: bool
+
+
+@subcommand("undelete")
+@click.argument("prefix", shell_complete=complete_key)
+@option(
+    "--rev N",
+    "Bring back the keys that existed at this revision. [default: the one before the deletion]",
+    REVISION,
+    name="revision",
+)
+@option(
+    "--until N", "With --rev: the last revision of the mistake. Keys deleted later stay deleted.", REVISION
+)
+@option("--overwritten", "With --rev and --until: also undo the values that were written between them.")
+@option(
+    "--leased", "Also bring back keys whose lease still exists, with that lease. Do not use it for locks."
+)
+@option("-y --yes", "Write the keys. Without it, the command only shows what it would do.")
+def undelete(settings: GlobalOptions, /, prefix: str, **flags: Any) -> None:
+    """Bring back deleted keys that start with PREFIX, and keep what was written since.
+
+    The command finds the deletion in the history, which reaches back to the last compaction. If there are several,
+    it lists them. The keys get their old values and new revisions, in several transactions. An interrupted run may
+    be repeated.
+
+    Examples:
+      paxos-rsm undelete app/                         show what would come back
+      paxos-rsm undelete app/ --yes
+      paxos-rsm undelete app/ --rev 41 --yes          all keys of revision 41 that were deleted since
+      paxos-rsm undelete app/ --rev 41 --until 57 --overwritten --yes
+    """
+    request = _Request(os.fsencode(prefix), **flags)
+    if request.overwritten and not (request.revision and request.until):
+        raise click.UsageError(
+            "--overwritten needs --rev and --until, the revision before the mistake and its last one; "
+            "`get -w json` shows when a key was written, as mod_revision"
+        )
+    if request.until and not (request.revision and request.revision < request.until):
+        raise click.UsageError("--until needs a --rev that is lower")
+    run(settings, lambda client: _undelete(client, settings, request))
+
+
+async def _undelete(client: "AsyncClient", settings: GlobalOptions, request: _Request) -> None:
+    newest = (await client.range(prefix=request.prefix, count_only=True)).revision
+    revision, until = request.revision, request.until
+    if (until or revision or 0) > newest:
+        raise Failure(f"revision {until or revision} is in the future; the store is at revision {newest}")
+    async with Undeletion.between(client, request.prefix, (revision or 1) - 1, newest) as undeletion:
+        try:
+            if revision is None:
+                until = _only_deletion(
+                    await undeletion.deletions(with_leases=request.leased),
+                    undeletion.oldest,
+                    settings,
+                    request,
+                )
+                revision = until - 1
+            keys = await undeletion.plan(
+                revision, until, overwritten=request.overwritten, with_leases=request.leased
+            )
+        except Compacted:
+            is_known = undeletion.oldest > (revision or newest)
+            when = f"before revision {undeletion.oldest} is" if is_known else "has just been"
+            raise Failure(f"the history {when} compacted. {ONLY_IN_A_BACKUP}") from None
+        if not keys:
+            raise Failure(f"no key started with '{text_of(request.prefix)}' at revision {revision}")
+        problem = await _lack_of_room(client, keys, revision)
+        if request.yes and not problem:
+            problem = await _restore(undeletion, keys)
+    _show_keys(settings, keys, revision, until)
+    if problem:
+        raise Failure(problem)
+    if settings.write_out != "json" and any(old.outcome is KeyOutcome.RESTORE for old in keys):
+        found = "" if request.revision else f"--rev {revision} --until {until} "
+        click.echo(f"Nothing was changed. To do this, add: {found}--yes")
+
+
+def _only_deletion(
+    deletions: Sequence[Deletion], oldest: int, settings: GlobalOptions, request: _Request
+) -> int:
+    """Returns the revision of the deletion to undo. Raises Failure if there is none, or lists several."""
+    compacted = f"The history before revision {oldest} is compacted. {ONLY_IN_A_BACKUP}" if oldest else ""
+    if not deletions:
+        raise Failure(
+            f"the history has no deletion under '{text_of(request.prefix)}', not counting keys with leases. "
+            + (compacted or "For those see --leased, and for wrong values --overwritten")
+        )
+    if compacted:
+        click.echo(f"Note: {compacted}", err=True)
+    candidates = [each for each in deletions if each.missing] or deletions[-1:]
+    if len(candidates) == 1:
+        return candidates[0].revision
+    _show_deletions(settings, candidates)
+    raise Failure(
+        f"{len(candidates)} deletions from revision {candidates[0].revision} to {candidates[-1].revision} left keys "
+        "missing. Choose one with --rev and --until, or give only --rev for all keys that existed at that revision"
+    )
+
+
+async def _lack_of_room(client: "AsyncClient", keys: Sequence[OldKey], revision: int) -> str:
+    """Returns why the keys must not be written, or "". A store at its quota refuses the writes of all clients."""
+    from paxos_rsm.machines.kv.records import RECORD_BYTES
+
+    wanted = [old.kv for old in keys if old.outcome is KeyOutcome.RESTORE]
+    needed = sum(len(kv.key) + len(kv.value) + RECORD_BYTES for kv in wanted)
+    servers = (await client.overview()).servers if wanted else ()
+    room = min((each.quota_bytes - each.state_bytes for each in servers if each.quota_bytes), default=None)
+    if room is None or needed < room:
+        return ""
+    return (
+        f"the keys need {go_size(needed)}, and the quota has {go_size(max(room, 0))} left, so nothing was changed. "
+        f"Raise --quota-backend-bytes, choose a longer prefix, or run `paxos-rsm compaction {revision}`. A "
+        "compaction at a later revision would destroy the keys"
+    )
+
+
+async def _restore(undeletion: Undeletion, keys: Sequence[OldKey]) -> str:
+    """Writes the keys. Returns why some are still missing, or ""."""
+    try:
+        await undeletion.restore(keys)
+    except ClientError as error:
+        return f"{describe(error).rstrip('.')}. Not all keys are back; the same command continues from here"
+    if any(old.outcome is KeyOutcome.TOO_LARGE for old in keys):
+        return (
+            "some keys are too large for a transaction. Raise --max-request-bytes of the servers and repeat the "
+            "command, or copy them with `get --rev` and `put`"
+        )
+    return ""
+
+
+# ---- output ----------------------------------------------------------------------------------------------
+
+
+def _show_deletions(settings: GlobalOptions, deletions: Sequence[Deletion]) -> None:
+    if settings.write_out == "json":
+        rows = [
+            {"rev": each.revision - 1, "until": each.revision, "keys": list(map(_key_json, each.missing))}
+            for each in deletions
+        ]
+        print_json({"deletions": rows})
+        return
+    largest = sorted(deletions, key=lambda each: len(each.missing))[-DELETIONS_SHOWN:]
+    for each in sorted(largest, key=lambda each: each.revision):
+        count, first = len(each.missing), _key_text(settings, min(each.missing))
+        keys = f"1 key: {first}" if count == 1 else f"{count:,} keys: {first}, ..."
+        click.echo(f"--rev {each.revision - 1} --until {each.revision}   {keys}")
+    if len(deletions) > len(largest):
+        click.echo(f"and {len(deletions) - len(largest):,} that are no larger; -w json lists all")
+
+
+def _show_keys(settings: GlobalOptions, keys: Sequence[OldKey], revision: int, until: int | None) -> None:
+    groups = {outcome: [old.kv.key for old in keys if old.outcome is outcome] for outcome in KeyOutcome}
+    if settings.write_out == "json":
+        lists = {outcome.name.lower(): list(map(_key_json, group)) for outcome, group in groups.items()}
+        print_json({"rev": revision, "until": until, **lists})
+        return
+    click.echo(f"Keys at revision {revision}: {len(keys):,}")
+    for outcome, group in groups.items():
+        if group:
+            click.echo(f"{HEADINGS[outcome]}: {len(group):,}")
+        if outcome is not KeyOutcome.UNCHANGED:
+            for key in group[:KEYS_SHOWN]:
+                click.echo(f"  {_key_text(settings, key)}")
+            if len(group) > KEYS_SHOWN:
+                click.echo(f"  and {len(group) - KEYS_SHOWN:,} more; -w json lists all")
+
+
+def _key_text(settings: GlobalOptions, key: bytes) -> str:
+    return escaped(key) if settings.hex else text_of(key, 200)
+
+
+def _key_json(key: bytes) -> dict[str, Any]:
+    from paxos_rsm._proto.kv_pb2 import KeyValue
+    from paxos_rsm.cli.answers.json import plain
+
+    return plain(KeyValue(key=key))

@@ -1,0 +1,209 @@
+"""``watch``: prints every change of one or more keys, in order, or runs a command for each.
+
+Changes that arrive together are printed as one response, like in etcdctl. With ``-i``, each line of standard input
+starts another watch, and ``progress`` prints a revision up to which all watches have printed everything.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from paxos_rsm.cli.answers import show
+from paxos_rsm.cli.connect import connected
+from paxos_rsm.cli.data.kv import bounds_of, bounds_options
+from paxos_rsm.cli.data.kv_requests import execute, key_value_to_pb
+from paxos_rsm.cli.data.user_programs import child_environment, run_command
+from paxos_rsm.cli.direct import complete_header
+from paxos_rsm.cli.failures import EXIT_BAD_INPUT, BadInput, Failure
+from paxos_rsm.cli.go_strings import split_words
+from paxos_rsm.cli.options import GlobalOptions, SectionCommand, WholeRange, option, subcommand
+from paxos_rsm.cli.stdin import arriving_lines, invalid_line
+
+if TYPE_CHECKING:
+    from paxos_rsm._proto import kv_pb2 as pb
+    from paxos_rsm.client import AsyncClient, WatchEvent
+    from paxos_rsm.client.watch import AsyncWatch
+
+COMMAND = "paxos_rsm.cli.data.watch.command"
+PROGRESS_PAUSE_S = 0.05
+
+
+@dataclass(frozen=True)
+class WatchArguments:
+    key: bytes
+    range_end: bytes
+    start_revision: int = 0
+    prev_kv: bool = False
+    progress: bool = False
+    command: tuple[str, ...] = ()
+    """Command to run for each event."""
+
+
+class WatchCommand(SectionCommand):
+    """A command whose line may end with ``--`` and another command line, which is not parsed here."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if "--" in args:
+            at = args.index("--")
+            ctx.meta[COMMAND] = tuple(args[at + 1 :])
+            args = args[:at]
+        return super().parse_args(ctx, args)
+
+
+@subcommand("watch", cls=WatchCommand)
+@bounds_options
+@option("--rev REV", "Start with the changes of this revision.", WholeRange(0), default=0)
+@option("--prev-kv", "Also print the previous key-value pair.")
+@option("--progress-notify", "Also print from time to time which revision was reached.")
+@option("-i --interactive", "Read watch requests from standard input.")
+@click.pass_context
+def watch(ctx: click.Context, settings: GlobalOptions, /, **flags: Any) -> None:
+    """Watch KEY, or the keys from KEY up to RANGE_END (exclusive). Prints every change.
+
+    Examples:
+      paxos-rsm watch greeting                        until Ctrl-C
+      paxos-rsm watch --prefix app/ --prev-kv
+      paxos-rsm watch --prefix app/ --rev 17          all changes since revision 17, then new ones
+      paxos-rsm watch --prefix app/ -- ./reload.sh    runs the command for each change
+      paxos-rsm watch -i                              reads lines: watch KEY [flags] [-- COMMAND], or progress
+
+    COMMAND gets the environment variables PAXOS_RSM_WATCH_EVENT_TYPE (PUT or DELETE), PAXOS_RSM_WATCH_KEY,
+    PAXOS_RSM_WATCH_VALUE and PAXOS_RSM_WATCH_REVISION. The same variables exist as ETCD_WATCH_..., with key, value and
+    type in quotes. If COMMAND fails, the watch ends.
+
+    Exit codes: 1 also if the next revision has been compacted or COMMAND failed; 3 an invalid line with -i;
+    5 interrupted.
+    """
+    if flags["interactive"]:
+        if flags["key"] is not None:
+            raise click.UsageError("-i takes no KEY: write `watch KEY` to standard input")
+        try:
+            ctx.exit(asyncio.run(_interactive(settings)))
+        except ExceptionGroup as group:  # from the watch that failed
+            raise group.exceptions[0] from None
+    asyncio.run(_watch_one(settings, _request(ctx)))
+
+
+def _request(ctx: click.Context) -> WatchArguments:
+    flags, command = ctx.params, ctx.meta.get(COMMAND, ())
+    return WatchArguments(
+        *bounds_of(flags), flags["rev"], flags["prev_kv"], flags["progress_notify"], command
+    )
+
+
+def parse_line(line: str) -> WatchArguments | None:
+    """Parses a line of ``-i``. Returns None for ``progress``. Raises BadInput if it is invalid."""
+    with invalid_line(line.strip()):
+        words = split_words(line)
+        if words == ["progress"]:
+            return None
+        if words[0] != "watch":
+            raise BadInput(f"Invalid command {words[0]} (only support watch and progress)")
+        with watch.make_context("watch", words[1:]) as context:
+            if context.params["interactive"]:
+                raise click.UsageError("-i is not available here")
+            return _request(context)
+
+
+# ---- one watch -------------------------------------------------------------------------------------------
+
+
+async def _watch_one(settings: GlobalOptions, request: WatchArguments) -> None:
+    async with connected(settings) as client, _open(client, request) as watching:
+        await _follow(settings, request, watching)
+
+
+def _open(client: "AsyncClient", request: WatchArguments) -> "AsyncWatch":
+    return client.watch(
+        request.key,
+        request.range_end or None,
+        start_revision=request.start_revision,
+        prev_kv=request.prev_kv,
+        progress=request.progress,
+    )
+
+
+async def _follow(settings: GlobalOptions, request: WatchArguments, watching: "AsyncWatch") -> None:
+    from paxos_rsm._proto import kv_pb2 as pb
+
+    told = pb.ResponseHeader()
+    await complete_header(settings, told)
+    while events := await watching.next_batch():
+        changes = [event for event in events if event.kind != "progress"]
+        if changes:
+            _print(settings, told, changes)
+        for event in changes if request.command else ():
+            await _run_for(request.command, event)
+        if len(changes) < len(events):
+            _print(settings, told, [], events[-1].revision)
+
+
+def _print(
+    settings: GlobalOptions, told: "pb.ResponseHeader", events: "Sequence[WatchEvent]", revision: int = 0
+) -> None:
+    from paxos_rsm._proto import watch_pb2
+
+    answer = watch_pb2.WatchResponse(header=told)
+    answer.header.revision = events[-1].revision if events else revision
+    for event in events:
+        kind = watch_pb2.Event.DELETE if event.kind == "delete" else watch_pb2.Event.PUT
+        previous = None if event.prev_kv is None else key_value_to_pb(event.prev_kv)
+        answer.events.append(watch_pb2.Event(type=kind, kv=key_value_to_pb(event.kv), prev_kv=previous))
+    show(settings, answer)
+
+
+async def _run_for(command: tuple[str, ...], event: "WatchEvent") -> None:
+    values: dict[str, bytes | int] = {
+        "EVENT_TYPE": event.kind.upper().encode(),
+        "KEY": event.key,
+        "VALUE": event.value,
+        "REVISION": event.revision,
+    }
+    status = await run_command(command, child_environment("WATCH", values))
+    if status:
+        raise Failure(f"the command {' '.join(command)} failed with exit code {status}")
+
+
+# ---- interactive -----------------------------------------------------------------------------------------
+
+
+async def _interactive(settings: GlobalOptions) -> int:
+    """Starts watches until standard input ends. Reports an invalid line, continues, and later returns its exit code."""
+    code = 0
+    async with connected(settings) as client, AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
+        watches: list[AsyncWatch] = []
+        following: list[asyncio.Task[None]] = []
+        async for line in arriving_lines():
+            if not line.strip():
+                continue
+            try:
+                request = parse_line(line)
+            except BadInput as error:
+                click.echo(f"Error: {error.format_message()}", err=True)
+                code = EXIT_BAD_INPUT
+                continue
+            if request is None:
+                await _tell_progress(settings, client, watches)
+            else:
+                watching = await stack.enter_async_context(_open(client, request))
+                watches.append(watching)
+                following.append(tasks.create_task(_follow(settings, request, watching)))
+        for task in following:
+            task.cancel()
+    return code
+
+
+async def _tell_progress(
+    settings: GlobalOptions, client: "AsyncClient", watches: "Sequence[AsyncWatch]"
+) -> None:
+    """Prints a revision up to which all watches have printed everything, at least the current one. Waits for it."""
+    answer = await execute(client, "range", {"key": b"\0", "count_only": True})
+    told: pb.ResponseHeader = answer.header
+    await complete_header(settings, told)
+    while any(watching.resume_revision <= told.revision for watching in watches):  # noqa: ASYNC110 # there is no event to wait for
+        await asyncio.sleep(PROGRESS_PAUSE_S)
+    _print(settings, told, [], told.revision)

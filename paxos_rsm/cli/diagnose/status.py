@@ -1,0 +1,198 @@
+"""``paxos-rsm status``: shows all members, including unreachable ones. Any member that answers is enough.
+
+Digests are expensive for the servers, so they are requested separately, and only from members that answered.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+import click
+from rich.text import Text
+
+from paxos_rsm._version import describe_versions
+from paxos_rsm.cli.answers import as_asked, print_fields
+from paxos_rsm.cli.connect import (
+    DIFFERENT_CLUSTERS_REMEDY,
+    HIDDEN_MEMBERS,
+    count_voters,
+    different_clusters,
+    missing_quorum,
+)
+from paxos_rsm.cli.direct import ask_each
+from paxos_rsm.cli.failures import BadConnection, Failure, describe, plain_reason
+from paxos_rsm.cli.options import GlobalOptions, option, subcommand
+from paxos_rsm.cli.output import print_json, print_table
+from paxos_rsm.cli.service_endpoints import use_service
+from paxos_rsm.errors import ClientError
+from paxos_rsm.util.units import human_bytes
+
+if TYPE_CHECKING:
+    from paxos_rsm.client import MemberStatus
+
+WATCH_S = 1.0
+NO_LEADER = "there is no leader, and a login needs one. Members may be missing above; name all in --endpoints"
+
+NUMBERS = (
+    "decided_slot",
+    "applied_slot",
+    "compacted_slot",
+    "snapshot_slot",
+    "revision",
+    "log_bytes",
+    "memory_bytes",
+)
+TOLD = ("role", "learner", "leader", "ballot", *NUMBERS, "version")
+"""Fields that only a member that answers has."""
+JSON_FIELDS = ("name", "member_id", "endpoint", *TOLD, "error")
+COLUMNS = ("name", "endpoint", "role", "leader", "ballot", "decided", "applied", "compacted")
+SIZES = ("revision", "log", "memory")
+OPTIONAL = ("compacted", "decided", "ballot", "memory", "log", "revision", "leader", "applied")
+"""Columns that are left out on a narrow terminal, the first one first."""
+
+STYLES = {"leader": "bold green", "unreachable": "bold red", "candidate": "yellow", "forming": "yellow"}
+
+
+def why_silent(row: "MemberStatus") -> str:
+    if row.member_id and not row.name and not row.endpoint:
+        return "it was added but has not started yet"
+    return plain_reason(row.error)
+
+
+def as_json(row: "MemberStatus", digest: str | None, with_digest: bool) -> dict[str, Any]:
+    shown: dict[str, Any] = {name: asdict(row)[name] for name in JSON_FIELDS}
+    shown["error"] = why_silent(row) if row.error else None
+    if row.error:
+        for name in TOLD:
+            shown[name] = None
+        shown["name"] = row.name or None
+        shown["member_id"] = row.member_id or None
+    if with_digest:
+        shown["digest"] = digest
+    return shown
+
+
+async def _ask(settings: GlobalOptions, with_digest: bool) -> "tuple[list[MemberStatus], dict[str, Any]]":
+    """Returns a row for each member, and by endpoint the status with its digest or a ClientError."""
+    from paxos_rsm.client import AsyncClient
+
+    timeout_s = min(settings.dial_timeout_s, settings.command_timeout_s)
+    async with AsyncClient(settings.endpoints, timeout_s=timeout_s) as client:
+        rows = await client.status()
+    if not with_digest:
+        return rows, {}
+    answering = [row.endpoint for row in rows if not row.error]
+    answers = await ask_each(answering, "Admin/Status", settings.command_timeout_s, digest=True)
+    return rows, answers
+
+
+def _cells(row: "MemberStatus") -> list[str]:
+    if row.error:
+        return [row.name or "?", row.endpoint, "unreachable", *[""] * (len(COLUMNS) + len(SIZES) - 3)]
+    ballot = f"{row.ballot.round}.{row.ballot.node & 0xFFFF:04x}" if row.ballot.round else "none"
+    return [
+        *(row.name, row.endpoint, "learner" if row.learner else row.role, row.leader or "none", ballot),
+        *map(str, (row.decided_slot, row.applied_slot, row.compacted_slot, row.revision)),
+        *(human_bytes(row.log_bytes), human_bytes(row.memory_bytes)),
+    ]
+
+
+def _print_table(rows: "list[MemberStatus]", digests: dict[str, str], with_digest: bool) -> None:
+    columns = [*COLUMNS, *SIZES]
+    with_error = any(row.error for row in rows)
+    columns += ["digest"] * with_digest + ["error"] * with_error
+    lines: list[list[str | Text]] = []
+    for row in rows:
+        cells: list[str | Text] = list(_cells(row))
+        cells[2] = Text(str(cells[2]), style=STYLES.get(str(cells[2]), ""))
+        if with_digest:
+            cells.append(digests.get(row.endpoint, "")[:16])
+        if with_error:
+            cells.append(Text(why_silent(row) if row.error else "", style="red"))
+        lines.append(cells)
+    print_table(columns, lines, right=[*COLUMNS[5:], *SIZES], optional=OPTIONAL)
+    if versions := describe_versions((row.name, row.version) for row in rows if not row.error):
+        click.echo(f"Version of {versions}")
+
+
+def _print_simple(rows: "list[MemberStatus]", digests: dict[str, str]) -> None:
+    for row in rows:
+        line = f"{row.name or '?'} {row.endpoint} "
+        if row.error:
+            line += f"unreachable: {why_silent(row)}"
+        else:
+            line += f"{row.role} ballot {row.ballot.round} applied {row.applied_slot} revision {row.revision}"
+        if row.endpoint in digests:
+            line += f" digest {digests[row.endpoint]}"
+        click.echo(line)
+
+
+@subcommand("status")
+@option("--digest", "Also print a hash of each state. Slow for large states.")
+@option("--watch", "Repeat it every second until Ctrl-C.")
+def status(settings: GlobalOptions, digest: bool, watch: bool) -> None:
+    """Show all members, including unreachable ones: role, ballot, slots, sizes, version.
+
+    Examples:
+      paxos-rsm status                                all members, found through the default endpoint
+      paxos-rsm status --endpoints 127.0.0.1:2381     the same, through another server
+      paxos-rsm status -w json | jq '.[] | select(.error) | .name'
+      paxos-rsm status --digest                       members with equal applied slots must have equal digests
+      paxos-rsm status --watch                        `paxos-rsm top` shows more
+
+    A narrow terminal shows fewer columns; -w json and -w fields show all.
+    Exits with 2 if no member answers, and with 1 if there is no quorum or the endpoints are of different clusters.
+    With --user or access control, it also exits with 1 if there is no leader. With access control, only users see all
+    members. Other callers see their endpoints, and how many members answer.
+    """
+    use_service(settings)
+    if not watch:
+        _show(settings, digest)
+        return
+    with suppress(KeyboardInterrupt):
+        while True:
+            try:
+                _show(settings, digest, click.clear)
+            except Failure as failure:
+                click.echo(f"Error: {failure.format_message()}", err=True)
+            time.sleep(WATCH_S)
+
+
+def _show(settings: GlobalOptions, digest: bool, clear: Callable[[], None] = lambda: None) -> None:
+    """Prints the status of all members. Calls ``clear`` right before. Raises Failure if there is no quorum."""
+    rows, answers = asyncio.run(_ask(settings, digest))
+    digests = {name: each.digest.hex() for name, each in answers.items() if not isinstance(each, ClientError)}
+    clear()
+    rows.sort(key=lambda row: (not row.name, row.name))  # the order does not depend on which members answer
+    if settings.write_out == "json":
+        print_json([as_asked(settings, as_json(row, digests.get(row.endpoint), digest)) for row in rows])
+    elif settings.write_out == "fields":
+        for row in rows:
+            print_fields(as_asked(settings, as_json(row, digests.get(row.endpoint), digest)))
+            click.echo("")
+    elif settings.write_out == "simple":
+        _print_simple(rows, digests)
+    else:
+        _print_table(rows, digests, digest)
+    for name, answer in answers.items():
+        if isinstance(answer, ClientError):
+            click.echo(f"Warning: {name} has sent no digest: {describe(answer)}", err=True)
+    if all(row.error for row in rows):
+        reasons = "; ".join(f"{row.endpoint}: {plain_reason(row.error)}" for row in rows)
+        raise BadConnection(f"no server answers ({reasons}). Start a server there, or set --endpoints")
+    if different := different_clusters(rows):
+        raise Failure(f"{different}. {DIFFERENT_CLUSTERS_REMEDY}")
+    hiding = [row for row in rows if row.hides_members]
+    reasons = missing_quorum(rows)
+    if (settings.user or hiding) and not any(row.leader for row in rows):
+        # Servers of earlier releases do not count the voters, so these rows may not show that a quorum is missing.
+        reasons = "; ".join(filter(None, (reasons, NO_LEADER)))
+    if reasons:
+        raise Failure(reasons)
+    count = count_voters(rows)
+    if count.hidden or any(not row.voters for row in hiding):
+        known = f"{count}, but not all are shown" if count.hidden else "members may be missing above"
+        click.echo(f"Warning: {known}: {HIDDEN_MEMBERS}. Give --user, or all --endpoints", err=True)

@@ -1,0 +1,70 @@
+"""``mirror``: copies every change of one cluster to another that was started from its backup (``mirroring.py``)."""
+
+import asyncio
+import contextlib
+import signal
+
+import click
+
+from paxos_rsm.cli.options import FILE, GlobalOptions, Parsed, option, parse_endpoints, subcommand
+
+
+@subcommand("mirror")
+@click.argument("destination", type=Parsed("host:port,...", parse_endpoints))
+@option(
+    "--refuse-writes",
+    "On Ctrl-C, first make the source refuse all changes, by the alarm CORRUPT. `alarm disarm` ends this.",
+)
+@option("--dest-user NAME:PASSWORD", "User at the destination, who needs the role root.", str)
+@option("--dest-cacert FILE", "Authorities that may sign the destination's certificates. Uses TLS.", FILE)
+@option("--dest-cert FILE", "Client certificate for the destination.", FILE)
+@option("--dest-key FILE", "Key of this certificate.", FILE)
+def mirror(
+    settings: GlobalOptions,
+    /,
+    destination: tuple[str, ...],
+    refuse_writes: bool,
+    dest_user: str | None,
+    dest_cacert: str | None,
+    dest_cert: str | None,
+    dest_key: str | None,
+) -> None:
+    """Copy every change of the cluster at --endpoints to DESTINATION, until Ctrl-C.
+
+    Both may be etcd or paxos_rsm. DESTINATION must start from a backup of the other cluster and get no other writes.
+    It gets the same keys, revisions and leases. Start this command before DESTINATION, because it keeps leases from
+    expiring there. Changes of users and roles are not copied. The source must not compact changes before they are
+    copied.
+
+    Ctrl-C ends the command when DESTINATION has all changes that were made until then. The exit status is 0 only if
+    all keys of both clusters were compared and are equal.
+
+    Examples:
+      paxos-rsm mirror --endpoints 10.0.0.9:2379 10.0.0.1:2379,10.0.0.2:2379 --refuse-writes
+    """
+    from paxos_rsm.cli.mirror.mirroring import copy_changes
+
+    target = GlobalOptions(
+        endpoints=destination,
+        command_timeout_s=settings.command_timeout_s,
+        ca_file=dest_cacert or "",
+        cert_file=dest_cert or "",
+        key_file=dest_key or "",
+        user=dest_user or "",
+    )
+    target.prepare_endpoints()
+
+    async def until_interrupted() -> None:
+        stopping = asyncio.Event()
+        loop = asyncio.get_running_loop()
+
+        def interrupted() -> None:
+            stopping.set()
+            loop.remove_signal_handler(signal.SIGINT)
+            click.echo("copying the last changes; press Ctrl-C again to stop at once", err=True)
+
+        with contextlib.suppress(NotImplementedError):  # on Windows, Ctrl-C ends the command at once
+            loop.add_signal_handler(signal.SIGINT, interrupted)
+        await copy_changes(settings, target, stopping, refuse_writes=refuse_writes)
+
+    asyncio.run(until_interrupted())

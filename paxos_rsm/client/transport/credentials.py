@@ -1,0 +1,139 @@
+"""Logs a client in with a user name and a password, as etcd's clients do.
+
+``Authenticate`` returns a token for the metadata of every further call. Servers forget it when it has not been used for
+some minutes, and when they start from a snapshot. Then they refuse a call before they execute anything, and the client
+logs in again.
+
+Servers check passwords slowly on purpose. So a login goes on if the attempt that needed it has ended, and the next
+attempt at the same server waits for it.
+"""
+
+import asyncio
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER
+from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.wire.channel import Channel, ChannelCall, ChannelOptions
+from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.metadata import Metadata
+
+METHOD = "/paxos_rsm.v1.Auth/Authenticate"
+
+STATUS = "/paxos_rsm.v1.Admin/Status"
+"""Needs no login, which fails without a leader. That is when the status matters most."""
+
+STATUS_LOGIN_SHARE = 0.8
+"""Fraction of a status call's time limit for the login. A server without a leader delays its refusal of a login."""
+
+LOGIN_S = 60.0
+"""Seconds after which a login is given up."""
+
+NOT_ENABLED = "etcdserver: authentication is not enabled"
+
+
+class LoginRefused(RpcError):
+    """The cluster does not accept the user or the password. Another attempt would fail, too."""
+
+
+class Credentials:
+    """A user with a password, and the present token. Shared by all connections of a client."""
+
+    __slots__ = ("_logins", "_password", "_token", "method", "user")
+
+    def __init__(self, user: str, password: str) -> None:
+        self.user = user
+        self.method = METHOD
+        """The method that checks the password. Only the name of the package may differ."""
+        self._password = password
+        self._token = ""
+        self._logins: dict[str, asyncio.Task[None]] = {}
+        """Logins in progress, by address of the server."""
+
+    def __repr__(self) -> str:
+        return f"Credentials({self.user!r}, ...)"
+
+    def forget_token(self) -> None:
+        self._token = ""
+
+    async def token(self, channel: Channel) -> str:
+        """Returns the token. Returns "" if access control is off, and asks again next time. Raises RpcError."""
+        if not self._token:
+            login = self._logins.get(channel.target)
+            if login is None:
+                login = asyncio.create_task(self._log_in(Channel(channel.target, channel.options)))
+                login.add_done_callback(self._ended)
+                self._logins[channel.target] = login
+            await asyncio.shield(login)
+        return self._token
+
+    def _ended(self, login: "asyncio.Task[None]") -> None:
+        self._logins = {target: each for target, each in self._logins.items() if each is not login}
+        if not login.cancelled():
+            login.exception()  # the attempt that needed it may have ended
+
+    async def _log_in(self, channel: Channel) -> None:
+        from paxos_rsm._proto import auth_pb2  # few clients need it
+
+        request = auth_pb2.AuthenticateRequest(name=self.user, password=self._password)
+        try:
+            answer = await channel.unary(self.method, request.SerializeToString(), timeout_s=LOGIN_S)
+        except RpcError as error:
+            # Earlier versions have no access control.
+            if error.details == NOT_ENABLED or error.code == StatusCode.UNIMPLEMENTED:
+                return
+            if error.code in MAY_SUCCEED_LATER or not error.details.startswith(("etcdserver: ", "auth: ")):
+                raise
+            raise LoginRefused(error.code, f"cannot log in as {self.user!r}: {error.details}") from None
+        finally:
+            await channel.close()
+        self._token = _token_of(answer)
+
+
+def _token_of(answer: bytes) -> str:
+    """Returns the token in an answer of a server. Raises RpcError if it cannot be sent as metadata."""
+    from paxos_rsm._proto import auth_pb2
+
+    try:
+        token = auth_pb2.AuthenticateResponse.FromString(answer).token
+    except DecodeError:
+        token = ""
+    if not token or not token.isascii() or not token.isprintable():
+        raise RpcError(
+            StatusCode.INTERNAL, f"the server answered a login with {len(answer)} bytes without a token"
+        )
+    return token
+
+
+def credentials_from(user: str | None, password: str | None) -> Credentials | None:
+    """Returns the credentials for the arguments of a client, or None. Raises InvalidArgument if one is missing."""
+    if user is None and password is None:
+        return None
+    if not user or password is None:
+        missing = "a password" if user else "a user"
+        raise InvalidArgument(f"{missing} is missing: a client needs both, or a certificate and neither")
+    return Credentials(user, password)
+
+
+class UserChannel(Channel):
+    """A channel whose streams have the token of a user. It logs in before the first one."""
+
+    def __init__(self, target: str, options: ChannelOptions | None, credentials: Credentials) -> None:
+        super().__init__(target, options)
+        self._credentials = credentials
+
+    async def stream(self, method: str, *, metadata: Metadata = (), **options: Any) -> ChannelCall:
+        timeout_s = options.get("timeout_s") if method == STATUS else None
+        try:
+            async with asyncio.timeout(timeout_s and timeout_s * STATUS_LOGIN_SHARE):
+                token = await self._credentials.token(self)
+        except TimeoutError:
+            token = ""
+        except RpcError as error:
+            if method != STATUS or error.code not in MAY_SUCCEED_LATER:
+                raise
+            token = ""
+        if token:
+            metadata = (*metadata, ("token", token))
+        return await super().stream(method, metadata=metadata, **options)

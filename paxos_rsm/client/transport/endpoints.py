@@ -1,0 +1,398 @@
+"""Addresses of servers: parsing, the order in which they are tried, and pauses between attempts.
+
+A name may stand for several servers. Each failure of such an endpoint moves on to the next address of its name.
+
+Each client shuffles the endpoints once, so the clients of a dead server spread over the others. From the second round
+on, pauses grow exponentially with jitter, so that clients that lost a server together do not return together. A client
+leaves a working server only for a much nearer one (distances.py).
+
+The processes of a SharedServer have a *home*, the server of their machine. While it does not work, they use the others.
+"""
+
+import random
+import socket
+import ssl
+import time
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import cache
+from typing import TYPE_CHECKING
+
+from paxos_rsm.client.transport.credentials import Credentials, UserChannel
+from paxos_rsm.client.transport.distances import Distances
+from paxos_rsm.client.transport.failures import INVALID_TOKEN, NO_USER, OLD_REVISION
+from paxos_rsm.client.transport.outage import Outage
+from paxos_rsm.errors import ConfigError, InvalidArgument
+from paxos_rsm.util.addresses import is_secure, parse_address, secure_url, socket_path
+from paxos_rsm.util.text_files import listed
+from paxos_rsm.wire.channel import Channel, ChannelOptions
+from paxos_rsm.wire.codes import PEER_PORT, RpcError, TlsMismatch
+
+if TYPE_CHECKING:
+    from paxos_rsm.util.tls.tls import Tls
+
+RNG = random.SystemRandom()
+"""Shared by all clients. It has no state that a forked process would inherit."""
+
+FIRST_PAUSE_S_MAX = 0.02
+ROUND_PAUSE_S = 0.05
+ROUND_PAUSE_S_MAX = 1.0
+HOME_PAUSE_S = 30.0
+"""Seconds until a home that was running, but did not work, is tried again. One that was restarted is used at once."""
+
+
+class Endpoint(str):
+    """The address of a server, as a URL if it uses TLS, with all that :func:`open_channel` needs."""
+
+    __slots__ = ("cluster_id", "credentials", "dialled", "failures", "is_starting", "others", "tls")
+    tls: ssl.SSLContext | None
+    credentials: Credentials | None
+    failures: int
+    is_starting: Callable[[], bool]
+    """Starts the server if it does not run, and returns whether it is still starting. Raises RpcError if it cannot."""
+    others: Callable[[], Iterable[str]] | None
+    """Returns the URLs of the other servers, if this one is the client's home."""
+    cluster_id: int
+    """The cluster of the client's home, because the URLs of the others may be old. 0: unknown."""
+    dialled: list[socket.socket]
+    """At most one unused connection to the server. The next channel takes it."""
+
+    def __new__(
+        cls,
+        address: str,
+        tls: ssl.SSLContext | None = None,
+        credentials: Credentials | None = None,
+        failures: int = 0,
+        is_starting: Callable[[], bool] = lambda: False,
+        others: Callable[[], Iterable[str]] | None = None,
+        cluster_id: int = 0,
+    ) -> "Endpoint":
+        self = super().__new__(cls, address if tls is None else secure_url(address))
+        self.tls = tls
+        self.credentials = credentials
+        self.failures = failures
+        self.is_starting = is_starting
+        self.others = others
+        self.cluster_id = cluster_id
+        self.dialled = []
+        return self
+
+    def after_failure(self) -> "Endpoint":
+        """Returns the same endpoint, which uses the next address of its name."""
+        failures = self.failures + 1
+        return Endpoint(
+            self.address, self.tls, self.credentials, failures, self.is_starting, self.others, self.cluster_id
+        )
+
+    @property
+    def address(self) -> str:
+        """``host:port`` or ``unix://path``."""
+        return address_of(self)
+
+    def __reduce__(self) -> tuple[type[str], tuple[str]]:
+        return str, (str(self),)  # a copy, for example in ``dataclasses.asdict``, is only text
+
+
+def address_of(endpoint: str) -> str:
+    """Returns the address of a parsed endpoint, which is the same with and without TLS."""
+    path = socket_path(endpoint)
+    return endpoint.removeprefix("https://") if path is None else f"unix://{path}"
+
+
+def open_channel(endpoint: str) -> Channel:
+    """Returns a channel to a server, which connects at its first call. May raise RpcError."""
+    if not isinstance(endpoint, Endpoint):
+        (endpoint,) = parse_endpoints(endpoint)
+    endpoint.is_starting()
+    options = None
+    if endpoint.tls is not None or endpoint.failures:
+        options = ChannelOptions(tls=endpoint.tls, address=endpoint.failures)
+    if endpoint.credentials is None:
+        channel = Channel(endpoint.address, options)
+    else:
+        channel = UserChannel(endpoint.address, options, endpoint.credentials)
+    channel.dialled = endpoint.dialled
+    return channel
+
+
+def dialled_first(endpoints: Iterable[str]) -> list[str]:
+    return sorted(endpoints, key=lambda each: not (isinstance(each, Endpoint) and each.dialled))
+
+
+def is_starting(endpoint: str) -> bool:
+    """Whether the server is still starting. Raises RpcError if it cannot start."""
+    return isinstance(endpoint, Endpoint) and endpoint.is_starting()
+
+
+def credentials_of(endpoint: str) -> Credentials | None:
+    return endpoint.credentials if isinstance(endpoint, Endpoint) else None
+
+
+def may_repeat(endpoint: str, refusal: str) -> bool:
+    """Whether a call that access control has refused may succeed if it is sent again. The next call logs in first.
+
+    The errors are those of etcd's client: ``shouldRefreshToken`` in client/v3/retry_interceptor.go.
+    """
+    credentials = credentials_of(endpoint)
+    if credentials is None:
+        return refusal == OLD_REVISION  # a certificate needs no login
+    if refusal not in (INVALID_TOKEN, NO_USER, OLD_REVISION):
+        return False
+    credentials.forget_token()
+    return True
+
+
+def parse_endpoints(
+    endpoints: Sequence[str] | str,
+    tls: "Tls | ssl.SSLContext | None" = None,
+    credentials: Credentials | None = None,
+    *,
+    default_port: int = 0,
+) -> list[Endpoint]:
+    """Returns each endpoint once, in the given order.
+
+    Accepts ``host:port`` with or without ``http://`` or ``https://``, IPv6 addresses in brackets, and several of them
+    separated by commas. Quotes mean nothing. Without a scheme, an endpoint uses TLS if ``tls`` is given. With https://
+    and no ``tls``, the authorities of the system are trusted. For a Unix socket, ``unix://path`` is like no scheme, as
+    in etcdctl, and ``unixs://path`` like https://.
+    """
+    given = None if tls is None else _context(tls)
+    parsed: dict[Endpoint, None] = {}
+    for each in [endpoints] if isinstance(endpoints, str) else endpoints:
+        if not isinstance(each, str):
+            raise InvalidArgument(f"an endpoint is a str such as '127.0.0.1:2379', not {each!r}")
+        login = credentials or credentials_of(each)
+        if isinstance(each, Endpoint):
+            context = each.tls if given is None else given
+            copied = Endpoint(each.address, context, login, 0, each.is_starting, each.others, each.cluster_id)
+            copied.dialled = each.dialled
+            parsed[copied] = None
+            continue
+        for part in listed(each):
+            try:
+                address = parse_address(part, default_port)
+            except ValueError as error:
+                raise InvalidArgument(str(error)) from None
+            context = given
+            if is_secure(part):
+                context = _context_of_system() if given is None else given
+            elif part.lower().startswith("http://"):
+                context = None
+            parsed[Endpoint(address, context, login)] = None
+    if not parsed:
+        raise InvalidArgument("there is no endpoint; name at least one server, such as '127.0.0.1:2379'")
+    return list(parsed)
+
+
+def advertised(urls: Iterable[str], given: Sequence[str]) -> list[Endpoint]:
+    """Returns the advertised ``urls`` that this client can use, with TLS and user of the ``given`` endpoints.
+
+    Only a client with settings for TLS can use https://. A client whose endpoints all use TLS does not use http://.
+    Only a client that was given a Unix socket uses others, because it is on a machine of the cluster.
+    """
+    contexts = [each.tls if isinstance(each, Endpoint) else None for each in given]
+    tls = next(filter(None, contexts), None)
+    credentials = next(filter(None, map(credentials_of, given)), None)
+    has_socket = any(map(socket_path, given))
+    found: list[Endpoint] = []
+    for url in urls:
+        if socket_path(url) and not has_socket:
+            continue
+        if tls is None if is_secure(url) else None not in contexts:
+            continue
+        with suppress(InvalidArgument):
+            found += parse_endpoints(url, tls if is_secure(url) else None, credentials)
+    return found
+
+
+def endpoints_of_members(
+    urls: Mapping[int, Sequence[str]], given: Sequence[str]
+) -> dict[int, list[Endpoint]]:
+    """Like :func:`advertised`, for the ``urls`` of each member by its id. The first endpoint is the best one.
+
+    A path means another socket on each machine. So hosts come first, and a socket of several members is left out.
+    A host of several members, such as 127.0.0.1, may lead to any of them, so it follows a member's own hosts.
+    """
+    usable = {member: advertised(own, given) for member, own in urls.items()}
+    sockets = Counter(path for own in usable.values() for path in set(map(socket_path, own)) if path)
+    owners = Counter(each for own in usable.values() for each in set(own))
+    return {
+        member: sorted((each for each in own if not socket_path(each)), key=lambda each: owners[each] > 1)
+        + [each for each in own if sockets[socket_path(each) or ""] == 1]
+        for member, own in usable.items()
+    }
+
+
+def _context(tls: object) -> ssl.SSLContext:
+    from paxos_rsm.util.tls.tls import Tls  # few clients need it
+
+    if isinstance(tls, Tls):
+        try:
+            return tls.for_client()
+        except ConfigError as error:
+            raise InvalidArgument(str(error)) from None
+    if not isinstance(tls, ssl.SSLContext) or tls.protocol == ssl.PROTOCOL_TLS_SERVER:
+        raise InvalidArgument(f"tls is a paxos_rsm.Tls or an ssl.SSLContext for clients, not {tls!r}")
+    return tls
+
+
+@cache
+def _context_of_system() -> ssl.SSLContext:
+    from paxos_rsm.util.tls.tls import Tls
+
+    return _context(Tls())
+
+
+class EndpointRing:
+    """Decides which server to try next, and after what pause."""
+
+    def __init__(self, endpoints: Sequence[str], rng: random.Random = RNG) -> None:
+        self._order = dialled_first(rng.sample(endpoints, len(endpoints)))
+        self._rng = rng
+        self._at = 0
+        self.failures = 0
+        """Failures since a server last worked."""
+        self.has_worked = False
+        """Whether a server has ever worked."""
+        self._refusals: dict[str, str] = {}
+        self.outage = Outage()
+        self.distances = Distances()
+        self.home = next((each for each in endpoints if isinstance(each, Endpoint) and each.others), None)
+        self._home_due = 0.0
+        """Time from which the home may be tried again."""
+
+    def __len__(self) -> int:
+        return len(self._order)
+
+    @property
+    def refusals(self) -> str:
+        """Which endpoints cannot serve this client, and why. Empty if there is none."""
+        endpoints: dict[str, list[str]] = {}
+        for endpoint, why in self._refusals.items():
+            endpoints.setdefault(why, []).append(endpoint)
+        return "; ".join(f"{', '.join(those)}: {why}" for why, those in endpoints.items())
+
+    @property
+    def current(self) -> str:
+        return self._order[self._at]
+
+    @property
+    def has_others(self) -> bool:
+        """Whether the next attempt may reach another server."""
+        host = self.current.rpartition(":")[0]
+        is_name = not host.endswith("]") and not host[-1:].isdigit() and not socket_path(self.current)
+        return is_name or self.knows_others
+
+    @property
+    def knows_others(self) -> bool:
+        return len(self._order) > 1 or bool(self._others())
+
+    @property
+    def round_trip_s(self) -> float | None:
+        """The round trip to the current server. None if it is unknown."""
+        return 0.0 if self.current == self.home else self.distances.round_trip_s(self.current)
+
+    @property
+    def choices(self) -> list[str]:
+        """The endpoints of which the client prefers the nearest. Empty while the client uses its home."""
+        return [] if self.current == self.home else [each for each in self._order if each != self.home]
+
+    @property
+    def rivals(self) -> list[str]:
+        """The endpoints to try while the current one is overdue. If it is the only one, its next address."""
+        current = self.current
+        others = [each for each in self.choices if each != current]
+        return others or [current.after_failure() if isinstance(current, Endpoint) else current]
+
+    @property
+    def nearer(self) -> str | None:
+        """A working server that is much nearer than the current one."""
+        return self.distances.nearer(self.current, self.choices)
+
+    def go_nearer(self) -> bool:
+        """Makes a much nearer server the current one. Returns whether there is one."""
+        nearer = self.nearer
+        if nearer is not None:
+            self._at = self._order.index(nearer)
+        return nearer is not None
+
+    def put_next(self, endpoint: str) -> None:
+        """Changes the order so that ``endpoint`` follows the current one."""
+        if endpoint in self._order and endpoint != self.current:
+            order, old, new = self._order, self._order.index(endpoint), (self._at + 1) % len(self._order)
+            order[old], order[new] = order[new], order[old]
+
+    def replace(self, endpoints: Sequence[str]) -> None:
+        """Changes the list of endpoints. The one in use stays in use if it is still in the list."""
+        if set(endpoints) == set(self._order):
+            return
+        current = self.current
+        self._order = self._rng.sample(endpoints, len(endpoints))
+        self._at = self._order.index(current) if current in self._order else 0
+        self._refusals = {each: why for each, why in self._refusals.items() if each in self._order}
+
+    def _others(self) -> list[Endpoint]:
+        """Returns the other servers that the home knows and this ring does not."""
+        if self.home is None or self.home.others is None:
+            return []
+        return [each for each in advertised(self.home.others(), [self.home]) if each not in self._order]
+
+    def go_home(self) -> bool:
+        """Makes the home the current endpoint if it works again. Returns whether it has just become that."""
+        if self.home is None or self.current == self.home:
+            return False
+        with suppress(RpcError):
+            if not self.home.is_starting():
+                if time.monotonic() < self._home_due:
+                    return False
+                self._at = self._order.index(self.home)
+                return True
+        self._home_due = 0.0
+        return False
+
+    def succeeded(self) -> None:
+        if self.failures:
+            self.failures = 0
+            self.outage.end(self.current)
+        self.has_worked = True
+        self._refusals.clear()
+
+    def failed(self, reason: str = "") -> float:
+        """Moves on to the next endpoint. Returns the pause before it is tried, in seconds.
+
+        Logs ``reason`` if all of them have failed.
+        """
+        if isinstance(left := self.current, Endpoint):
+            self._order[self._at] = left.after_failure()
+        if left == self.home:
+            self._home_due = time.monotonic() + HOME_PAUSE_S
+            others = self._others()
+            self._order += self._rng.sample(others, len(others))
+        self._at = (self._at + 1) % len(self._order)
+        rounds, self.failures = self.failures // len(self._order), self.failures + 1
+        if rounds and reason:
+            self.outage.begin(self._order, reason)
+        if self.current == self.home != left:
+            return 0.0  # the pause follows if it does not work, and ends when it does
+        if not rounds:
+            return self._rng.uniform(0, FIRST_PAUSE_S_MAX)
+        pause = min(ROUND_PAUSE_S * 2.0 ** min(rounds - 1, 16), ROUND_PAUSE_S_MAX)
+        return pause * self._rng.uniform(0.5, 1.0)
+
+    def is_useless(self, error: object) -> bool:
+        """Whether the endpoint in use is a port for peers, or its TLS does not fit that of this client.
+
+        Once a server has worked, such errors are retried, because certificates may be replaced.
+        """
+        is_peer_port = isinstance(error, RpcError) and error.details == PEER_PORT
+        return not self.has_worked and (is_peer_port or isinstance(error, TlsMismatch))
+
+    def refused(self, reason: str) -> str | None:
+        """Notes why the endpoint in use is unusable. Once all are, returns the reasons and forgets them."""
+        self._refusals[self.current] = reason
+        if len(self._refusals) < len(self._order):
+            return None
+        said = self.refusals
+        self._refusals.clear()
+        return said

@@ -1,0 +1,121 @@
+"""The stream on which a client renews all its leases.
+
+Servers answer in order. They renew a lease in the leader's memory, while a command of the session would go through the
+log. The stream stays open while the client has leases.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Collection, Sequence
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER, error_of
+from paxos_rsm.client.transport.patience import Patience
+from paxos_rsm.client.transport.stream import LostError, ServerStream
+from paxos_rsm.errors import ClientError, Unavailable
+from paxos_rsm.wire.codes import RpcError, StatusCode
+
+
+class KeepAliveStream(ServerStream[pb.LeaseKeepAliveResponse]):
+    """Renews leases at any reachable server. ``leases`` is the client's collection of them."""
+
+    METHOD = "/paxos_rsm.v1.Lease/LeaseKeepAlive"
+    ANSWER = pb.LeaseKeepAliveResponse
+    TASKS = "paxos_rsm client keep-alives"
+
+    def __init__(
+        self, endpoints: Sequence[str], leases: Collection[object], of_another_cluster: Callable[[int], str]
+    ) -> None:
+        super().__init__(endpoints, Patience(pings_need_leader=True))
+        self._leases = leases
+        self._of_another_cluster = of_another_cluster
+        self._unsent: deque[tuple[int, asyncio.Future[int]]] = deque()
+        self._sent: deque[tuple[int, asyncio.Future[int]]] = deque()
+        """Keep-alives without a response, in order."""
+
+    def renew(self, lease: int) -> "asyncio.Future[int]":
+        """Sends a keep-alive. The future gets the time of the lease in seconds, 0 if it has ended."""
+        if self._closed:
+            raise Unavailable("this client is closed; make a new one")
+        future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._unsent.append((lease, future))
+        if self._is_open and self._next_look is None:
+            self._start_looking()
+        self._wake()
+        return future
+
+    def check(self) -> None:
+        """Ends the stream if there is no lease any more."""
+        if not self._leases:
+            self._drop("there is no lease")
+
+    async def close(self) -> None:
+        self._closed = True
+        self._fail_waiting(lambda: Unavailable("the client was closed"))
+        if self._runner is not None:
+            await self._end(self._runner)
+
+    # ---- the stream --------------------------------------------------------------------------------------
+
+    @property
+    def _is_wanted(self) -> bool:
+        return bool(self._leases)
+
+    @property
+    def _awaits(self) -> bool:
+        return bool(self._sent or self._unsent)
+
+    def _begin(self) -> None:
+        """Nothing comes before the first keep-alive."""
+
+    def _next_message(self) -> bytes | None:
+        while self._unsent:
+            lease, future = self._unsent.popleft()
+            if not future.done():
+                if not self._sent:
+                    self._leader_asked()
+                self._sent.append((lease, future))
+                return pb.LeaseKeepAliveRequest(ID=lease).SerializeToString()
+        return None
+
+    def _probe(self) -> None:
+        """Repeats the last keep-alive."""
+        if self._sent:
+            ping: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+            self._unsent.appendleft((self._sent[-1][0], ping))
+            self._wake()
+
+    def _stream_lost(self) -> None:
+        self._unsent.extendleft(reversed(self._sent))
+        self._sent.clear()
+
+    def _fail_waiting(self, error: Callable[[], ClientError]) -> None:
+        for _, future in (*self._sent, *self._unsent):
+            if not future.done():
+                future.set_exception(error())
+                future.exception()  # asyncio warns if nothing reads it
+        self._unsent.clear()
+
+    def _refused_by(self, status: RpcError) -> None:
+        """Fails the first keep-alive without a response, which the server has refused."""
+        if status.code == StatusCode.UNIMPLEMENTED:
+            self._refuse(f"it offers no {self.METHOD}: {status.details}")
+        elif status.code not in MAY_SUCCEED_LATER and self._unsent:
+            _, future = self._unsent.popleft()
+            if not future.done():
+                future.set_exception(error_of(status.code, status.details))
+
+    # ---- from the server ---------------------------------------------------------------------------------
+
+    def _take(self, answer: pb.LeaseKeepAliveResponse) -> None:
+        if reason := self._of_another_cluster(answer.header.cluster_id):
+            self._leave_for_good(reason)
+        lease, future = self._sent.popleft() if self._sent else (0, None)
+        if future is None or lease != answer.ID:
+            raise LostError(f"it answered a keep-alive of lease {answer.ID:x} that it did not get")
+        self._leader_answered()
+        self._probe_sent = False
+        self._lookout.progressed()
+        self.ring.succeeded()
+        if not future.done():
+            future.set_result(answer.TTL)

@@ -1,0 +1,126 @@
+"""Decides when a client leaves a server from which it expects a response. Times are seconds on the caller's clock.
+
+- A server that is silent for ``probe_s`` gets a ping. After ``silent_s`` of silence the client leaves it.
+- A new connection gets a ping at once and is left after ``connect_s``: during a change of leader the next server may be
+  the one that has stopped.
+- A server that answers pings but returns no result is left after ``stuck_s``.
+
+The limits fit one rack. Each grows by some round trips to the server, and by the time that its leader needs if the
+response depends on it. A server that has never answered may be far away. After ``connect_s`` it is only *overdue*: the
+client tries the others, too, and takes the first one that answers.
+
+Each limit doubles every time it is reached, until a server returns a result: repeated commands would slow down a slow
+cluster. If the client's own event loop is late, only a part of the time counts.
+"""
+
+from paxos_rsm.util.structs import frozen
+
+DOUBLINGS_MAX = 4
+ROUND_TRIPS = 4
+"""Number of round trips by which a limit grows: for TCP, TLS, the request, and a lost packet."""
+ROUND_TRIP_S_MAX = 0.75
+"""Maximum seconds that a round trip counts as. Also assumed for a server that has never answered."""
+LEADER_FACTOR = 2
+"""Multiple of the leader's measured time by which a limit grows."""
+
+
+def allowance_s(round_trip_s: float, leader_s: float = 0.0) -> float:
+    """Returns the seconds that distance adds to a limit."""
+    return ROUND_TRIPS * min(round_trip_s, ROUND_TRIP_S_MAX) + LEADER_FACTOR * leader_s
+
+
+@frozen
+class Patience:
+    tick_s: float = 0.1
+    """Seconds between two checks."""
+    probe_s: float = 0.3
+    connect_s: float = 0.5
+    silent_s: float = 1.0
+    stuck_s: float = 3.0
+    pings_need_leader: bool = False
+    """Whether the server passes pings on to its leader."""
+
+
+class Lookout:
+    def __init__(self, patience: Patience) -> None:
+        self.due = 0.0
+        """Time of the next check."""
+        self.is_quiet = False
+        """Whether the server was so quiet at the last check that it should get a ping."""
+        self.is_overdue = False
+        """Whether a server at an unknown distance had missed ``connect_s`` at the last check."""
+        self._patience = patience
+        self._heard_at = 0.0
+        self._progress_at = 0.0
+        self._connected = False
+        self._reached: dict[str, int] = {}
+        """How often each limit was reached since a server last returned a result."""
+
+    def connecting(self) -> None:
+        self._connected = self.is_overdue = False
+
+    def start(self, now: float) -> None:
+        """A response is outstanding from now on."""
+        self._heard_at = self._progress_at = now
+        self.due = now + self._patience.tick_s
+
+    def heard(self, now: float) -> None:
+        self._heard_at = now
+        self._connected = True
+        self.is_overdue = False
+
+    def progressed(self) -> None:
+        """The last message was a result."""
+        self._progress_at = self._heard_at
+        self._reached.clear()
+
+    def moved(self, now: float) -> None:
+        """A part of an unfinished message was sent or received, as on a slow link."""
+        self._heard_at = self._progress_at = now
+        self._connected = True
+
+    def lost_race(self) -> None:
+        """Another server has answered before the overdue one. This counts as reaching ``connect_s``."""
+        self._reached["connect_s"] = self._reached.get("connect_s", 0) + 1
+
+    def opened(self) -> None:
+        """The server has opened the session. This is progress, but no result."""
+        self._progress_at = self._heard_at
+
+    def look(self, now: float, round_trip_s: float | None = 0.0, leader_s: float = 0.0) -> str:
+        """Checks the server, at the time ``due`` or later. Returns the reason to leave it, or "" to stay.
+
+        ``round_trip_s`` is None if it is unknown. See :class:`Distances` for both times.
+        """
+        tick_s = self._patience.tick_s
+        since_s = max(now - self.due, 0.0) + tick_s
+        busy_s = since_s - tick_s**2 / since_s
+        self.due = now + tick_s
+        self._heard_at = min(self._heard_at + busy_s, now)
+        self._progress_at = min(self._progress_at + busy_s, now)
+        quiet_s, idle_s = now - self._heard_at, now - self._progress_at
+        self.is_quiet = self._connected and quiet_s >= self._patience.probe_s
+        ping_leader_s = leader_s if self._patience.pings_need_leader else 0.0
+        is_late = quiet_s >= self._limit_s("connect_s") + allowance_s(0.0, ping_leader_s)
+        self.is_overdue = is_late and round_trip_s is None and not self._connected
+        if round_trip_s is None:
+            round_trip_s = ROUND_TRIP_S_MAX
+        unexplained_s = quiet_s - allowance_s(round_trip_s, ping_leader_s)
+        if not self._connected:
+            is_lost = self._has_reached("connect_s", unexplained_s)
+            return f"it could not be reached within {quiet_s:.1f} s" if is_lost else ""
+        if self._has_reached("silent_s", unexplained_s):
+            return f"it has been silent for {quiet_s:.1f} s"
+        if self._has_reached("stuck_s", idle_s - allowance_s(round_trip_s, leader_s)):
+            return f"it has answered pings but no request for {idle_s:.1f} s"
+        return ""
+
+    def _limit_s(self, limit: str) -> float:
+        limit_s: float = getattr(self._patience, limit)
+        return limit_s * 2.0 ** min(self._reached.get(limit, 0), DOUBLINGS_MAX)
+
+    def _has_reached(self, limit: str, elapsed_s: float) -> bool:
+        if elapsed_s < self._limit_s(limit):
+            return False
+        self._reached[limit] = self._reached.get(limit, 0) + 1
+        return True

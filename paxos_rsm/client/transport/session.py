@@ -1,0 +1,426 @@
+"""The stream that carries a client's commands and queries.
+
+Everything that is queued in one iteration of the event loop is sent at its end. Under load a message has everything
+that was queued while the socket was full. Calls have no timers; one *alarm* rings at the earliest deadline.
+
+The first call opens the stream, and the first command registers the session. A stream that is lost while no caller
+waits is replaced at the next call.
+
+A busy server stops reading, and calls wait in the queues. Older servers refuse frames and Reads instead, which counts
+as a loss of the stream. The client first waits for the answers to the accepted requests. Otherwise a refusal, which
+arrives before them, would end each new stream before its first result.
+
+At its deadline, a command that was sent fails with UnknownOutcome. Everything else was not executed, and fails with the
+error that says why (``_too_late``).
+"""
+
+import asyncio
+import math
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from paxos_rsm._proto import kv_pb2
+from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm.client.transport.endpoints import may_repeat
+from paxos_rsm.client.transport.failures import (
+    MAY_SUCCEED_LATER,
+    NO_USER,
+    OLD_REVISION,
+    UNKNOWN_USER,
+    code_name,
+    error_of,
+)
+from paxos_rsm.client.transport.patience import Patience
+from paxos_rsm.client.transport.reads import PROBE_ID, Answer, PendingQueries, Query
+from paxos_rsm.client.transport.stream import WRONG_FOR_EVER, LostError, ServerStream
+from paxos_rsm.client.transport.traces import traceparent
+from paxos_rsm.client.transport.window import Command, Window
+from paxos_rsm.client.transport.wire import SESSION_METHOD, read_message
+from paxos_rsm.errors import (
+    ClientError,
+    DeadlineExceeded,
+    SessionExpired,
+    Unavailable,
+    UnknownOutcome,
+)
+from paxos_rsm.wire.codes import RpcError, StatusCode
+
+FRAME_BYTES_MAX = 1024 * 1024
+"""Maximum size of a frame if the server does not give one."""
+
+PATIENCE = Patience()
+CLOSE_S = 0.25
+"""Seconds that ``close`` waits for the server to end the stream. It does not wait for a more distant server."""
+ALARM_STEP_S = 0.01
+
+
+def _refusals(message: str) -> frozenset[bytes]:
+    """Returns the answers with which the store and replicated objects refuse a call for this reason."""
+    error = kv_pb2.KvError(code=StatusCode.INVALID_ARGUMENT, message=message)
+    return frozenset((kv_pb2.KvResult(error=error).SerializeToString(), OBJECT_REFUSED + message.encode()))
+
+
+OBJECT_REFUSED = b"\2"
+"""``Outcome.REFUSED``, whose module needs the extra ``objects``."""
+WITHOUT_USER = _refusals(NO_USER)
+NOT_EXECUTED = _refusals(OLD_REVISION) | WITHOUT_USER
+"""Results of commands that access control has refused and that may succeed if they are sent again."""
+
+NO_SESSION = (NO_USER, UNKNOWN_USER)
+"""Errors with which every server refuses a session to a client without a user."""
+
+
+class SessionStream(ServerStream[pb.ServerMessage]):
+    """Sends commands and queries to any reachable server. Belongs to one event loop. See AsyncClient."""
+
+    METHOD = SESSION_METHOD
+    ANSWER = pb.ServerMessage
+    TASKS = "paxos_rsm client"
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        *,
+        in_flight_max: int = 8_192,
+        session_timeout_ms: int = 0,
+        cluster_id: int = 0,
+        patience: Patience = PATIENCE,
+    ) -> None:
+        super().__init__(endpoints, patience)
+        self._window = Window(in_flight_max=in_flight_max)
+        self._reads = PendingQueries(in_flight_max=in_flight_max)
+        self._timeout_ms = session_timeout_ms
+        self.cluster_id = cluster_id
+        self._incarnation = 0
+        """The server that had the session last. Distinguishes clusters with the same id."""
+        self._loop: asyncio.AbstractEventLoop | None = None
+        # State of the present stream.
+        self._open_sent = False
+        self._opened = False
+        self._heard = False
+        self._probe_due = False
+        self._frame_next = False
+        self._refusal = ""
+        """Why a busy server has refused a request; empty if it has not. No further requests are sent to it."""
+        self.when_connected: Callable[[], None] = lambda: None
+        """Called after the first message of each new stream."""
+        self._alarm: asyncio.TimerHandle | None = None
+        self._alarm_at = math.inf
+
+    def of_another_cluster(self, cluster_id: int) -> str:
+        """Returns why a server of ``cluster_id`` is refused; empty if it is not. Remembers the first cluster."""
+        if cluster_id and self.cluster_id and cluster_id != self.cluster_id:
+            return f"it is of cluster {cluster_id:x}, but this client uses cluster {self.cluster_id:x}"
+        self.cluster_id = cluster_id or self.cluster_id
+        return ""
+
+    # ---- for callers -------------------------------------------------------------------------------------
+
+    def submit(self, data: bytes, timeout_s: float) -> "asyncio.Future[bytes]":
+        """Queues a command. The future gets its result, or the error for the caller."""
+        loop = self._running_loop()
+        future: asyncio.Future[bytes] = loop.create_future()
+        deadline = loop.time() + timeout_s
+        self._window.add(Command(data, deadline, future, traceparent()))
+        if deadline < self._alarm_at:
+            self._set_alarm(deadline)
+        self._wake()
+        return future
+
+    def query(
+        self, data: bytes, serializable: bool, timeout_s: float, wait_ms: int = 0
+    ) -> "asyncio.Future[Answer]":
+        loop = self._running_loop()
+        future: asyncio.Future[Answer] = loop.create_future()
+        deadline = loop.time() + timeout_s
+        self._reads.add(Query(data, deadline, future, traceparent(), wait_ms), serializable)
+        if deadline < self._alarm_at:
+            self._set_alarm(deadline)
+        self._wake()
+        return future
+
+    async def close(self) -> None:
+        """Ends the session. Commands in flight fail with UnknownOutcome, everything else with Unavailable."""
+        self._closed = True
+        self._fail_all()
+        runner = self._runner
+        if runner is None:
+            return
+        if self._heard and (self._opened or not self._reads.asked):  # a query may wait for long
+            self._wake()  # sends Close when the queues are empty; the server then ends the stream
+            is_in_reach = (self.ring.round_trip_s or 0.0) < CLOSE_S
+            await asyncio.wait([runner], timeout=CLOSE_S if is_in_reach else 0)
+        await self._end(runner)
+
+    def _fail_all(self) -> None:
+        def never_sent() -> Unavailable:
+            return Unavailable("not executed: the client was closed before it was sent or answered")
+
+        self._window.fail_pending(never_sent)
+        self._reads.fail_all(never_sent)
+        self._window.session_lost(
+            lambda: UnknownOutcome(
+                "the client was closed before the result of a command arrived: the command may or may not have been "
+                "executed. Await all results before you close the client"
+            )
+        )
+        if self._alarm is not None:
+            self._alarm.cancel()
+            self._alarm, self._alarm_at = None, math.inf
+
+    def _running_loop(self) -> asyncio.AbstractEventLoop:
+        try:
+            loop = asyncio.get_running_loop()
+        except RuntimeError:
+            raise RuntimeError(
+                "AsyncClient works only in a coroutine of asyncio. Elsewhere use Client, with trio in "
+                "trio.to_thread.run_sync"
+            ) from None
+        self._check_process()
+        self._loop = self._loop or loop
+        if loop is not self._loop:
+            raise ClientError(
+                "this client belongs to another event loop, that of its first call; create one client for each loop"
+            )
+        if self._closed:
+            raise Unavailable("not executed: this client is closed; make a new one")
+        return loop
+
+    # ---- deadlines ---------------------------------------------------------------------------------------
+
+    def _set_alarm(self, at: float) -> None:
+        if self._alarm is not None:
+            self._alarm.cancel()
+        if self._loop is not None:
+            self._alarm_at = at
+            self._alarm = self._loop.call_at(at, self._ring_alarm)
+
+    def _ring_alarm(self) -> None:
+        """Fails the calls whose deadline has passed, and sets the next alarm."""
+        now = asyncio.get_running_loop().time()
+        self._alarm, self._alarm_at = None, math.inf
+        situation = f". Last loss: {self.trouble}" if self.trouble else ""
+        earliest = min(
+            self._window.expire(now, self._too_late, situation), self._reads.expire(now, self._too_late)
+        )
+        if earliest < math.inf:
+            # In steps: a thousand deadlines within a second cause some ten alarms, not a thousand.
+            self._set_alarm(max(earliest, now + ALARM_STEP_S))
+
+    def _too_late(self) -> ClientError:
+        """Returns the error for a query, or for a command that was never sent, at its deadline."""
+        if self.trouble:
+            return Unavailable(
+                f"not executed: no server worked before the deadline; the last one: {self.trouble}"
+            )
+        heard = "has not answered in time" if self._heard else "could not be reached in time"
+        return DeadlineExceeded(f"not executed: {self.ring.current} {heard}; retry, or give it more time")
+
+    # ---- the stream --------------------------------------------------------------------------------------
+
+    @property
+    def _is_wanted(self) -> bool:
+        return self._window.has_callers or self._reads.has_callers
+
+    @property
+    def _is_missed(self) -> bool:
+        return not self._closed
+
+    def _begin(self) -> None:
+        self._open_sent = self._opened = self._heard = False
+        self._probe_due = self._probe_sent = True  # checks the server before it gets any work
+
+    def _refused_by(self, status: RpcError) -> None:
+        """Does nothing. This service reports errors in messages, and the status of a proxy may be temporary."""
+
+    def _stream_lost(self) -> None:
+        self._probe_due = False
+        self._heard = False
+        self._refusal = ""
+        self._window.stream_lost()
+        self._reads.stream_lost()
+
+    def _next_message(self) -> bytes | None:
+        message = self._next_of_any()
+        if message is not None and self._next_look is None:
+            self._start_looking()  # the first outstanding response
+        return message
+
+    def _last_message(self) -> bytes | None:
+        return pb.ClientMessage(close=pb.Close()).SerializeToString() if self._closed else None
+
+    def _next_of_any(self) -> bytes | None:
+        if self._probe_due:
+            self._probe_due = False
+            return read_message(PROBE_ID, True, self.cluster_id, [])
+        if self._refusal:
+            return None
+        window = self._window
+        if not self._open_sent and window.has_commands:
+            self._open_sent = True
+            if not window.session:  # a new session goes through the log
+                self._leader_asked()
+            opening = pb.Open(
+                session=window.session,
+                cluster_id=self.cluster_id,
+                session_timeout_ms=0 if window.session else self._timeout_ms,
+                incarnation=self._incarnation if window.session else 0,
+            )
+            return pb.ClientMessage(open=opening).SerializeToString()
+        # Commands and queries take turns.
+        self._frame_next = not self._frame_next
+        if self._frame_next:
+            return self._next_frame() or self._reads.next_message(self.cluster_id)
+        return self._reads.next_message(self.cluster_id) or self._next_frame()
+
+    def _next_frame(self) -> bytes | None:
+        if not self._opened:
+            return None
+        if self._window.pending and not self._window.in_flight:
+            self._leader_asked()
+        return self._window.next_message()
+
+    # ---- checks of the server ----------------------------------------------------------------------------
+
+    @property
+    def _awaits(self) -> bool:
+        opening = self._open_sent and not self._opened
+        return opening or not self._heard or self._window.awaits_results or bool(self._reads.asked)
+
+    def _probe(self) -> None:
+        self._probe_due = True
+        self._wake()
+
+    def _progressed(self) -> None:
+        """The server has returned a result."""
+        self._lookout.progressed()
+        self.ring.succeeded()
+
+    # ---- from the server ---------------------------------------------------------------------------------
+
+    def _take(self, message: pb.ServerMessage) -> None:
+        if not self._heard:
+            self._heard = True
+            self.when_connected()
+        match message.WhichOneof("message"):
+            case "results":
+                results = message.results
+                if not NOT_EXECUTED.isdisjoint(results.results):
+                    self._take_refused(results)
+                elif self._window.results(results.first_seq, results.results):
+                    self._progressed()
+                    self._leader_answered()
+                if self._window.pending:
+                    self._wake()  # there may be room in the window now
+            case "read_results":
+                self._take_read_results(message.read_results)
+            case "opened":
+                self._take_opened(message.opened)
+            case "failure":
+                self._take_failure(message.failure)
+            case _:
+                raise LostError("it sent a message of a kind that this version does not know")
+        if self._refusal and not self._awaits:
+            raise LostError(self._refusal)
+
+    def _take_refused(self, results: pb.Results) -> None:
+        """Repeats commands that were refused because access control has changed meanwhile."""
+        needs_login = self._needs_login(results.results)
+        not_executed = NOT_EXECUTED if needs_login else NOT_EXECUTED - WITHOUT_USER
+        self._window.results(results.first_seq, results.results, not_executed)
+        if needs_login:
+            raise LostError(NO_USER)
+
+    def _needs_login(self, results: Sequence[bytes]) -> bool:
+        return any(refusal in results for refusal in WITHOUT_USER) and may_repeat(self.ring.current, NO_USER)
+
+    def _take_opened(self, opened: pb.Opened) -> None:
+        self._check_cluster(opened.cluster_id)
+        if not self._opened:
+            self._leader_answered()
+        try:
+            frame_bytes_max = opened.frame_bytes_max or FRAME_BYTES_MAX
+            self._window.opened(opened.session, opened.next_seq, frame_bytes_max)
+        except UnknownOutcome as error:
+            said = str(error)
+            self._window.session_lost(lambda: UnknownOutcome(said))
+            raise LostError(said) from None
+        self._incarnation = opened.incarnation
+        self._reads.request_bytes_max = frame_bytes_max
+        self._opened = True
+        self._lookout.opened()
+        self._wake()
+
+    def _take_read_results(self, answer: pb.ReadResults) -> None:
+        if answer.id == PROBE_ID:
+            self._probe_sent = False
+            return
+        if answer.HasField("failure"):
+            self._take_read_failure(answer.id, answer.failure)
+            return
+        self._check_cluster(answer.cluster_id)
+        if self._needs_login(answer.results):
+            raise LostError(NO_USER)
+        if (
+            not self._reads.answered(answer.id, answer.results, answer.applied_slot, answer.leader_age_ms)
+            and answer.id in self._reads.asked
+        ):
+            raise LostError(f"it sent {len(answer.results)} answers, which is not the number of queries")
+        self._progressed()
+        self._wake()
+
+    def _take_read_failure(self, read_id: int, failure: pb.Failure) -> None:
+        if failure.code == StatusCode.FAILED_PRECONDITION:
+            # The server belongs to another cluster. (INVALID_ARGUMENT refers to the query.)
+            self._reads.ask_again(read_id)
+            self._leave_for_good(failure.message)
+        elif failure.code == StatusCode.RESOURCE_EXHAUSTED:
+            self._reads.ask_again(read_id)
+            self._refusal = f"{code_name(failure.code)}: {failure.message}"
+        elif failure.code in MAY_SUCCEED_LATER:
+            raise LostError(f"{code_name(failure.code)}: {failure.message}")
+        else:
+            self._reads.failed(read_id, error_of(failure.code, failure.message))
+            self._wake()
+
+    def _take_failure(self, failure: pb.Failure) -> None:
+        said = f"{code_name(failure.code)}: {failure.message}"
+        if failure.session_expired:
+            session = self._window.session
+            self._window.session_lost(
+                lambda: SessionExpired(
+                    f"session {session} has expired. Its commands without a result may or may not have been "
+                    "executed: read the state to find out. They were not sent again; the next command opens a new "
+                    f"session ({failure.message})"
+                )
+            )
+            raise LostError(said)
+        if not failure.first_seq:
+            if may_repeat(self.ring.current, failure.message):
+                raise LostError(said)
+            if failure.message in NO_SESSION:
+                self._fail_waiting(partial(error_of, failure.code, failure.message))
+            elif failure.code in WRONG_FOR_EVER:
+                self._leave_for_good(failure.message)
+        elif failure.not_executed and failure.code == StatusCode.RESOURCE_EXHAUSTED:
+            self._window.refused(failure.first_seq)
+            self._refusal = said
+            return
+        elif failure.not_executed and failure.code not in MAY_SUCCEED_LATER:
+            # Sending it again would not help, and skipping it would leave a gap. An earlier stream may have taken it.
+            self._window.session_lost(
+                lambda: UnknownOutcome(
+                    f"the server has refused a command: {failure.message}. Commands without a result may or may not "
+                    "have been executed: read the state to find out"
+                )
+            )
+        raise LostError(said)
+
+    def _check_cluster(self, cluster_id: int) -> None:
+        reason = self.of_another_cluster(cluster_id)
+        if reason:
+            self._leave_for_good(reason)
+
+    def _fail_waiting(self, error: Callable[[], ClientError]) -> None:
+        self._window.fail_pending(error)
+        self._reads.fail_all(error)

@@ -1,0 +1,440 @@
+"""A stream to one server at a time, which is replaced when it is lost.
+
+One task, the *runner*, exists while the stream is needed. It connects, waits until the stream is lost, and connects
+to the next server. Messages need no task: received ones go to ``_take`` at once, and ``_wake`` sends everything that
+was queued in one iteration of the event loop at its end.
+
+A second task, the *scout*, exists only while the server is overdue or far away. It looks for a better server. A move
+is like a loss, except that it does not count as a failure.
+
+Subclasses define the messages. They also decide when a server is useless: ``_take`` raises LostError, other methods
+call ``_drop``.
+"""
+
+import abc
+import asyncio
+import logging
+import os
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import ClassVar, Generic, NoReturn, TypeVar
+
+from google.protobuf.message import DecodeError, Message
+
+from paxos_rsm.client.transport.credentials import LoginRefused
+from paxos_rsm.client.transport.endpoints import EndpointRing, is_starting, may_repeat, open_channel
+from paxos_rsm.client.transport.patience import Lookout, Patience
+from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.wire.channel import Channel, ChannelCall
+from paxos_rsm.wire.codes import RpcError, StatusCode
+
+WRONG_FOR_EVER = (StatusCode.FAILED_PRECONDITION, StatusCode.INVALID_ARGUMENT)
+"""Statuses that another attempt at the same server would repeat: another cluster, or settings that it refuses."""
+
+STARTING_PAUSE_S = 0.02
+"""Seconds between two looks at a server that is starting."""
+SCOUT_PAUSE_S = 1.0
+"""Seconds between two checks for a nearer server."""
+MOVE_S_MAX = 2.0
+"""Maximum seconds that a move waits for a moment without outstanding responses."""
+
+M = TypeVar("M", bound=Message)
+
+log = logging.getLogger(__name__)
+
+
+class LostError(Exception):
+    """The stream cannot be used any more; the text says why."""
+
+
+class ServerStream(abc.ABC, Generic[M]):
+    """A stream to any reachable server, which sends messages of type ``M``. Belongs to one event loop."""
+
+    METHOD: ClassVar[str]
+    ANSWER: type[M]
+    METADATA: ClassVar[tuple[tuple[str, str], ...]] = ()
+    TASKS: ClassVar[str]
+
+    def __init__(self, endpoints: Sequence[str], patience: Patience) -> None:
+        self.ring = EndpointRing(endpoints)
+        self._lookout = Lookout(patience)
+        self._runner: asyncio.Task[None] | None = None
+        self._closed = False
+        self._closing = asyncio.Event()
+        self._last_loss = ""
+        self._pid = 0
+        """The process in which it was first used."""
+        self.when_needed: Callable[[], None] = lambda: None
+        """Called before a task of this stream begins."""
+        # State of the present stream.
+        self._lost: asyncio.Future[str | RpcError] | None = None
+        """Gets the reason when the stream is lost. None while there is no stream."""
+        self._channel: Channel | None = None
+        self._call: ChannelCall | None = None
+        """None until it is connected."""
+        self._write_is_due = False
+        self._is_writing = False
+        self._under_way = 0, 0
+        self._next_look: asyncio.TimerHandle | None = None
+        self._probe_sent = False
+        """Whether the last ping is not answered yet."""
+        self._has_sent = False
+        """Whether a message was sent. A stream for keep-alives may be idle at first."""
+        self._first_sent_at: float | None = None
+        """When the first message was sent. None before that, and after the first response."""
+        self._leader_asked_at: float | None = None
+        self._scout: asyncio.Task[None] | None = None
+        self._move_by: float | None = None
+        """Latest time of the move to a nearer server. None if there is no such server."""
+
+    @property
+    def trouble(self) -> str:
+        """Why no server works at present. Empty if one does, or if none was tried."""
+        if self.ring.failures:
+            return self.ring.refusals or self._last_loss
+        return f"{self.ring.current}: it could not be reached" if self._lookout.is_overdue else ""
+
+    @property
+    def _is_open(self) -> bool:
+        """Whether there is a stream that accepts messages, connected or not."""
+        return self._lost is not None
+
+    # ---- for subclasses ------------------------------------------------------------------------------------
+
+    @property
+    @abc.abstractmethod
+    def _is_wanted(self) -> bool:
+        """Whether a stream is needed."""
+
+    @property
+    def _is_missed(self) -> bool:
+        """Whether a loss counts as a failure of the server, so that the next attempt follows after a pause."""
+        return self._is_wanted and not self._closed
+
+    @abc.abstractmethod
+    def _begin(self) -> None:
+        """A new stream begins. It is not connected yet."""
+
+    @abc.abstractmethod
+    def _next_message(self) -> bytes | None:
+        """The next message to send. None if there is none, or none that may be sent now."""
+
+    def _last_message(self) -> bytes | None:
+        """The message that ends our side of the stream, if nothing else will follow."""
+        return None
+
+    @abc.abstractmethod
+    def _take(self, message: M) -> None:
+        """Takes a received message. Raises LostError if the stream cannot be used any more."""
+
+    @abc.abstractmethod
+    def _stream_lost(self) -> None:
+        """The stream is lost. Everything without an answer has to be sent again on the next one."""
+
+    @abc.abstractmethod
+    def _refused_by(self, status: RpcError) -> None:
+        """The server ended the stream with this status. It does not ask for a new login."""
+
+    def _refuse(self, reason: str) -> None:
+        """Notes why the present server cannot be used. Once that holds for all, waiting callers get an error."""
+        refusals = self.ring.refused(reason)
+        if refusals is not None:
+            self._fail_waiting(lambda: InvalidArgument(f"no server can be used: {refusals}"))
+
+    def _leave_for_good(self, reason: str) -> NoReturn:
+        """Ends :meth:`_take` because the present server cannot be used."""
+        self._refuse(reason)
+        raise LostError(reason)
+
+    @abc.abstractmethod
+    def _fail_waiting(self, error: Callable[[], ClientError]) -> None:
+        """No server can be used. Fails every caller whose request may be repeated."""
+
+    @property
+    def _awaits(self) -> bool:
+        """Whether a response is outstanding."""
+        return self._is_wanted
+
+    @abc.abstractmethod
+    def _probe(self) -> None:
+        """Sends a ping, to find out whether the server is alive."""
+
+    # ---- for subclasses to call ----------------------------------------------------------------------------
+
+    def _check_process(self) -> None:
+        """Raises ClientError in a fork of the process in which it was first used: both would read its connection."""
+        pid = os.getpid()
+        self._pid = self._pid or pid
+        if self._pid != pid:
+            raise ClientError(
+                f"this client was connected in process {self._pid}, and this process is a fork of it: "
+                "make a new client after the fork"
+            )
+
+    def _wake(self) -> None:
+        """Sends what is queued, at the end of this iteration of the event loop."""
+        if self._call is not None:
+            if not self._write_is_due:
+                self._write_is_due = True
+                asyncio.get_running_loop().call_soon(self._write)
+        elif self._runner is None:
+            self.when_needed()
+            self._runner = asyncio.get_running_loop().create_task(self._run(), name=self.TASKS)
+
+    def _drop(self, reason: str | RpcError) -> None:
+        if self._lost is not None and not self._lost.done():
+            self._lost.set_result(reason)
+            if self._channel is not None:
+                self._channel.abandon()
+
+    async def _end(self, runner: "asyncio.Task[None]") -> None:
+        self._closing.set()
+        self._drop("the client was closed")
+        await asyncio.wait([runner])
+
+    def _start_looking(self) -> None:
+        """Checks the server regularly from now on, until no response is outstanding."""
+        self._stop_looking()
+        loop = asyncio.get_running_loop()
+        self._lookout.start(loop.time())
+        self._next_look = loop.call_at(self._lookout.due, self._look)
+
+    def _leader_asked(self) -> None:
+        """Starts to time a request that needs the leader and does not wait behind another one."""
+        self._leader_asked_at = asyncio.get_running_loop().time()
+
+    def _leader_answered(self) -> None:
+        if self._leader_asked_at is not None:
+            self.ring.distances.leader_answered(asyncio.get_running_loop().time() - self._leader_asked_at)
+            self._leader_asked_at = None
+
+    # ---- checks of the server ------------------------------------------------------------------------------
+
+    def _look(self) -> None:
+        self._next_look = None
+        if self.ring.go_home():
+            self._drop("the server of this machine works again")
+            return
+        if not self._awaits:
+            return
+        loop = asyncio.get_running_loop()
+        now = loop.time()
+        if self._is_moving():
+            self._lookout.moved(now)
+        loss = self._lookout.look(now, self.ring.round_trip_s, self.ring.distances.leader_s)
+        if loss:
+            self._drop(loss)
+            return
+        if self._lookout.is_overdue and self._scout is None:
+            self._start_scout(self._race)
+        if self._lookout.is_quiet and not self._probe_sent:
+            self._probe_sent = True
+            self._probe()
+        self._next_look = loop.call_at(self._lookout.due, self._look)
+
+    def _is_moving(self) -> bool:
+        """Whether a part of an unfinished message was sent or received since the last call."""
+        if self._call is None:
+            return False
+        arrived, left = self._under_way
+        self._under_way = self._call.arriving_bytes, self._call.connection.unsent_bytes
+        return self._under_way[0] > arrived or self._under_way[1] < left
+
+    def _stop_looking(self) -> None:
+        if self._next_look is not None:
+            self._next_look.cancel()
+            self._next_look = None
+
+    # ---- the scout -----------------------------------------------------------------------------------------
+
+    def _start_scout(self, work: Callable[[], Coroutine[None, None, None]]) -> None:
+        self._scout = asyncio.get_running_loop().create_task(work(), name=f"{self.TASKS} scout")
+
+    def _stop_scout(self) -> None:
+        if self._scout is not None:
+            self._scout.cancel()
+            self._scout = None
+        self._move_by = None
+
+    async def _race(self) -> None:
+        """Leaves the overdue server as soon as another connection answers."""
+        from paxos_rsm.client.transport.survey import first_to_answer  # few clients need it
+
+        first = await first_to_answer(self.ring.rivals, self.ring.distances)
+        self.ring.put_next(first)
+        self._lookout.lost_race()
+        self._drop(f"it could not be reached before {first} answered")
+
+    def _first_response(self, round_trip_s: float) -> None:
+        self._first_sent_at = None
+        self._stop_scout()
+        self.ring.distances.measured(self.ring.current, round_trip_s)
+        if self.ring.distances.is_far(self.ring.current) and self.ring.choices:
+            self._start_scout(self._approach)
+
+    async def _approach(self) -> None:
+        """Surveys the servers when that is due, and moves to a much nearer one."""
+        await asyncio.sleep(SCOUT_PAUSE_S)  # a client that makes only one call has closed by then
+        from paxos_rsm.client.transport.survey import survey
+
+        loop, ring = asyncio.get_running_loop(), self.ring
+        async with asyncio.TaskGroup() as surveys:
+            while ring.distances.is_far(ring.current):
+                now = loop.time()
+                for endpoint in ring.choices:
+                    if len(ring) > 1 and ring.distances.begin_survey(endpoint, now):
+                        surveys.create_task(survey(endpoint, ring.distances))
+                self._move_by = None if ring.nearer is None else self._move_by or now + MOVE_S_MAX
+                self._move_if_due(now)
+                await asyncio.sleep(SCOUT_PAUSE_S)
+
+    def _move_if_due(self, now: float) -> None:
+        if self._move_by is None or (self._awaits and now < self._move_by):
+            return
+        self._move_by, left = None, self.ring.current
+        if self._lost is not None and not self._lost.done() and not self._closed and self.ring.go_nearer():
+            log.info("left %s (%s): %s is much nearer", left, self.METHOD, self.ring.current)
+            self._drop("another server is much nearer")
+
+    # ---- the runner ----------------------------------------------------------------------------------------
+
+    async def _run(self) -> None:
+        is_cancelled = False
+        try:
+            while self._is_wanted and not self._closed:
+                self.ring.go_home()
+                self.ring.go_nearer()
+                endpoint = self.ring.current
+                reason = await self._serve(endpoint)
+                if self.ring.current != endpoint:
+                    continue  # a move to the home, or to a nearer server
+                if isinstance(reason, RpcError) and self.ring.is_useless(reason):
+                    self._refuse(reason.details)
+                elif isinstance(reason, LoginRefused):
+                    self._fail_waiting(partial(InvalidArgument, reason.details))
+                elif isinstance(reason, RpcError) and not may_repeat(endpoint, reason.details):
+                    self._refused_by(reason)
+                if self._is_missed:
+                    self._last_loss = f"{endpoint}: {reason}"
+                    self.ring.distances.failed(endpoint, asyncio.get_running_loop().time())
+                    pause_s = self.ring.failed(self._last_loss)
+                    level = logging.DEBUG if self.ring.outage.is_logged else logging.INFO
+                    log.log(
+                        level,
+                        "left %s (%s): %s; next is %s",
+                        endpoint,
+                        self.METHOD,
+                        reason,
+                        self.ring.current,
+                    )
+                    await self._pause(pause_s)
+        except asyncio.CancelledError:
+            is_cancelled = True
+            raise
+        finally:
+            self._runner = None
+            if is_cancelled and self._is_wanted and not self._closed:
+                self._wake()  # the program has cancelled all tasks, and some still free what they hold
+
+    async def _pause(self, seconds: float) -> None:
+        """Waits, but not longer than until the client is closed, or its home works again."""
+        step_s = seconds if self.ring.home is None else STARTING_PAUSE_S
+        while seconds > 0 and not self._closed and not self.ring.go_home():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(step_s, seconds)):
+                    await self._closing.wait()
+            seconds -= step_s
+
+    async def _serve(self, endpoint: str) -> str | RpcError:
+        try:
+            while is_starting(endpoint) and not self._closed:
+                if self.ring.knows_others:
+                    return "it is starting"
+                await self._pause(STARTING_PAUSE_S)
+            if self._closed:
+                return "the client was closed"
+            channel = open_channel(endpoint)
+        except RpcError as error:
+            return error
+        loop = asyncio.get_running_loop()
+        lost: asyncio.Future[str | RpcError] = loop.create_future()
+        self._lost = lost
+        self._channel = channel
+        self._probe_sent = self._has_sent = False
+        self._lookout.connecting()
+        self._start_looking()
+        self._begin()
+        try:
+            call = await channel.stream(
+                self.METHOD, metadata=self.METADATA, on_message=self._receive, on_end=self._ended
+            )
+            if not lost.done():
+                self._call = call
+                call.on_drained = self._write
+                self._write()
+            await asyncio.wait([lost])
+            return lost.result()
+        except RpcError as error:
+            return lost.result() if lost.done() else error
+        finally:
+            scout = self._scout
+            self._call = self._lost = self._first_sent_at = self._leader_asked_at = None
+            self._stop_looking()
+            self._stop_scout()
+            self._stream_lost()
+            await channel.close()
+            if scout is not None:
+                await asyncio.wait([scout])
+
+    def _write(self) -> None:
+        """Sends messages until the socket is full. Called again when it has room."""
+        self._write_is_due = False
+        call = self._call
+        if call is None or self._is_writing:
+            return
+        self._is_writing = True
+        try:
+            while not (call.has_unsent or call.is_over or call.we_ended):
+                message = self._next_message()
+                if message is None:
+                    last = self._last_message()
+                    if last is not None:
+                        call.write_nowait(last, end=True)
+                    break
+                if not self._has_sent:
+                    self._has_sent, self._first_sent_at = True, asyncio.get_running_loop().time()
+                call.write_nowait(message)
+        except Exception as error:
+            log.exception("bug in the client: could not write a message")
+            self._drop(f"{type(error).__name__}: {error}")
+        self._is_writing = False
+
+    def _decoded(self, data: bytes) -> M:
+        try:
+            return self.ANSWER.FromString(data)
+        except DecodeError:
+            name = self.ANSWER.DESCRIPTOR.name
+            raise LostError(
+                f"it sent {len(data)} bytes that are no {name}: it is not a paxos_rsm server"
+            ) from None
+
+    def _receive(self, data: bytes) -> None:
+        if self._lost is None or self._lost.done():
+            return
+        now = asyncio.get_running_loop().time()
+        self._lookout.heard(now)
+        try:
+            if self._first_sent_at is not None:
+                self._first_response(now - self._first_sent_at)
+            self._take(self._decoded(data))
+            if self._move_by is not None:
+                self._move_if_due(now)
+        except LostError as lost:
+            self._drop(str(lost))
+        except Exception as error:
+            log.exception("bug in the client while it used %s", self.ring.current)
+            self._drop(f"{type(error).__name__}: {error}")
+
+    def _ended(self, error: RpcError | None) -> None:
+        self._drop(error or "the server ended the stream")

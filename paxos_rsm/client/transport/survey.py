@@ -1,0 +1,105 @@
+"""Measures the round trips to servers, each over a separate connection. A client in one rack does not need it.
+
+A ping is a Read without queries, which the server answers itself. The time to connect would mislead,
+because a proxy or the kernel of a stopped server also accepts connections.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager, suppress
+
+from paxos_rsm._proto import health_pb2
+from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm.client.transport.calls import opened
+from paxos_rsm.client.transport.distances import Distances
+from paxos_rsm.client.transport.endpoints import may_repeat, open_channel
+from paxos_rsm.client.transport.reads import PROBE_ID
+from paxos_rsm.client.transport.wire import SESSION_METHOD, read_message
+from paxos_rsm.wire.channel import Channel, ChannelCall
+from paxos_rsm.wire.codes import RpcError, StatusCode
+
+HEALTH_METHOD = "/grpc.health.v1.Health/Check"
+
+PINGS = 4
+PAUSE_S = 0.25
+"""Seconds between two pings, so that one busy moment does not delay all of them."""
+READY_PAUSE_S = 0.05
+"""Seconds between two health checks of a server that is not ready."""
+TIMEOUT_S = 10.0
+"""Maximum seconds for the survey of one server."""
+
+
+async def survey(endpoint: str, distances: Distances) -> None:
+    """Measures a server. It passes the survey if it is ready, which means that it has a leader and has caught up."""
+    loop = asyncio.get_running_loop()
+    with suppress(RpcError, TimeoutError):
+        async with asyncio.timeout(TIMEOUT_S), _channel_to(endpoint) as channel:
+            call = await channel.stream(SESSION_METHOD)
+            cluster_id = await _ping(call, endpoint, distances)
+            for _ in range(PINGS - 1):
+                await asyncio.sleep(PAUSE_S)
+                await _ping(call, endpoint, distances)
+            if await _is_ready(channel):
+                distances.passed(endpoint, cluster_id, loop.time())
+                return
+    distances.failed(endpoint, loop.time())
+
+
+async def first_to_answer(endpoints: Iterable[str], distances: Distances) -> str:
+    """Pings all ``endpoints`` until one of them answers. Returns that one.
+
+    A server that has failed must be ready first. Otherwise a near server without a leader would win every time.
+    """
+
+    async def reach(endpoint: str) -> str:
+        while True:
+            with suppress(RpcError):
+                async with _channel_to(endpoint) as channel:
+                    while distances.has_failed(endpoint):
+                        if await _is_ready(channel):
+                            break
+                        await asyncio.sleep(READY_PAUSE_S)
+                    await _ping(await channel.stream(SESSION_METHOD), endpoint, distances)
+                    return endpoint
+            await asyncio.sleep(PAUSE_S)
+
+    async with asyncio.TaskGroup() as group:
+        tasks = [group.create_task(reach(endpoint)) for endpoint in endpoints]
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        first = next(task for task in tasks if task.done())
+        for task in tasks:
+            task.cancel()
+    return first.result()
+
+
+@asynccontextmanager
+async def _channel_to(endpoint: str) -> AsyncIterator[Channel]:
+    channel = open_channel(endpoint)
+    try:
+        yield channel
+    except RpcError as error:
+        may_repeat(endpoint, error.details)  # the next attempt logs in if the token has expired
+        raise
+    finally:
+        await channel.close()
+
+
+async def _is_ready(channel: Channel) -> bool:
+    health = opened(await channel.unary(HEALTH_METHOD, b""), health_pb2.HealthCheckResponse)
+    return health.status == health.SERVING
+
+
+async def _ping(call: ChannelCall, endpoint: str, distances: Distances) -> int:
+    """Measures one round trip. Returns the id of the server's cluster. Raises RpcError."""
+    loop = asyncio.get_running_loop()
+    sent_at = loop.time()
+    if not call.is_over:
+        call.write_nowait(read_message(PROBE_ID, True, 0, []))
+    answer = await call.read()
+    if answer is None:
+        raise RpcError(StatusCode.UNAVAILABLE, "the server ended the stream")
+    distances.measured(endpoint, loop.time() - sent_at)
+    message = opened(answer, pb.ServerMessage)
+    if message.HasField("failure"):
+        raise RpcError(StatusCode.UNAVAILABLE, message.failure.message)
+    return message.read_results.cluster_id

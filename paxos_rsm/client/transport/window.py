@@ -1,0 +1,259 @@
+"""The commands of one session: queued, numbered, sent, repeated, answered. This module makes them execute exactly once.
+
+A command is in one of these states::
+
+    pending                        in flight                          done
+    |  queued by a caller          |  has a sequence number           |  its caller has the result
+    |  has no number               |  was written to a stream         |  or an error
+    |  was never sent              |  may have been executed          |
+
+Numbers are consecutive, and one that may be in the log is never reused, because a gap would block all later commands.
+So a pending command is removed at its deadline or when its caller goes, but one in flight stays: it is repeated after a
+loss, and its result is dropped.
+
+**Loss of a stream.** Every command without a result is sent again to the next server, with its old number and in
+order. The cluster executes a number once and returns the first result again.
+
+**Expiry.** If the cluster has expired the session, the commands in flight fail with SessionExpired and are never sent
+in another session. Pending ones wait for the new session.
+
+Pure: no clock, no socket. Times are seconds on the caller's clock.
+"""
+
+from collections.abc import Callable, Container, Iterable
+
+from paxos_rsm.client.transport.pending import PendingCall, UnsentCalls, expire
+from paxos_rsm.client.transport.wire import COMMAND_OVERHEAD_BYTES, FRAME_HEAD_BYTES_MAX, submit_message
+from paxos_rsm.errors import ClientError, InvalidArgument, UnknownOutcome
+
+IN_FLIGHT_BYTES_MAX = 16 * 1024 * 1024
+"""Maximum total size of commands that are sent and not answered. A single one may be larger."""
+
+FRAME_COMMANDS_MAX = 256
+
+
+class Command(PendingCall[bytes]):
+    __slots__ = ()
+
+
+class Window:
+    """The pending commands and those in flight, for one session after the other.
+
+    Invariants: ``in_flight`` is ordered by number, with ``received_below <= seq < next_seq``. ``received_below`` is its
+    lowest number, or ``next_seq`` if it is empty. ``_cursor`` is the next number to write to the stream.
+    """
+
+    def __init__(
+        self,
+        *,
+        in_flight_max: int,
+        in_flight_bytes_max: int = IN_FLIGHT_BYTES_MAX,
+        frame_commands_max: int = FRAME_COMMANDS_MAX,
+    ) -> None:
+        self.session = 0
+        self.next_seq = 1
+        self.received_below = 1
+        self.frame_bytes_max = 0
+        self.pending = UnsentCalls[Command]()
+        self.in_flight: dict[int, Command] = {}
+        self._in_flight_max = in_flight_max
+        self._in_flight_bytes_max = in_flight_bytes_max
+        self._in_flight_bytes = 0
+        """Total size of the commands that are sent and not answered."""
+        self._frame_commands_max = frame_commands_max
+        self._cursor = 1
+        self._has_traces = False
+        """Whether a caller has ever traced a command."""
+
+    # ---- queueing ----------------------------------------------------------------------------------------
+
+    def add(self, command: Command) -> None:
+        self.pending.add(command)
+        if command.traceparent:
+            self._has_traces = True
+
+    @property
+    def has_commands(self) -> bool:
+        return bool(self.pending or self.in_flight)
+
+    @property
+    def has_callers(self) -> bool:
+        """Whether a caller still waits. Checks every command, so it is too slow for the hot path."""
+        return not all(each.future.done() for each in self._all())
+
+    @property
+    def awaits_results(self) -> bool:
+        """Whether a frame on the present stream is not answered yet."""
+        return self.received_below < self._cursor
+
+    def _all(self) -> Iterable[Command]:
+        yield from self.in_flight.values()
+        yield from self.pending
+
+    # ---- to the server -----------------------------------------------------------------------------------
+
+    def next_message(self) -> bytes | None:
+        """Returns the next frame as a serialized ClientMessage, or None. From then on its commands count as sent."""
+        if not self.session:
+            return None
+        commands = self._again() if self._cursor < self.next_seq else self._number()
+        if not commands:
+            return None
+        first_seq = self._cursor
+        self._cursor += len(commands)
+        return submit_message(
+            self.session, first_seq, self.received_below, commands, self._traceparents(first_seq)
+        )
+
+    def _traceparents(self, first_seq: int) -> Iterable[str]:
+        if not self._has_traces:
+            return ()
+        commands = [self.in_flight[seq] for seq in range(first_seq, self._cursor) if seq in self.in_flight]
+        return [command.traceparent for command in commands if command.traceparent]
+
+    def _again(self) -> list[bytes]:
+        """Returns the next commands in flight with consecutive numbers, to be sent again."""
+        in_flight, seq = self.in_flight, self._cursor
+        while seq < self.next_seq and seq not in in_flight:
+            seq += 1  # an older frame has answered it
+        if seq == self.next_seq:
+            self._cursor = seq
+            return self._number()
+        self._cursor = seq
+        commands: list[bytes] = []
+        room = self.frame_bytes_max - FRAME_HEAD_BYTES_MAX
+        while seq in in_flight and len(commands) < self._frame_commands_max:
+            data = in_flight[seq].data
+            room -= len(data) + COMMAND_OVERHEAD_BYTES
+            if room < 0 and commands:
+                break
+            commands.append(data)
+            seq += 1
+        return commands
+
+    def _number(self) -> list[bytes]:
+        """Takes pending commands for the next frame and numbers them."""
+        pending, in_flight = self.pending, self.in_flight
+        frame_room = room = self.frame_bytes_max - FRAME_HEAD_BYTES_MAX
+        window_room = self._in_flight_bytes_max - self._in_flight_bytes
+        seq = self.next_seq
+        seq_end = min(seq + self._frame_commands_max, self.received_below + self._in_flight_max)
+        commands: list[bytes] = []
+        while pending and seq < seq_end:
+            command = pending[0]
+            if command.future.done():
+                pending.popleft()
+                continue
+            data = command.data
+            size = len(data) + COMMAND_OVERHEAD_BYTES
+            if size > frame_room:
+                pending.popleft()
+                command.future.set_exception(self._too_large(len(data)))
+                continue
+            if size > room or (len(data) > window_room and in_flight):
+                break
+            pending.popleft()
+            in_flight[seq] = command
+            commands.append(data)
+            room -= size
+            window_room -= len(data)
+            seq += 1
+        self.next_seq = seq
+        self._in_flight_bytes = self._in_flight_bytes_max - window_room
+        return commands
+
+    def _too_large(self, size_bytes: int) -> InvalidArgument:
+        most = self.frame_bytes_max - FRAME_HEAD_BYTES_MAX - COMMAND_OVERHEAD_BYTES
+        return InvalidArgument(
+            f"a command of {size_bytes} bytes was not sent: the server accepts at most {most} bytes; store less "
+            "under one key, or raise the server's --max-request-bytes"
+        )
+
+    # ---- from the server ---------------------------------------------------------------------------------
+
+    def opened(self, session: int, next_seq: int, frame_bytes_max: int) -> None:
+        """The session is open on a new stream. The next frames repeat everything in flight.
+
+        Raises UnknownOutcome if another client uses the session. Then no answer about its commands can be trusted.
+        """
+        if self.session and session != self.session:
+            raise UnknownOutcome(
+                f"the server opened session {session} instead of session {self.session}. Commands without a result "
+                "may or may not have been executed"
+            )
+        if self.session and next_seq > self.next_seq:
+            raise UnknownOutcome(
+                f"session {session} has executed commands up to {next_seq - 1}, but this client has only numbered "
+                f"{self.next_seq - 1}: somebody else uses it. Commands without a result may or may not have been "
+                "executed"
+            )
+        self.session = session
+        self.frame_bytes_max = frame_bytes_max
+
+    def results(self, first_seq: int, results: Iterable[bytes], not_executed: Container[bytes] = ()) -> bool:
+        """Delivers the results of commands from ``first_seq`` on. Returns whether one of them was new.
+
+        Commands with a result in ``not_executed`` are pending again, in front, and will get new numbers.
+        """
+        again: list[Command] = []
+        in_flight = self.in_flight
+        before = len(in_flight)
+        seq = first_seq
+        size = 0
+        for result in results:
+            command = in_flight.pop(seq, None)
+            seq += 1
+            # None: answered before, by another server or in another frame.
+            if command is not None:
+                size += len(command.data)
+                if not command.future.done():
+                    if result in not_executed:
+                        again.append(command)
+                    else:
+                        command.future.set_result(result)
+        self.pending.extendleft(reversed(again))
+        self._in_flight_bytes -= size
+        received_below, next_seq = self.received_below, self.next_seq
+        while received_below < next_seq and received_below not in in_flight:
+            received_below += 1
+        self.received_below = received_below
+        return len(in_flight) < before
+
+    def refused(self, first_seq: int) -> None:
+        """The server has refused the frame at ``first_seq``. No results from there on come on this stream."""
+        self._cursor = min(self._cursor, first_seq)
+
+    def stream_lost(self) -> None:
+        """The stream is lost. The next frames repeat everything in flight."""
+        self._cursor = self.received_below
+
+    # ---- failures ----------------------------------------------------------------------------------------
+
+    def session_lost(self, make_error: Callable[[], ClientError]) -> None:
+        """The session has ended. Everything in flight fails, and the next session starts with number 1."""
+        for command in self.in_flight.values():
+            command.fail(make_error())
+        self.in_flight.clear()
+        self._in_flight_bytes = 0
+        self.session = 0
+        self.next_seq = self.received_below = self._cursor = 1
+
+    def expire(self, now: float, pending_error: Callable[[], ClientError], situation: str = "") -> float:
+        """Fails the commands whose deadline has passed. Returns the earliest deadline of the others, or infinity."""
+
+        def unknown() -> UnknownOutcome:
+            return UnknownOutcome(
+                "the deadline passed after the command was sent and before its result came: it may or may not have "
+                f"been executed, and may still be; only reading the state can tell{situation}"
+            )
+
+        earliest = min(
+            expire(self.pending, now, pending_error), expire(self.in_flight.values(), now, unknown)
+        )
+        self.pending.sweep()
+        return earliest
+
+    def fail_pending(self, make_error: Callable[[], ClientError]) -> None:
+        for command in self.pending:
+            command.fail(make_error())
+        self.pending.clear()

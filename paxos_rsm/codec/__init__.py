@@ -1,1 +1,0 @@
-"""Converts between dataclasses and protobuf, for messages, files and the log."""

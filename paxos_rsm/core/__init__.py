@@ -1,0 +1,14 @@
+"""The replicated log: everything that a server needs to agree on commands and to apply them to a state machine.
+
+::
+
+    paxos      the protocol: proposer, acceptor and learner, without I/O
+    replica    runs the protocol, and feeds the state machine from the log
+    wal        the write-ahead log, which syncs promises and votes to disk
+    datadir    the other files of a server: identity, snapshots and backups
+    transport  the connections between servers
+    codec      converts messages and records to and from protobuf
+    api        the native gRPC services for clients
+
+Read ``paxos/ready.py`` first, then ``replica/loop.py``.
+"""

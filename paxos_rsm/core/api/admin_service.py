@@ -1,0 +1,152 @@
+"""The Admin service: the status of this server, even without a leader or while the cluster is forming.
+
+``leader_age_ms`` shows how old the information is.
+"""
+
+import math
+from collections.abc import Callable, Iterable
+from dataclasses import field
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm._version import __version__
+from paxos_rsm.core.api.identity import Identities
+from paxos_rsm.core.codec.entries import ballot_to_pb
+from paxos_rsm.core.datadir.identity import Identity
+from paxos_rsm.core.paxos.membership import Member
+from paxos_rsm.core.replica.api import ReplicaStatus
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.settings.definitions import ServerConfig, settings_to_show
+from paxos_rsm.util import system
+from paxos_rsm.util.logging import LogLevel
+from paxos_rsm.util.structs import mutable
+from paxos_rsm.wire.server_call import ServerCall
+
+SERVICE = "paxos_rsm.v1.Admin"
+
+
+@mutable
+class AdminService:
+    """Returns the status, and takes snapshots on demand."""
+
+    _replica: ReplicaLoop
+    _machine: StateMachine
+    _config: ServerConfig
+    _identity: Identity
+    _identities: Identities
+    _log_level: LogLevel = field(default_factory=LogLevel)
+    _digest: tuple[int, bytes] = (-1, b"")
+    """Applied slot and digest of the state."""
+    critical_alerts: Callable[[], Iterable[str]] = tuple
+    """Returns the names of this server's critical alerts. The overview sets it."""
+
+    async def SetLogLevel(self, request: pb.SetLogLevelRequest, _call: ServerCall) -> pb.SetLogLevelResponse:
+        self._log_level.change(request.level, request.seconds)
+        return pb.SetLogLevelResponse()
+
+    async def Settings(self, _request: pb.SettingsRequest, _call: ServerCall) -> pb.SettingsResponse:
+        return pb.SettingsResponse(settings=settings_to_show(self._config))
+
+    async def TakeSnapshot(
+        self, _request: pb.TakeSnapshotRequest, _call: ServerCall
+    ) -> pb.TakeSnapshotResponse:
+        slot, size = await self._replica.take_snapshot()
+        return pb.TakeSnapshotResponse(slot=slot, bytes=size, log_bytes=self._replica.status().log_bytes)
+
+    async def Status(self, request: pb.StatusRequest, call: ServerCall) -> pb.StatusResponse:
+        # With access control, the list of members is for users, as in etcd.
+        is_user = self._identities.refusal(self._identities.caller(call)) is None
+        answer = self.status(with_members=is_user)
+        if request.alerts:
+            answer.alerts.extend(self.critical_alerts())
+        if request.digest:
+            # The digest takes time in proportion to the state, so it is kept until something is applied.
+            if self._digest[0] != answer.applied_slot:
+                self._digest = answer.applied_slot, self._machine.digest()
+            answer.digest = self._digest[1]
+        return answer
+
+    def status(self, *, with_members: bool = True) -> pb.StatusResponse:
+        """Returns the status of this server without a digest."""
+        status, identity, machine = self._replica.status(), self._identity, self._machine
+        leader = leader_of(status)
+        voters = frozenset() if status.configuration is None else status.configuration.nodes
+        return pb.StatusResponse(
+            cluster_id=identity.cluster_id,
+            name=self._config.name,
+            member_id=identity.member_id,
+            incarnation=identity.incarnation,
+            boot_count=identity.boot_count,
+            version=__version__,
+            role=status.role,
+            leader=leader.name if leader is not None else "",
+            ballot=ballot_to_pb(status.ballot),
+            decided_slot=status.decided_slot,
+            applied_slot=status.applied_slot,
+            compacted_slot=status.compacted_slot,
+            revision=machine.revision if isinstance(machine, KeyValueMachine) else 0,
+            log_bytes=status.log_bytes,
+            memory_bytes=system.memory_bytes(),
+            leader_age_ms=status.leader_age_ms,
+            members=self._members(status) if with_members else (),
+            sessions=status.sessions,
+            snapshot_slot=status.snapshot_slot,
+            learner=is_learner(status, identity.member_id),
+            voters=len(voters),
+            connected_voters=len(voters & status.reachable),
+        )
+
+    def _members(self, status: ReplicaStatus) -> list[pb.MemberStatus]:
+        config, me = self._config, self._identity.incarnation
+        if status.configuration is not None:
+            traffic = self._replica.network.traffic()
+            round_trips_us = {peer: math.ceil(each.latest.least_s * 1e6) for peer, each in traffic.items()}
+            return [
+                pb.MemberStatus(
+                    member_id=member.member_id,
+                    name=member.name,
+                    peer_url=member.peer_url,
+                    client_urls=member.client_urls,
+                    connected=member.incarnation in status.reachable or member.incarnation == me,
+                    learner=member.learner,
+                    joined=member.incarnation != 0,
+                    round_trip_us=round_trips_us.get(member.member_id, 0),
+                )
+                for member in status.configuration.members
+            ]
+        return [
+            pb.MemberStatus(
+                member_id=member_id,
+                name=name,
+                peer_url=config.members[name],
+                client_urls=config.client_urls if name == config.name else (),
+                connected=name == config.name,
+                joined=name == config.name,
+            )
+            for name, member_id in sorted(config.member_ids.items())
+            if member_id  # a joining server does not know the ids of the others
+        ]
+
+
+def leader_of(status: ReplicaStatus) -> Member | None:
+    if not status.leader or status.configuration is None:
+        return None
+    return status.configuration.by_incarnation(status.leader)
+
+
+def is_learner(status: ReplicaStatus, member_id: int) -> bool:
+    """Whether a member has no vote. A member outside the configuration has none; while forming, all have one."""
+    if status.configuration is None:
+        return False
+    member = status.configuration.by_member_id(member_id)
+    return member is None or member.learner
+
+
+def spare_voters(status: ReplicaStatus) -> int:
+    """Returns how many further voters may fail before there is no quorum, as this server sees it."""
+    configuration = status.configuration
+    if configuration is None:
+        return 0
+    quorum = max(configuration.quorum.phase1, configuration.quorum.phase2)
+    return len(configuration.nodes & status.reachable) - quorum

@@ -1,0 +1,61 @@
+"""Tells whether there is a leader, and how long to wait for one.
+
+Requests wait while an election takes some hundred milliseconds, but no longer: a server that is cut off from the
+majority should send its clients to other servers.
+"""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.settings.definitions import Tuning
+from paxos_rsm.wire.server_call import ServerCall
+
+PATIENCE_ELECTIONS = 3
+"""Election time-outs for which requests wait for a leader: enough for one failed election."""
+
+
+def requires_leader(call: ServerCall) -> bool:
+    """Whether the client wants an error if there is no leader: etcd's ``WithRequireLeader``."""
+    return any(each == ("hasleader", "true") for each in call.invocation_metadata())
+
+
+class Leadership:
+    def __init__(
+        self, replica: ReplicaLoop, tuning: Tuning, given_up: Callable[[], None] | None = None
+    ) -> None:
+        """Calls ``given_up`` when there has been no leader for ``patience_ms``."""
+        self.has_leader = False
+        self._replica = replica
+        self._least_ms = tuning.election_timeout_ms
+        self._known = asyncio.Event()
+        self._given_up = given_up
+        self._timer: asyncio.TimerHandle | None = None
+        replica.watch_leader(self._changed)
+
+    @property
+    def patience_ms(self) -> int:
+        """Milliseconds for which requests wait for a leader. It grows with the distance to the farthest member."""
+        return PATIENCE_ELECTIONS * (self._least_ms + self._replica.farthest_ms)
+
+    def _changed(self, has_leader: bool) -> None:
+        self.has_leader = has_leader
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if has_leader:
+            self._known.set()
+            return
+        self._known.clear()
+        if self._given_up is not None:
+            loop = asyncio.get_running_loop()
+            self._timer = loop.call_later(self.patience_ms / 1000, self._given_up)
+
+    async def wait(self, timeout_s: float) -> bool:
+        """Waits for a leader, at most ``timeout_s``. Returns whether there is one."""
+        if not self.has_leader and timeout_s > 0:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(timeout_s):
+                    await self._known.wait()
+        return self.has_leader

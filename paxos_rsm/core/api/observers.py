@@ -1,0 +1,45 @@
+"""What the services report about their calls. The server's monitoring implements these protocols."""
+
+from collections.abc import Iterable, Sequence
+from typing import Protocol
+
+from paxos_rsm._proto import session_pb2
+from paxos_rsm.core.replica.local_sessions import Pending
+from paxos_rsm.machines.base import Caller
+from paxos_rsm.machines.kv.types import Command, KvError
+from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.server_call import ServerCall
+
+
+class RequestSampler(Protocol):
+    """Samples requests, to find the busiest keys and clients."""
+
+    left: int
+    """Requests until the next sample. The service that counts it below 1 must call :meth:`take`."""
+
+    def take(self, commands: Sequence[bytes], call: ServerCall, *, is_write: bool) -> None: ...
+
+
+class LatencyObserver(Protocol):
+    """Explains the slow requests of sessions, and traces requests."""
+
+    @property
+    def is_tracing(self) -> bool: ...
+
+    def frame(
+        self, client: str, frame: Pending, traceparents: Iterable[str] = ..., code: StatusCode = ...
+    ) -> None: ...
+
+    def read(
+        self, client: str, read: session_pb2.Read, came_at: float, ready_at: float, begun_at: float
+    ) -> None: ...
+
+
+class Auditor(Protocol):
+    """Records what users did. ``error`` is empty or None if the action was allowed."""
+
+    def command(self, caller: Caller, command: Command, error: KvError | None, slot: int) -> None: ...
+
+    def login(self, user: str, error: str = ...) -> None: ...
+
+    def call(self, user: str, method: str, error: str = ...) -> None: ...

@@ -1,0 +1,69 @@
+"""Gives queries the time of the cluster, which comes through the log.
+
+If a query saw the clock of its server, a later command could see an earlier time. So a query sees the time in the
+state. If that is old, the server puts the present time into the log, and repeats the query when it has applied it.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.machines.base import ClockStateMachine, StateMachine
+
+AGE_MS = 100
+"""Maximum age of the time that a query sees, in milliseconds."""
+REPEAT_S = 1.0
+"""Seconds after which the time is proposed again, because a change of the leader may have lost it."""
+
+
+class QueryTime:
+    """The queries that wait for the time."""
+
+    def __init__(self, replica: ReplicaLoop, machine: StateMachine | None) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._replica = replica
+        self._machine = machine if isinstance(machine, ClockStateMachine) else None
+        self.is_kept = self._machine is not None
+        """Whether the state machine has a time."""
+        self._waiting: deque[tuple[int, Callable[[], None]]] = deque()
+        """The time that each query needs, and whom to tell."""
+        self._repeat: asyncio.TimerHandle | None = None
+        if self._machine is not None:
+            replica.watch_applied(self._applied)
+
+    def was_old(self) -> bool:
+        """Whether a query has read a time since the last call that was more than AGE_MS old."""
+        machine = self._machine
+        return (
+            machine is not None
+            and machine.has_read_time()
+            and machine.time_ms < self._replica.day_ms() - AGE_MS
+        )
+
+    def renew(self, done: Callable[[], None]) -> None:
+        """Calls ``done`` when this server has applied the present time."""
+        self._waiting.append((self._replica.day_ms(), done))
+        self._propose()
+
+    def _propose(self) -> None:
+        if self._repeat is not None:
+            self._repeat.cancel()
+        now_ms = self._replica.day_ms()
+        if self._waiting and self._waiting[0][0] > now_ms:  # the clock was set back
+            self._waiting = deque((min(needed_ms, now_ms), done) for needed_ms, done in self._waiting)
+        self._replica.propose_time()
+        self._repeat = self._loop.call_later(REPEAT_S, self._propose)
+
+    def _applied(self) -> None:
+        waiting, machine = self._waiting, self._machine
+        while waiting and machine is not None and waiting[0][0] <= machine.time_ms:
+            self._loop.call_soon(waiting.popleft()[1])
+        if not waiting:
+            self.close()
+
+    def close(self) -> None:
+        """Stops asking for the time."""
+        if self._repeat is not None:
+            self._repeat.cancel()
+            self._repeat = None

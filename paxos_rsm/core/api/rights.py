@@ -1,0 +1,84 @@
+"""The rights that methods need once access control is enabled, and their check.
+
+This module has the table of the native services, and ``etcd/rights.py`` that of etcd's. A test compares both with the
+descriptors of all services, and another one calls every method to make the table in ``docs/SECURITY.md``.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from enum import Enum, auto
+from functools import partial
+from typing import TypeAlias
+
+from paxos_rsm._proto import admin_pb2
+from paxos_rsm.core.api.identity import Identities, claim_of, status_of
+from paxos_rsm.core.api.queries import Queries
+from paxos_rsm.core.api.rpc import parse
+from paxos_rsm.machines.base import Caller
+from paxos_rsm.wire.server_call import ServerCall
+
+
+class Need(Enum):
+    """USER: any user. ROOT: the role ``root``. CHECKED: the service or the state machine checks."""
+
+    ANYBODY = auto()
+    USER = auto()
+    ROOT = auto()
+    CHECKED = auto()
+
+
+ANYBODY, USER, ROOT, CHECKED = Need
+
+RightsTable: TypeAlias = Mapping[str, Mapping[str, Need | Callable[[bytes], Need]]]
+"""Needs by service, without its package, and by method. A function derives the need from the request."""
+
+
+def _status(request: bytes) -> Need:
+    """Without a digest, the response says no more than ``/metrics``. The service leaves out the members."""
+    return ROOT if parse(admin_pb2.StatusRequest, request).digest else ANYBODY
+
+
+NATIVE_RIGHTS: RightsTable = {
+    "Session": {"Stream": CHECKED},
+    "Admin": {
+        "Status": _status,
+        "Overview": USER,
+        **dict.fromkeys(("Settings", "TakeSnapshot", "SetLogLevel"), ROOT),
+    },
+}
+
+
+async def check_rights(
+    table: RightsTable,
+    identities: Identities,
+    caller_of: Callable[[ServerCall], Awaitable[Caller | None]],
+    call: ServerCall,
+) -> None:
+    """Raises StatusError if the method needs USER or ROOT and the caller is less. A method without a row needs ROOT."""
+    if not identities.is_on:
+        return
+    service, _, method = call.path.rpartition(".")[2].partition("/")
+    need = table.get(service, {}).get(method, ROOT)
+    if not isinstance(need, Need):
+        need = need(call.request)
+    if need in (ANYBODY, CHECKED):
+        return
+    caller = await caller_of(call)
+    error = identities.refusal(caller, is_root=need is ROOT)
+    # The state machine has the lines for allowed changes of access control.
+    if identities.audit is not None and (error is not None or (need is ROOT and service != "Auth")):
+        user = "" if caller is None else caller.user
+        identities.audit.call(user, call.path, "" if error is None else error.message)
+    if error is not None:
+        raise status_of(error)
+
+
+async def check_native_call(queries: Queries, call: ServerCall) -> None:
+    """Checks the rights for a method of the native services. Raises StatusError or Unavailable."""
+    await check_rights(NATIVE_RIGHTS, queries.identities, partial(_caller_of, queries), call)
+
+
+async def _caller_of(queries: Queries, call: ServerCall) -> Caller | None:
+    if queries.identities.is_unknown(claim_of(call)):  # another server may have issued the token just now
+        await asyncio.shield(queries.replica.read())
+    return queries.identities.caller(call)

@@ -1,0 +1,234 @@
+"""The Read messages of the Session service.
+
+A Read is executed when its client has taken everything before it. So for a slow client the server keeps its requests
+and not their results. A Read of one query with ``wait_ms`` is postponed while the result is empty.
+"""
+
+import asyncio
+import logging
+from collections.abc import Generator, Iterable, Iterator
+from enum import Enum, auto
+from typing import Any, NamedTuple, Protocol, TypeAlias
+
+from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm.core.api.identity import Login
+from paxos_rsm.core.api.large_answers import Reading, Recipient
+from paxos_rsm.core.api.observers import LatencyObserver
+from paxos_rsm.core.api.queries import PendingQuery, Queries
+from paxos_rsm.core.api.rpc import failure_of
+from paxos_rsm.errors import PaxosRsmError, Unavailable
+from paxos_rsm.machines.kv.large_range import LARGE_BYTES
+from paxos_rsm.util.structs import mutable
+from paxos_rsm.util.varint import length_delimited, length_prefix
+from paxos_rsm.wire.server_call import ServerCall
+
+QUERIES_PER_SLICE = 256
+"""Number of queries after which other callbacks get a turn, so that reads do not delay heartbeats."""
+WAIT_MS_MAX = 60_000
+"""Maximum time of a Read that waits for an answer."""
+
+# Fields of ServerMessage and ReadResults, for messages that are assembled from encoded parts.
+READ_RESULTS_FIELD = 3
+RESULT_OF_READ_FIELD = 2
+
+Encoded: TypeAlias = bytes | list[bytes]
+"""An encoded message; a large one in parts."""
+
+log = logging.getLogger(__name__)
+
+
+class ReadPause(Enum):
+    """Why a Read has no answer yet."""
+
+    NEXT_TURN = auto()
+    """Other callbacks run first."""
+    UNTIL_READY = auto()
+    """A large result is being encoded, or waits for room. Then the Read calls ``write``."""
+    POSTPONED = auto()
+    """The Read leaves the queue, and calls ``enqueue`` again later."""
+
+
+NO_STEPS: Iterator[ReadPause] = iter(())
+"""An empty iterator that replaces the finished steps of a Read. This breaks a reference cycle that holds results."""
+
+
+class ReadSink(Protocol):
+    """The stream that a Read came on."""
+
+    call: ServerCall
+    login: Login
+
+    def enqueue(self, read: "SessionRead") -> None:
+        """Queues a Read. Its ``steps`` run when the client has received everything before it."""
+
+    def write(self) -> None:
+        """Continues with the steps."""
+
+
+class _LargeResult(NamedTuple):
+    applied_slot: int
+    result: bytes
+    has_old_time: bool
+
+    def repeat(self, _request: bytes) -> bytes:
+        return self.result
+
+
+@mutable
+class SessionReads:
+    """What the Reads of all streams share."""
+
+    queries: Queries
+    slow: LatencyObserver
+    cluster_id: int
+    recent: dict[bytes, _LargeResult]
+    """Large results that a state machine has made in one piece in this iteration of the event loop, by query."""
+
+    def keep(self, request: bytes, result: bytes, has_old_time: bool) -> None:
+        """Keeps a large result for equal queries that are due now."""
+        if not self.recent:
+            asyncio.get_running_loop().call_soon(self.recent.clear)
+        self.recent[request] = _LargeResult(self.queries.replica.applied_slot, result, has_old_time)
+
+    def head(self, read_id: int) -> pb.ReadResults:
+        """Returns an answer from the present state, without results."""
+        replica = self.queries.replica
+        return pb.ReadResults(
+            id=read_id,
+            applied_slot=replica.applied_slot,
+            leader_age_ms=min(replica.leader_age_ms, 2**32 - 1),
+            cluster_id=self.cluster_id,
+        )
+
+    def failure(self, read_id: int, error: PaxosRsmError) -> bytes:
+        """Returns the ServerMessage for a Read that has failed."""
+        answer = pb.ReadResults(id=read_id, failure=failure_of(error), cluster_id=self.cluster_id)
+        return length_delimited(READ_RESULTS_FIELD, answer.SerializeToString())
+
+
+class SessionRead(PendingQuery):
+    """A Read with at least one query."""
+
+    steps: Iterator[Encoded | ReadPause]
+    """Executes the queries and yields the ServerMessage. Pauses may come before that."""
+
+    def __init__(self, shared: SessionReads, sink: ReadSink, message: pb.Read, size_bytes: int) -> None:
+        super().__init__(shared.queries, message.serializable, min(message.wait_ms, WAIT_MS_MAX) / 1000)
+        self.size_bytes = size_bytes
+        self.has_room = False
+        """Whether it may have room in the server's account, which the stream gives back after the answer."""
+        self._shared = shared
+        self._sink = sink
+        self._message = message
+        self._came_at = self._ready_at = shared.queries.loop.time()
+
+    def cancel(self) -> None:
+        super().cancel()
+        self.steps = NO_STEPS
+
+    def _due(self) -> None:
+        self._ready_at = self._queries.loop.time()
+        self.steps = self._answer()
+        self._sink.enqueue(self)
+
+    def _fail(self, error: PaxosRsmError) -> None:
+        self.steps = iter([self._shared.failure(self._message.id, error)])
+        self._sink.enqueue(self)
+
+    def _answer(self) -> Iterator[Encoded | ReadPause]:
+        shared, message, begun_at = self._shared, self._message, self._queries.loop.time()
+        try:
+            answer = yield from self._execute()
+        except PaxosRsmError as error:
+            answer = shared.failure(message.id, error)
+        except Exception as error:
+            # Queries change nothing, so an error in one fails only its caller.
+            log.warning("the state machine raised an exception in a query", exc_info=error)
+            told = f"the state machine raised an exception in a query: {type(error).__name__}: {error}"
+            answer = shared.failure(message.id, PaxosRsmError(told))
+        if answer is not ReadPause.POSTPONED and not message.wait_ms:
+            shared.slow.read(self._sink.call.peer(), message, self._came_at, self._ready_at, begun_at)
+        yield answer
+
+    def _execute(self) -> Generator[ReadPause, None, Encoded | ReadPause]:
+        shared, requests = self._shared, self._message.requests
+        answer = shared.head(self._message.id)
+        results: list[Any] = []
+        is_large = has_old_time = False
+        size_bytes = paused_at_bytes = 0
+        for number, request in enumerate(requests):
+            is_expensive = size_bytes - paused_at_bytes > LARGE_BYTES and request not in shared.recent
+            if is_expensive or (number and not number % QUERIES_PER_SLICE):
+                paused_at_bytes = size_bytes
+                yield ReadPause.NEXT_TURN
+            result, is_old = self._execute_one(request)
+            while type(result) is not bytes and isinstance(result, Iterator):
+                is_large, result = True, self._collected(request, result)
+                result = yield from result
+                if result is None:
+                    result, is_old = self._execute_one(request)
+            size_bytes += len(result) if type(result) is bytes else 0
+            has_old_time |= is_old
+            results.append(result)
+        is_empty = len(results) == 1 and not results[0]
+        if (is_empty or has_old_time) and self._postpone(
+            requests[0], is_empty=is_empty, has_old_time=has_old_time
+        ):
+            return ReadPause.POSTPONED
+        if size_bytes > LARGE_BYTES:
+            is_large = self.has_room = True
+            while not self._sink.call.has_room(size_bytes, self._sink.write):
+                yield ReadPause.UNTIL_READY
+        if is_large:
+            return _in_parts(answer.SerializeToString(), results)
+        answer.results.extend(results)
+        return length_delimited(READ_RESULTS_FIELD, answer.SerializeToString())
+
+    def _execute_one(self, request: bytes) -> tuple[Any, bool]:
+        """Returns the result of a query, as bytes or an iterator of parts, and whether it has read an old time."""
+        queries, caller = self._queries, None
+        replica, identities = queries.replica, queries.identities
+        if identities.is_on:
+            if identities.has_ended(self._sink.login):
+                # The client repeats the query on a new stream, for which it has to log in again.
+                raise Unavailable("the user of this stream has got another password or was deleted")
+            caller = identities.renewed(self._sink.login.caller)
+        kept = self._shared.recent.get(request)
+        if kept is not None and kept.applied_slot == replica.applied_slot:
+            return queries.execute(kept.repeat, request, caller), kept.has_old_time
+        replica.queries += 1
+        result = queries.execute(replica.replica.machine.begin_query, request, caller)
+        has_old_time = queries.waiting.time.is_kept and queries.waiting.time.was_old()
+        if type(result) is bytes and len(result) > LARGE_BYTES:
+            self._shared.keep(request, result, has_old_time)
+        return result, has_old_time
+
+    def _collected(
+        self, request: bytes, parts: Iterator[bytes]
+    ) -> Generator[ReadPause, None, list[bytes] | None]:
+        """Returns the encoded parts of a large result. None: the query must be repeated (``large_answers.py``)."""
+        outcomes: list[list[bytes] | Exception | None] = []
+
+        def resume(outcome: list[bytes] | Exception | None = None) -> None:
+            outcomes.append(outcome)
+            self._sink.write()
+
+        # A Read that has room must not wait for another reader, which may be waiting for that room.
+        reading = None if self.has_room else Reading(request, self._queries.replica.applied_slot, resume)
+        self._queries.large.encode(parts, Recipient(self._sink.call, resume, resume), reading)
+        del parts  # if another reader's parts are used, these must not keep a view of the store
+        while not outcomes:
+            yield ReadPause.UNTIL_READY
+        self.has_room |= outcomes[0] is not None
+        if isinstance(outcomes[0], Exception):
+            raise outcomes[0]
+        return outcomes[0]
+
+
+def _in_parts(answer: bytes, results: Iterable[Encoded]) -> list[bytes]:
+    """Encodes a ServerMessage with an answer and its results as parts, without copying them."""
+    parts = [answer]
+    for result in results:
+        pieces = result if isinstance(result, list) else [result]
+        parts += (length_prefix(RESULT_OF_READ_FIELD, sum(map(len, pieces))), *pieces)
+    return [length_prefix(READ_RESULTS_FIELD, sum(map(len, parts))), *parts]

@@ -1,0 +1,767 @@
+"""The Session service: pipelined commands and reads for any state machine, on one stream per client.
+
+A stream needs no task. Each step is a callback of the one before::
+
+    client --> message --> handle.submit(frame)              into the log, as bytes
+                   |
+                   +-----> replica.when_readable --done--+   one read index for each Read message
+                                                         v
+    client <-- send <------------------------------ [ queue ] <--- sink.results(...)   after this server has applied it
+
+Results that accumulate while the client does not read share a message. Reads are in ``session_reads.py``.
+
+**Back-pressure.** A message without room stays unread, and so do all behind it. HTTP/2's flow control then stops the
+client on this stream only. A Read has room while little waits for its client. A frame has room while few bytes wait for
+the log. Streams take turns for that room, frame by frame. A session with very little in flight does not wait.
+
+**Signs of life.** The server cannot answer pings that it does not read. So it regularly sends a ping's answer, and
+``Opened`` if it has executed commands meanwhile. Otherwise the client would send everything again to another server.
+Clients whose large frames wait in their :class:`Attachment` get ``Opened``, too. An attached session does not expire.
+
+**Slow clients.** Results of commands cannot wait for room. If too many bytes wait for a client, its stream ends with
+RESOURCE_EXHAUSTED. The server's account (wire/account.py) may end it earlier. Its session lives on: the client
+reconnects and repeats its requests, which are executed once.
+
+**Access control.** The server adds the user to each frame, and checks each query right before it is executed. Only a
+user can register a session, and no other user can open it again. Its stream ends when the user gets another password or
+is deleted.
+
+**Failover.** After three election time-outs without a leader, or when it stops, a server ends the streams that wait for
+something with UNAVAILABLE. Their sessions continue at another server.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm.core.api.identity import Claim, Login, claim_of, status_of
+from paxos_rsm.core.api.leadership import Leadership
+from paxos_rsm.core.api.observers import LatencyObserver, RequestSampler
+from paxos_rsm.core.api.queries import Queries
+from paxos_rsm.core.api.rpc import Methods, by_path, failure_of, parse, status_of_error
+from paxos_rsm.core.api.session_reads import NO_STEPS, ReadPause, SessionRead, SessionReads
+from paxos_rsm.core.codec.frames import CALLER_BYTES_MAX, caller_field
+from paxos_rsm.core.replica.local_sessions import SMALL_FRAME_BYTES, Attachment, Pending
+from paxos_rsm.errors import (
+    InvalidArgument,
+    PaxosRsmError,
+    RefusedByCluster,
+    ResourceExhausted,
+    SessionExpired,
+    Unavailable,
+)
+from paxos_rsm.machines.kv.access import OLD_REVISION
+from paxos_rsm.settings.definitions import ServerConfig
+from paxos_rsm.util.structs import mutable
+from paxos_rsm.util.varint import length_delimited
+from paxos_rsm.wire.account import BACKLOG_FREE_BYTES, Holding
+from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.wire.limits import SMALL_BYTES
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+
+SERVICE = "paxos_rsm.v1.Session"
+
+MESSAGE_BYTES_MAX = 1024 * 1024
+"""Maximum size of a message with several results. A single result may be larger."""
+READ_BYTES = 1024
+"""Counted size of a Read in addition to its message. A small one takes a hundred times its size in memory."""
+FRAMES_SHARE = 0.75
+"""Share of the limit for pending bytes that busy sessions can use. The rest is for other sessions and unary calls."""
+READS_SHARE = 0.75
+"""Share of a stream's limit for waiting data that Reads can use. The rest is for the results of commands."""
+PING_ID = 0
+"""Id of the answer to a ping that the server sends unasked. The client library uses it for its pings."""
+SEQ_MAX = 2**63 - 1
+TRACEPARENT_MAX = 55
+"""Length of a ``traceparent`` of W3C."""
+SESSION_TIMEOUT_MS_MIN = 1_000
+SESSION_TIMEOUT_MS_MAX = 86_400_000
+WAITING_S = 0.3
+"""Seconds between two messages to a client whose messages wait. It leaves a server after a second of silence."""
+GOODBYE_S = 0.2
+"""Seconds that an ending stream waits for its client to read the reason."""
+
+RESULTS_FIELD = 2
+"""Field of ServerMessage, which is assembled from encoded parts."""
+
+NO_LOGIN = Login(None)
+
+
+@mutable
+class _Results:
+    first_seq: int
+    results: list[bytes]
+    size_bytes: int
+
+
+@mutable
+class _Message:
+    encoded: bytes
+    size_bytes: int
+
+
+class SessionService:
+    """Accepts session streams, and knows the stream of each session."""
+
+    def __init__(
+        self,
+        queries: Queries,
+        config: ServerConfig,
+        incarnation: int,
+        slow: LatencyObserver,
+        busiest: RequestSampler,
+    ) -> None:
+        replica = self.replica = queries.replica
+        self.identities = queries.identities
+        self.reads = SessionReads(queries, slow, config.cluster_id, {})
+        self.busiest = busiest
+        self.slow = slow
+        self.cluster_id = config.cluster_id
+        self.member_id = config.member_id
+        self.incarnation = incarnation
+        self.frame_bytes_max = config.tuning.frame_bytes_max
+        self.results_bytes_max = config.tuning.results_bytes_max
+        """Maximum size of data that waits for the client of a stream."""
+        self.leadership = Leadership(replica, config.tuning, self._send_elsewhere)
+        self.streams: set[SessionCall] = set()
+        self.stopping = False
+        self._by_session: dict[int, SessionCall] = {}
+        self._reminder: asyncio.TimerHandle | None = None
+        self._executed = 0
+        self.local = replica.replica.local
+        self.line: dict[SessionCall, int] = {}
+        """The streams that wait for room, in order of admission. Each maps to the bytes of its next frame."""
+        self._admission_is_due = False
+        replica.watch_applied(self._admit_soon)
+        self.identities.watch(self._rights_changed)
+
+    def knows(self, incarnation: int) -> bool:
+        """Whether an incarnation is or was a member of this cluster. Accepts 0, which older clients send."""
+        known = self.replica.status().configuration
+        return not incarnation or (
+            known is not None and (incarnation in known.everybody or incarnation in known.removed)
+        )
+
+    def methods(self) -> Methods:
+        return by_path([SERVICE], {"Stream": RpcMethod(self._begin, takes_stream=True, gives_stream=True)})
+
+    async def drain(self, grace_s: float) -> None:
+        """Refuses new commands, waits up to ``grace_s`` for those in progress, then ends all streams."""
+        self.stopping = True
+        streams = list(self.streams)
+        for stream in streams:
+            stream.drain()
+        self._admit_soon()
+        if streams:
+            await asyncio.wait([stream.finished for stream in streams], timeout=grace_s)
+        for stream in streams:
+            stream.end(Unavailable("this server is stopping; continue the session at another one"))
+        if streams:
+            await asyncio.wait([stream.finished for stream in streams], timeout=1.0)
+
+    def _begin(self, call: ServerCall) -> None:
+        stream = SessionCall(self, call)
+        self.streams.add(stream)
+        call.on_message, call.on_end, call.on_drained = stream.received, stream.all_received, stream.write
+        call.on_waiting = self.remind
+
+    def remind(self) -> None:
+        """Tells clients regularly that their messages wait, as long as some do."""
+        if self._reminder is None:
+            self._executed = self.local.executed
+            self._reminder = asyncio.get_running_loop().call_later(WAITING_S, self._remind)
+
+    def _remind(self) -> None:
+        self._reminder = None
+        has_progressed = self.local.executed > self._executed
+        for stream in [each for each in self.streams if each.has_waiting_messages]:
+            stream.show_life(has_progressed)
+            self.remind()
+
+    def has_room(self, stream: "SessionCall", size_bytes: int) -> bool:
+        """Whether a frame of a stream may be submitted now. A single one always may."""
+        waiting_bytes, bytes_max = self.local.pending_bytes, self.local.settings.pending_bytes_max
+        if stream.pending_bytes + size_bytes > SMALL_FRAME_BYTES:
+            if next(iter(self.line), stream) is not stream:
+                return False
+            bytes_max = int(FRAMES_SHARE * bytes_max)
+        return not waiting_bytes or waiting_bytes + size_bytes <= bytes_max
+
+    def _admit_soon(self) -> None:
+        if self.line and not self._admission_is_due:
+            self._admission_is_due = True
+            asyncio.get_running_loop().call_soon(self._admit)  # a turn may be in progress
+
+    def _admit(self) -> None:
+        """Resumes the streams in the line while there is room. A stopping server refuses their frames."""
+        self._admission_is_due, has_admitted = False, True
+        while has_admitted:
+            has_admitted = False
+            for stream, size_bytes in list(self.line.items()):
+                if stream in self.line and (self.stopping or self.has_room(stream, size_bytes)):
+                    del self.line[stream]
+                    stream.read_on(has_room=True)
+                    has_admitted = True
+
+    def forget(self, stream: "SessionCall") -> None:
+        self.line.pop(stream, None)
+        self._admit_soon()
+        self.streams.discard(stream)
+        if self._by_session.get(stream.session) is stream:
+            del self._by_session[stream.session]
+
+    def own(self, stream: "SessionCall") -> None:
+        """Assigns a session to ``stream``. An older stream of the session ends."""
+        older = self._by_session.get(stream.session)
+        self._by_session[stream.session] = stream
+        if older is not None and older is not stream:
+            older.detach()  # at once, because the newer stream attaches in this turn
+            reason = f"session {stream.session} has been opened on a newer stream"
+            older.end(StatusError(StatusCode.ABORTED, reason))
+
+    def _rights_changed(self) -> None:
+        for stream in self.streams if self.identities.is_on else ():
+            stream.check_login()
+
+    def _send_elsewhere(self) -> None:
+        for stream in self.streams:
+            if stream.waits:
+                stream.end(self.no_leader())
+
+    def no_leader(self) -> Unavailable:
+        return Unavailable(
+            f"no leader for {self.leadership.patience_ms} ms: this server may be cut off from the majority; try "
+            "another one, the session continues there"
+        )
+
+
+class SessionCall:
+    """The stream of one client. Implements SessionSink and ReadSink."""
+
+    def __init__(self, service: SessionService, call: ServerCall) -> None:
+        self._loop = asyncio.get_running_loop()
+        self.session = 0
+        self.finished: asyncio.Future[None] = self._loop.create_future()
+        self._large: deque[tuple[int, Holding]] = deque()
+        """Large frames that were submitted, and the numbers after their commands."""
+        self._service = service
+        self._replica = service.replica
+        self.call = call
+        self._is_admitted = False
+        """Whether the next message is a frame that has had its turn in the line."""
+        self._read_waits_bytes = 0
+        """Size of a Read that stays unread until less data waits for the client; 0 for none."""
+        self._is_up_to_date = False
+        """Whether this server's state is new enough to check who may open which session."""
+        self._claim: Claim | None = None
+        self.login = NO_LOGIN
+        """The user of the latest message."""
+        self._handle: Attachment | None = None
+        self._ends_session = False
+        self._opened = False
+        self._timer: asyncio.TimerHandle | None = None
+        """Time-out for opening the session, and later for the client to read why its stream ends."""
+        self._is_ending = False
+        self._error: PaxosRsmError | StatusError | None = None
+        """Why the stream ends; None for an orderly end."""
+        self._draining = False
+        self._closing = False  # whether nothing more is queued
+        self._slow = service.slow
+        self._traceparents: dict[int, list[str]] = {}
+        """Spans of the callers of a frame, by the frame's first number."""
+        self._reads: dict[SessionRead, None] = {}
+        """Reads that wait for their read index or are postponed, and so are not in the queue."""
+        self._queue: deque[_Results | _Message | SessionRead] = deque()
+        self._is_writing = False
+        self._write_is_due = False
+        self._leaving_bytes = 0  # size of the last sent item
+        self.queued_bytes = 0
+
+    # ---- end of the stream -------------------------------------------------------------------------------
+
+    def end(self, error: PaxosRsmError | StatusError | None) -> None:
+        """Ends the stream with the first given reason. Not at once, because a turn may be in progress."""
+        if not self._is_ending:
+            self._is_ending, self._error = True, error
+            self._loop.call_soon(self._end)
+
+    def _end(self) -> None:
+        error = self._error
+        self.detach()
+        if error is None or isinstance(error, ResourceExhausted) or self.finished.done():
+            self._finish()
+            return
+        # A client that reads gets the queued data and the reason. A slow one is not waited for.
+        self._say(failure=failure_of(error))
+        self._closing = True
+        self._set_timer(GOODBYE_S, self._finish)
+        self.write()
+
+    def _finish(self) -> None:
+        if self.finished.done():
+            return
+        self.finished.set_result(None)
+        self._is_ending = True
+        self._cancel_timer()
+        self.detach()
+        # The status of the call may wait for the client, so memory is released first.
+        for item in (*self._queue, *self._reads):
+            if isinstance(item, SessionRead):
+                item.cancel()
+        self._queue.clear()
+        self._reads.clear()
+        self._account(-self.queued_bytes)
+        self._service.forget(self)
+        if self._error is None:
+            self.call.finish()
+        else:
+            self.call.fail(*status_of_error(self._error))
+            self._error = None  # its traceback would keep the request until the garbage collector runs
+
+    def _set_timer(self, seconds: float, callback: Callable[[], None]) -> None:
+        self._cancel_timer()
+        self._timer = self._loop.call_later(seconds, callback)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+    def detach(self) -> None:
+        """Detaches the session. Commands that were sent may still be executed."""
+        handle, self._handle = self._handle, None
+        while self._large:
+            self._large.popleft()[1].release()
+        if handle is not None and handle.pending:
+            # All waited for the same thing, so the first one is enough.
+            self._slow.frame(self.call.peer(), handle.pending[0], code=StatusCode.CANCELLED)
+        if handle is not None and self._ends_session:
+            handle.end()
+        elif handle is not None:
+            handle.close()
+
+    def drain(self) -> None:
+        self._draining = True
+        self.write()
+
+    @property
+    def pending_bytes(self) -> int:
+        return 0 if self._handle is None else self._handle.pending_bytes
+
+    @property
+    def _is_stalled(self) -> bool:
+        """Whether a frame or a Read stays unread because it has no room."""
+        return self in self._service.line or self._read_waits_bytes > 0
+
+    @property
+    def has_waiting_messages(self) -> bool:
+        """Whether messages wait for room: here, at the client, or on the way through the log."""
+        arriving, handle = self.call.incoming, self._handle
+        is_postponed = handle is not None and handle.postponed > 0
+        return self._is_stalled or is_postponed or (arriving is not None and arriving.place is not None)
+
+    def show_life(self, has_progressed: bool) -> None:
+        """Tells the client that the server is alive, and whether it executes commands."""
+        if self.call.has_unsent:
+            return
+        if has_progressed and self._opened and self._handle is not None:
+            self._say_opened(self._handle.last_seq + 1)
+        if self._is_stalled:
+            self._answer_ping(PING_ID)
+
+    @property
+    def waits(self) -> bool:
+        """Whether the client waits for something that needs a leader."""
+        handle = self._handle
+        has_asked = handle is not None and (not self._opened or bool(handle.pending))
+        return has_asked or bool(self._reads) or self in self._service.line
+
+    # ---- from the client ---------------------------------------------------------------------------------
+
+    def received(self, data: bytes) -> None:
+        if self._is_ending or self._ends_session:
+            return
+        try:
+            if not self._service.identities.is_on:
+                self.login = NO_LOGIN
+            elif not self._identify():
+                self.call.put_back(data, waits_for_server=True)
+                self._replica.when_readable(lambda _: self.read_on())
+                return
+            self._take(data)
+        except (PaxosRsmError, StatusError) as error:
+            self.end(error)
+        except Exception as error:
+            self.end(StatusError(*status_of_error(error)))
+
+    def read_on(self, *, has_room: bool = False) -> None:
+        """Continues with the message that was put back. ``has_room``: it is a frame, and its turn has come."""
+        self._is_admitted = has_room
+        if not self.finished.done():
+            self.call.resume(self.received)
+
+    def _caught_up(self, applied_slot: int | None) -> None:
+        if applied_slot is None:
+            self.end(self._service.no_leader())
+        else:
+            self._is_up_to_date = True
+            self.read_on()
+
+    def all_received(self) -> None:
+        if self.call.is_over:
+            self._finish()
+        else:
+            self.drain()
+
+    def _identify(self) -> bool:
+        """Sets ``login``. Returns False, once, for an unknown token: another server may have issued it just now."""
+        identities = self._service.identities
+        if self._claim is None:
+            self._claim = claim_of(self.call)
+            if identities.is_unknown(self._claim):
+                return False
+        caller, password_hash = identities.login_of(self._claim)
+        if caller != identities.renewed(caller):
+            raise status_of(OLD_REVISION)  # a signed token that is only valid for administration
+        self.login = NO_LOGIN if caller is None else Login(caller._replace(is_relayed=False), password_hash)
+        return True
+
+    def check_login(self) -> None:
+        """Ends the stream if its user may not have its session any more. Access control must be enabled."""
+        if self._handle is None:
+            return
+        if self.login.caller is None:
+            self.end(SessionExpired("access control was enabled; open a new session"))
+        elif (error := self._service.identities.session_refusal(self.login)) is not None:
+            self.end(status_of(error))
+
+    def _take(self, data: bytes) -> None:
+        """Handles a message, or puts ``data`` back."""
+        message = parse(pb.ClientMessage, data)
+        match message.WhichOneof("message"):
+            case "submit":
+                self._submit(message.submit, data)
+            case "read":
+                self._ask(message.read, data)
+            case "open":
+                self._open(message.open, data)
+            case "close":
+                self._ends_session = True
+                self.drain()
+            case _:
+                raise InvalidArgument("a message on the stream is neither Open, Submit, Read nor Close")
+
+    def _open(self, message: pb.Open, data: bytes) -> None:
+        if self._handle is not None:
+            raise InvalidArgument("a stream can only be opened once; use a new stream for another session")
+        self._check_cluster(message.cluster_id)
+        if self._service.stopping:
+            raise Unavailable("this server is stopping; use another one")
+        caller = self.login.caller
+        refusal = None if caller is None else self._service.identities.session_refusal(self.login)
+        is_foreign = bool(message.session) and not self._service.knows(message.incarnation)
+        has_to_know = is_foreign or (caller is not None and (message.session or refusal is not None))
+        if has_to_know and not self._is_up_to_date:
+            # A server that lags behind does not know new members, the owners of new sessions, nor new users with
+            # certificates.
+            self.call.put_back(data, waits_for_server=True)
+            self._replica.when_readable(self._caught_up)
+            return
+        if is_foreign:
+            raise SessionExpired(
+                f"session {message.session:x} is of an earlier cluster with the same members; open a new one"
+            )
+        if message.session and self._replica.owner_of(message.session) != (caller.user if caller else None):
+            raise SessionExpired(f"session {message.session:x} belongs to another user; open a new one")
+        if refusal is not None:
+            raise status_of(refusal)
+        if message.session:
+            self.session = message.session
+            self._service.own(self)
+        self._set_timer(self._service.leadership.patience_ms / 1000, self._open_late)
+        timeout_ms = message.session_timeout_ms
+        if timeout_ms and not SESSION_TIMEOUT_MS_MIN <= timeout_ms <= SESSION_TIMEOUT_MS_MAX:
+            raise InvalidArgument(
+                f"a session time-out of {timeout_ms} ms is not within "
+                f"{SESSION_TIMEOUT_MS_MIN}..{SESSION_TIMEOUT_MS_MAX}; omit it to use the server's default"
+            )
+        self._handle = self._replica.attach(self, message.session, timeout_ms, caller)
+        self._handle.on_slow = self._explain
+        self._handle.is_clients = True
+
+    def _check_cluster(self, cluster_id: int) -> None:
+        if cluster_id not in (0, self._service.cluster_id):
+            raise RefusedByCluster(
+                f"the client expects cluster {cluster_id:x}, but this server belongs to cluster "
+                f"{self._service.cluster_id:x}; check the client's endpoints"
+            )
+
+    def _open_late(self) -> None:
+        if not self._opened and not self._service.leadership.has_leader:
+            self.end(self._service.no_leader())
+
+    def _submit(self, submit: pb.Submit, data: bytes) -> None:
+        """Passes a frame on, puts it back, or refuses it. Raises InvalidArgument if it is no frame."""
+        service, frame = self._service, submit.frame
+        is_admitted, self._is_admitted = self._is_admitted, False
+        message = parse(pb.Frame, frame)
+        first_seq = message.first_seq
+        if self.login.caller is not None:
+            frame += caller_field(self.login.caller)
+        try:
+            count = self._checked(message, len(frame))
+            handle = self._handle
+            if handle is None:
+                raise InvalidArgument("a frame came before Open; send Open first")
+            if service.stopping:
+                raise Unavailable("this server is stopping; send the frame to another one")
+            if service.local.pending_bytes and not is_admitted and not service.has_room(self, len(frame)):
+                self.call.put_back(data, waits_for_server=True)
+                service.line[self] = len(frame)
+                service.remind()
+                return
+            handle.submit(frame, first_seq, count)
+        except PaxosRsmError as error:
+            if not first_seq:
+                raise  # a Failure without a sequence number concerns the whole stream
+            failure = failure_of(error, first_seq)
+            failure.not_executed = True  # this frame was not passed on
+            self._say(failure=failure)
+            return
+        service.busiest.left -= count
+        if service.busiest.left <= 0:
+            service.busiest.take(message.commands, self.call, is_write=True)
+        if (large := self.call.take_large()) is not None:
+            self._large.append((first_seq + count, large))
+        if handle.postponed:
+            service.remind()
+        if self._slow.is_tracing and submit.traceparents:
+            traceparents = submit.traceparents[:count]
+            self._traceparents[first_seq] = [each for each in traceparents if len(each) <= TRACEPARENT_MAX]
+
+    def _checked(self, frame: pb.Frame, size_bytes: int) -> int:
+        """Returns the number of commands in a frame. Raises InvalidArgument if it must not enter the log."""
+        count = len(frame.commands)
+        if size_bytes > self._service.frame_bytes_max:
+            raise InvalidArgument(
+                f"a frame of {size_bytes} bytes is larger than {self._service.frame_bytes_max}; split it"
+            )
+        if frame.HasField("register") or frame.HasField("expire") or frame.timeouts:
+            raise InvalidArgument("a client's frame holds commands only; open sessions with Open")
+        if frame.HasField("caller"):
+            raise InvalidArgument("a client's frame must not name a caller; the server determines it")
+        if frame.session != self.session or not frame.session:
+            raise InvalidArgument(
+                f"the frame is of session {frame.session}, but session {self.session} is open on this stream"
+            )
+        if not 1 <= frame.first_seq <= SEQ_MAX - count:
+            raise InvalidArgument(f"sequence numbers must be within 1..{SEQ_MAX}, not {frame.first_seq}")
+        if not count:
+            raise InvalidArgument("the frame has no command")
+        if frame.received_below > frame.first_seq + count:
+            raise InvalidArgument(
+                f"the frame acknowledges results below {frame.received_below}, which is beyond it"
+            )
+        return count
+
+    # ---- reads -------------------------------------------------------------------------------------------
+
+    def _ask(self, message: pb.Read, data: bytes) -> None:
+        size, bytes_max = len(data) + READ_BYTES, self._service.results_bytes_max
+        try:
+            self._check_cluster(message.cluster_id)
+            if size > bytes_max:
+                raise InvalidArgument(
+                    f"a Read of {len(data)} bytes is too large; split it, or raise --results-bytes-max ({bytes_max})"
+                )
+        except PaxosRsmError as error:
+            self._put_encoded(self._service.reads.failure(message.id, error))
+            return
+        if not message.requests:
+            self._answer_ping(message.id)
+            return
+        if self.queued_bytes and not self._has_room_for_read(size):
+            self.call.put_back(data, waits_for_server=False)
+            self._read_waits_bytes = size
+            self._service.remind()
+            return
+        self._count(size)
+        busiest = self._service.busiest
+        busiest.left -= len(message.requests)
+        if busiest.left <= 0:
+            busiest.take(message.requests, self.call, is_write=False)
+        read = SessionRead(self._service.reads, self, message, size)
+        self._reads[read] = None
+        read.begin()
+
+    def _has_room_for_read(self, size_bytes: int) -> bool:
+        bytes_max = READS_SHARE * self._service.results_bytes_max
+        return not self.queued_bytes or self.queued_bytes + size_bytes <= bytes_max
+
+    def _answer_ping(self, read_id: int) -> None:
+        """Answers before all other queued messages, because a ping must not wait behind a large response."""
+        answer = pb.ServerMessage(read_results=self._service.reads.head(read_id)).SerializeToString()
+        self._queue.appendleft(_Message(answer, len(answer)))
+        self._count(len(answer))
+        self.write()
+
+    def enqueue(self, read: SessionRead) -> None:
+        del self._reads[read]
+        self._queue.append(read)
+        if self.waits:
+            self._write_soon()
+        else:
+            self.write()
+
+    # ---- SessionSink -------------------------------------------------------------------------------------
+
+    def opened(self, session: int, next_seq: int) -> None:
+        self.session = session
+        self._opened = True
+        self._service.own(self)
+        self._say_opened(next_seq)
+
+    def _say_opened(self, next_seq: int) -> None:
+        opened = pb.Opened(
+            session=self.session,
+            next_seq=next_seq,
+            cluster_id=self._service.cluster_id,
+            member_id=self._service.member_id,
+            # The server may add the caller to each frame.
+            frame_bytes_max=self._service.frame_bytes_max - (CALLER_BYTES_MAX if self.login.caller else 0),
+            incarnation=self._service.incarnation if self._service.knows(self._service.incarnation) else 0,
+        )
+        self._say(opened=opened)
+
+    def results(self, first_seq: int, results: Sequence[Any]) -> None:
+        if self._is_ending:
+            return  # they may belong to another user, if access control was enabled in this turn
+        while self._large and self._large[0][0] <= first_seq + len(results):
+            self._large.popleft()[1].release()
+        # None: the client has acknowledged the result, so an empty one keeps its place.
+        encoded = self._replica.encode_results([b"" if each is None else each for each in results])
+        size = sum(map(len, encoded)) + 4 * len(encoded)
+        last = self._queue[-1] if self._queue else None
+        if (
+            isinstance(last, _Results)
+            and last.first_seq + len(last.results) == first_seq
+            and last.size_bytes + size <= MESSAGE_BYTES_MAX
+        ):
+            last.results += encoded
+            last.size_bytes += size
+            self._count(size)
+        else:
+            self._put(_Results(first_seq, encoded, size))
+
+    def _explain(self, frame: Pending) -> None:
+        self._slow.frame(self.call.peer(), frame, self._traceparents.pop(frame.first_seq, ()))
+
+    def failed(self, error: PaxosRsmError) -> None:
+        self.end(error)
+
+    # ---- sending -----------------------------------------------------------------------------------------
+
+    def _say(self, **message: Any) -> None:
+        self._put_encoded(pb.ServerMessage(**message).SerializeToString())
+
+    def _put_encoded(self, data: bytes) -> None:
+        self._put(_Message(data, len(data)))
+
+    def _put(self, item: _Results | _Message) -> None:
+        self._queue.append(item)
+        self._count(item.size_bytes)
+        if self.waits:
+            self._write_soon()
+        else:
+            self.write()
+
+    def _count(self, size_bytes: int) -> None:
+        self._account(size_bytes)
+        backlog = self.call.backlog
+        is_overdrawn = backlog is not None and backlog.ledger.is_overdrawn and self.queued_bytes > SMALL_BYTES
+        if is_overdrawn or self.queued_bytes > self._service.results_bytes_max:
+            self._end_slow()
+
+    def _account(self, size_bytes: int) -> None:
+        self.queued_bytes += size_bytes
+        if self.queued_bytes > BACKLOG_FREE_BYTES or self.call.backlog is not None:
+            self.call.count_backlog(self.queued_bytes)
+
+    def _end_slow(self) -> None:
+        self.end(
+            ResourceExhausted(
+                f"{self.queued_bytes} bytes are waiting for a client that does not read them; open the session again "
+                "and read its results"
+            )
+        )
+
+    def _write_soon(self) -> None:
+        if not self._write_is_due:
+            self._write_is_due = True
+            self._loop.call_soon(self._write_due)
+
+    def _write_due(self) -> None:
+        self._write_is_due = False
+        self.write()
+
+    def write(self) -> None:
+        """Sends queued data while the client reads."""
+        if self._is_writing or self._write_is_due or self.finished.done():
+            return
+        self._is_writing = True
+        queue, call = self._queue, self.call
+        while not call.has_unsent:
+            if self._leaving_bytes:
+                self._account(-self._leaving_bytes)
+                self._leaving_bytes = 0
+            if not queue:
+                if self._closing or self._draining:
+                    self._all_written()
+                break
+            item = queue[0]
+            if isinstance(item, SessionRead):
+                if not self._continue(item):
+                    break
+            else:
+                self._leaving_bytes = queue.popleft().size_bytes
+                call.send(_encoded(item) if isinstance(item, _Results) else item.encoded)
+        self._is_writing = False
+        if self._read_waits_bytes and self._has_room_for_read(self._read_waits_bytes):
+            self._read_waits_bytes = 0
+            self._loop.call_soon(self.read_on)
+
+    def _continue(self, read: SessionRead) -> bool:
+        """Takes the next step of the Read at the head of the queue. Returns whether it has left the queue."""
+        step = next(read.steps)
+        if step is ReadPause.NEXT_TURN:
+            self._write_soon()
+            return False
+        if step is ReadPause.UNTIL_READY:
+            return False
+        self._queue.popleft()
+        read.steps = NO_STEPS
+        if step is ReadPause.POSTPONED:
+            self._reads[read] = None
+        else:
+            self._leaving_bytes = read.size_bytes
+            if isinstance(step, list):
+                self.call.send_in_parts(step)
+            else:
+                self.call.send(step)
+        if read.has_room:
+            read.has_room = False
+            self.call.use_room()
+        return True
+
+    def _all_written(self) -> None:
+        if self._closing:
+            self._finish()
+        elif not (self.waits or self.call.has_unread):
+            stopping = self._service.stopping
+            self.end(Unavailable("this server is stopping; use another one") if stopping else None)
+
+
+def _encoded(item: _Results) -> bytes:
+    results = pb.Results(first_seq=item.first_seq, results=item.results)
+    return length_delimited(RESULTS_FIELD, results.SerializeToString())

@@ -1,0 +1,575 @@
+"""Converts commands and results of the key-value store.
+
+A plain put and a plain get of one key are decoded by hand, and all other commands by protobuf. Both ways give the same
+result, which a test compares for arbitrary bytes.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
+from typing import Any, TypeAlias
+
+from google.protobuf.message import DecodeError, Message
+
+from paxos_rsm._proto import access_pb2 as access_pb
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.machines.kv import access_commands as access
+from paxos_rsm.machines.kv import types as t
+from paxos_rsm.machines.kv.large_range import KEY_BYTES, LARGE_BYTES, Large, LargeRange, LargeTxn, is_large
+from paxos_rsm.machines.kv.records import Record
+from paxos_rsm.machines.kv.types import (
+    Command,
+    DeleteRangeResult,
+    KeyVersion,
+    KvError,
+    KvPutResult,
+    KvRangeResult,
+    KvTxnResult,
+    Put,
+    Range,
+    Result,
+    Txn,
+)
+from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
+from paxos_rsm.util.varint import VARINT_BYTES_MAX, length_delimited, length_prefix, varint
+
+Request: TypeAlias = Message
+"""One of etcd's requests."""
+Response: TypeAlias = (
+    pb.RangeResponse
+    | pb.PutResponse
+    | pb.DeleteRangeResponse
+    | pb.TxnResponse
+    | pb.CompactionResponse
+    | pb.LeaseGrantResponse
+    | pb.LeaseRevokeResponse
+    | pb.LeaseKeepAliveResponse
+    | pb.SetQuotaResponse
+    | pb.AccessResponse
+)
+
+# Tags, as protobuf writes them: field number << 3 | 2 (length-delimited). In KvCommand: range = 1, put = 2; in
+# RangeRequest and PutRequest: key = 1; in PutRequest: value = 2.
+RANGE_TAG = KEY_TAG = 0x0A
+PUT_TAG = VALUE_TAG = 0x12
+
+SHARED_VALUE_BYTES = 16 * 1024
+"""A larger value is not copied into a large response. The store's own bytes are one of its parts."""
+
+_new: Callable[..., Any] = tuple.__new__
+
+
+# ---- commands ------------------------------------------------------------------------------------------------
+
+
+def decode_command(data: bytes, txn_ops_max: int = TXN_OPS_MAX) -> Command | KvError:
+    """Returns the command in a serialized KvCommand, or BAD_COMMAND. Never raises. See :func:`request_from_pb`."""
+    size = len(data)
+    if size > 4:
+        decode, length, at = _PLAIN.get(data[0]), data[1], 2
+        if length >= 0x80:
+            length, at = length & 0x7F | data[2] << 7, 3
+        # A length from 0x4000 on has a third byte, so the request would begin later than assumed here.
+        if decode is not None and at + length == size and length < 0x4000:
+            plain = decode(data, at)
+            if plain is not None:
+                return plain
+    try:
+        message = pb.KvCommand.FromString(data)
+    except DecodeError:
+        return t.BAD_COMMAND
+    kind = message.WhichOneof("request")
+    return t.BAD_COMMAND if kind is None else request_from_pb(getattr(message, kind), txn_ops_max)
+
+
+def _plain_put(data: bytes, at: int) -> Put | None:
+    """Decodes KEY_TAG, length, key, VALUE_TAG, length and value. Returns None for other forms, and for an empty key."""
+    size = len(data)
+    if at + 2 > size:
+        return None
+    key_bytes = data[at + 1]
+    value_at = at + 2 + key_bytes
+    if data[at] != KEY_TAG or not 0 < key_bytes < 0x80 or value_at + 2 >= size:
+        return None
+    length = data[value_at + 1]
+    start = value_at + 2
+    if length >= 0x80:
+        high = data[start]
+        if high >= 0x80:
+            return None
+        length, start = length & 0x7F | high << 7, start + 1
+    if start + length != size or data[value_at] != VALUE_TAG:
+        return None
+    put: Put = _new(Put, (data[at + 2 : value_at], data[start:], 0, False, False, False))
+    return put
+
+
+def _plain_get(data: bytes, at: int) -> Range | None:
+    """Decodes KEY_TAG, a length of one byte and the key. Returns None for other forms."""
+    key_bytes = len(data) - at - 2
+    if not 0 < key_bytes < 0x80 or data[at] != KEY_TAG or data[at + 1] != key_bytes:
+        return None
+    get: Range = _new(Range, (data[at + 2 :], *_PLAIN_GET))
+    return get
+
+
+_PLAIN_GET = Range(b"")[1:]
+"""Defaults of a range of one key."""
+_PLAIN: dict[int, Callable[[bytes, int], Put | Range | None]] = {PUT_TAG: _plain_put, RANGE_TAG: _plain_get}
+"""Decoders of the plain forms, by tag in KvCommand."""
+
+
+def plain_request(field: int, data: bytes) -> Put | Range | None:
+    """Decodes one of etcd's requests if it is a plain put or get. ``field`` is its number in KvCommand."""
+    plain = _PLAIN.get(field << 3 | 2)
+    return None if plain is None else plain(data, 0)
+
+
+def request_from_pb(message: Request, txn_ops_max: int = TXN_OPS_MAX) -> Command:
+    """Converts one of etcd's requests to a command. Of a transaction, it reads only enough to exceed the limit."""
+    if type(message) is pb.TxnRequest:
+        return _txn(message, txn_ops_max)
+    command: Command = _FROM_PB[type(message)](message)
+    return command
+
+
+def _flat_decoder(command: type[Any], names: list[str]) -> Callable[[Any], Command]:
+    values = attrgetter(*names)
+    if len(names) == 1:
+        return lambda message: command(values(message))
+    return lambda message: command(*values(message))
+
+
+def _txn(m: pb.TxnRequest, ops_max: int) -> Txn:
+    # One more than `check` allows, which is enough for it to refuse the command.
+    most = ops_max + 1
+    compare, success, failure = m.compare[:most], m.success[:most], m.failure[:most]
+    return Txn(
+        tuple(map(_compare, compare)),
+        tuple([_operation(each, ops_max, m) for each in success]),
+        tuple([_operation(each, ops_max, m) for each in failure]),
+    )
+
+
+def ops_left(txn: pb.TxnRequest, ops_max: int) -> int:
+    """Returns the limit of operations for the transactions in this one. Negative if it has too many itself."""
+    return ops_max - max(len(txn.compare), len(txn.success), len(txn.failure))
+
+
+def part_from_pb(part: pb.Compare | pb.RequestOp) -> Txn:
+    """Returns a transaction that has only this condition or operation."""
+    if isinstance(part, pb.Compare):
+        return Txn((_compare(part),))
+    return Txn((), (_operation(part, 0, pb.TxnRequest()),))
+
+
+def _operation(m: pb.RequestOp, ops_max: int, parent: pb.TxnRequest) -> t.Operation:
+    kind = m.WhichOneof("request")
+    if kind == "request_txn":
+        return _txn(m.request_txn, max(0, ops_left(parent, ops_max)))
+    operation: Any = None if kind is None else request_from_pb(getattr(m, kind))
+    return operation  # type: ignore[no-any-return]
+
+
+# Field of the operand for each CompareTarget.
+_OPERAND_FIELDS = ("version", "create_revision", "mod_revision", "value", "lease")
+
+
+def _compare(m: pb.Compare) -> t.KvCompare:
+    target: int = m.target
+    # As in etcd, an operand for another target counts as absent, which means zero.
+    operand = getattr(m, _OPERAND_FIELDS[target]) if 0 <= target < len(_OPERAND_FIELDS) else 0
+    return t.KvCompare(m.key, target, m.result, operand, m.range_end)
+
+
+def _add_user(m: access_pb.AuthUserAddRequest) -> access.AddUser:
+    return access.AddUser(m.name, None if m.options.no_password else m.hashedPassword.encode())
+
+
+def _change_password(m: access_pb.AuthUserChangePasswordRequest) -> access.ChangePassword:
+    return access.ChangePassword(m.name, m.hashedPassword.encode())
+
+
+def _grant_permission(m: access_pb.AuthRoleGrantPermissionRequest) -> access.GrantPermission:
+    permission = (
+        access.Permission(m.perm.permType, m.perm.key, m.perm.range_end) if m.HasField("perm") else None
+    )
+    return access.GrantPermission(m.name, permission)
+
+
+_FLAT: dict[type, tuple[type[Any], list[str]]] = {
+    command: (request, [field.name for field in request.DESCRIPTOR.fields])
+    for command, request in (
+        (Range, pb.RangeRequest),
+        (Put, pb.PutRequest),
+        (t.DeleteRange, pb.DeleteRangeRequest),
+        (t.Compact, pb.CompactionRequest),
+        (t.LeaseGrant, pb.LeaseGrantRequest),
+        (t.LeaseRevoke, pb.LeaseRevokeRequest),
+        (t.LeaseKeepAlive, pb.LeaseKeepAliveRequest),
+        (t.SetQuota, pb.SetQuotaRequest),
+        (t.SetRules, pb.SetRulesRequest),
+        (t.SetAlarm, pb.SetAlarmRequest),
+        (access.DeleteUser, access_pb.AuthUserDeleteRequest),
+        (access.GrantRole, access_pb.AuthUserGrantRoleRequest),
+        (access.RevokeRole, access_pb.AuthUserRevokeRoleRequest),
+        (access.AddRole, access_pb.AuthRoleAddRequest),
+        (access.DeleteRole, access_pb.AuthRoleDeleteRequest),
+        (access.RevokePermission, access_pb.AuthRoleRevokePermissionRequest),
+        (access.Authenticate, access_pb.AuthToken),
+    )
+}
+"""Commands with the same fields as their request, in the same order: the request and the names of its fields."""
+
+_FROM_PB: dict[type, Callable[[Any], Command]] = {
+    access_pb.AuthEnableRequest: lambda _: access.SwitchAccessControl(True),
+    access_pb.AuthDisableRequest: lambda _: access.SwitchAccessControl(False),
+    access_pb.AuthUserAddRequest: _add_user,
+    access_pb.AuthUserChangePasswordRequest: _change_password,
+    access_pb.AuthRoleGrantPermissionRequest: _grant_permission,
+    **{request: _flat_decoder(command, names) for command, (request, names) in _FLAT.items()},
+}
+
+# By the descriptors of requests.
+_COMMAND_FIELDS: dict[Any, int] = {
+    field.message_type: field.number for field in pb.KvCommand.DESCRIPTOR.fields
+}
+_OPERATION_FIELDS: dict[Any, str] = {
+    field.message_type: field.name for field in pb.RequestOp.DESCRIPTOR.fields
+}
+
+
+def command_from_request(message: Request) -> bytes:
+    """Wraps one of etcd's requests in a KvCommand, for a frame."""
+    # Without a KvCommand object, into which the request would be copied.
+    return length_delimited(_COMMAND_FIELDS[message.DESCRIPTOR], message.SerializeToString())
+
+
+def encode_command(command: Command) -> bytes:
+    """Encodes a command as a KvCommand. Raises ValueError if a number does not fit its field."""
+    return command_from_request(_request(command))
+
+
+def _request(command: Command) -> Request:
+    if isinstance(command, Txn):
+        return pb.TxnRequest(
+            compare=map(_compare_to_pb, command.compare),
+            success=map(_operation_to_pb, command.success),
+            failure=map(_operation_to_pb, command.failure),
+        )
+    if type(command) in _OF_ACCESS:
+        return _OF_ACCESS[type(command)](command)
+    request, names = _FLAT[type(command)]
+    message: Request = request(**dict(zip(names, command, strict=True)))
+    return message
+
+
+def _add_user_to_pb(command: access.AddUser) -> Request:
+    password_hash = command.password_hash
+    request = access_pb.AuthUserAddRequest(name=command.name, hashedPassword=(password_hash or b"").decode())
+    if password_hash is None:
+        request.options.no_password = True
+    return request
+
+
+def _change_password_to_pb(command: access.ChangePassword) -> Request:
+    return access_pb.AuthUserChangePasswordRequest(
+        name=command.name, hashedPassword=command.password_hash.decode()
+    )
+
+
+def _grant_permission_to_pb(command: access.GrantPermission) -> Request:
+    request = access_pb.AuthRoleGrantPermissionRequest(name=command.role)
+    if command.permission is not None:
+        request.perm.CopyFrom(permission_to_pb(command.permission))
+    return request
+
+
+def permission_to_pb(permission: access.Permission) -> access_pb.Permission:
+    """Converts a permission to protobuf."""
+    right, key, range_end = permission
+    return access_pb.Permission(
+        permType=access_pb.Permission.Type.ValueType(right), key=key, range_end=range_end
+    )
+
+
+def _switch_to_pb(command: access.SwitchAccessControl) -> Request:
+    return access_pb.AuthEnableRequest() if command.enable else access_pb.AuthDisableRequest()
+
+
+_OF_ACCESS: dict[type, Callable[[Any], Request]] = {
+    access.SwitchAccessControl: _switch_to_pb,
+    access.AddUser: _add_user_to_pb,
+    access.ChangePassword: _change_password_to_pb,
+    access.GrantPermission: _grant_permission_to_pb,
+}
+
+
+def _compare_to_pb(compare: t.KvCompare) -> pb.Compare:
+    operand: dict[str, Any] = {_OPERAND_FIELDS[compare.target]: compare.operand}
+    return pb.Compare(
+        key=compare.key,
+        target=pb.Compare.CompareTarget.ValueType(compare.target),
+        result=pb.Compare.CompareResult.ValueType(compare.result),
+        range_end=compare.range_end,
+        **operand,
+    )
+
+
+def _operation_to_pb(operation: t.Operation) -> pb.RequestOp:
+    if operation is None:
+        return pb.RequestOp()
+    request: Any = _request(operation)
+    return pb.RequestOp(**{_OPERATION_FIELDS[request.DESCRIPTOR]: request})
+
+
+# ---- results -------------------------------------------------------------------------------------------------
+
+
+def encode_response(result: Any, header: bytes) -> bytes:
+    """Encodes etcd's response to a put or a range. ``header`` is its encoded first field."""
+    if type(result) is KvRangeResult:
+        return header + _fill_kvs(pb.RangeResponse(), result).SerializeToString()
+    if result.prev_kv is None:
+        return header
+    response = pb.PutResponse()
+    fill_kv(response.prev_kv, result.prev_kv)
+    return header + response.SerializeToString()
+
+
+def encode_large(large: Large) -> Iterator[bytes]:
+    """Encodes etcd's response without its header, in parts. Joined they are one message. An empty part ends a step."""
+    if isinstance(large, LargeTxn | KvTxnResult):
+        yield from _filled(pb.TxnResponse(succeeded=large.succeeded))
+        for response in large.responses:
+            yield from _encode_operation(response)
+            yield b""
+    elif isinstance(large, KvPutResult):
+        yield from _encode_kvs(_PREV_KV, [large.prev_kv] if large.prev_kv is not None else [])
+    elif isinstance(large, DeleteRangeResult):
+        yield from _filled(pb.DeleteRangeResponse(deleted=large.deleted))
+        yield from _encode_kvs(_PREV_KVS, large.prev_kvs)
+    else:
+        if isinstance(large, KvRangeResult):
+            yield from _encode_kvs(_KVS, large.kvs)
+        else:
+            for kvs in large:
+                yield from _encode_kvs(_KVS, kvs)
+                yield b""
+        yield from _filled(pb.RangeResponse(more=large.more, count=large.count))
+
+
+def _filled(message: Message) -> Iterable[bytes]:
+    """Encodes a message as one part, or as none if it is empty."""
+    return filter(None, [message.SerializeToString()])
+
+
+def _encode_kvs(field: int, kvs: Iterable[KeyVersion]) -> Iterator[bytes]:
+    """Encodes key-values as a repeated field. Yields an empty part after every LARGE_BYTES, for a pause."""
+    holder, name = _HOLDERS[field]
+    copied, room_bytes = holder(), LARGE_BYTES
+    add = getattr(copied, name).add
+    for kv in kvs:
+        room_bytes -= len(kv.key) + KEY_BYTES
+        is_shared = len(kv.value) > SHARED_VALUE_BYTES
+        if not is_shared:
+            fill_kv(add(), kv)
+            room_bytes -= len(kv.value)
+        if is_shared or room_bytes < 0:
+            yield from _filled(copied)
+            copied = holder()
+            add = getattr(copied, name).add
+        if is_shared:
+            yield from kv_parts(field, kv)
+        if room_bytes < 0:
+            room_bytes = LARGE_BYTES
+            yield b""
+    yield from _filled(copied)
+
+
+def kv_parts(field: int, kv: KeyVersion | Record) -> list[bytes]:
+    """Encodes a key-value as a field, without copying its value."""
+    key, create, mod, version, value, lease = kv
+    before = pb.KeyValue(
+        key=key, create_revision=create, mod_revision=mod, version=version
+    ).SerializeToString()
+    rest = [length_prefix(_VALUE, len(value)), value] if value else [b""]
+    rest += _filled(pb.KeyValue(lease=lease))
+    return [length_prefix(field, len(before) + sum(map(len, rest))) + before + rest[0], *rest[1:]]
+
+
+def _encode_operation(result: Large) -> Iterator[bytes]:
+    if is_large(result):
+        is_txn = isinstance(result, LargeTxn | KvTxnResult)
+        header = _EMPTY_HEADER if is_txn else _header(result.revision)
+        return _as_field(_RESPONSES, b"", _as_field(_field_of(result), header, encode_large(result)))
+    operation = pb.ResponseOp()
+    _fill_operation(operation, result)  # type: ignore[arg-type]
+    return iter([length_delimited(_RESPONSES, operation.SerializeToString())])
+
+
+def _as_field(field: int, first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
+    """Encodes parts as one field. All steps come first, because the field starts with its length."""
+    parts = []
+    for part in rest:
+        if part:
+            parts.append(part)
+        else:
+            yield part
+    yield length_prefix(field, len(first) + sum(map(len, parts))) + first
+    yield from parts
+
+
+def encode_large_result(large: Large) -> Iterator[bytes]:
+    """Encodes a large result as a KvResult, like :func:`encode_large`."""
+    return _as_field(_field_of(large), _header(large.revision), encode_large(large))
+
+
+def _field_of(large: Large) -> int:
+    """Returns the field of a result, which is the same in KvResult and in ResponseOp."""
+    kind: type = type(large)
+    return _RESPONSE_OF[_READ_AS.get(kind, kind)][0]
+
+
+_READ_AS: dict[type, type] = {LargeRange: KvRangeResult, LargeTxn: KvTxnResult}
+
+# Field numbers: in RangeResponse, PutResponse, DeleteRangeResponse, TxnResponse and KeyValue.
+_KVS, _PREV_KV, _PREV_KVS, _RESPONSES, _VALUE = 2, 2, 3, 3, 5
+_HOLDERS: dict[int, tuple[type[Any], str]] = {
+    _KVS: (pb.RangeResponse, "kvs"),
+    _PREV_KVS: (pb.DeleteRangeResponse, "prev_kvs"),
+}
+"""A message that has key-values in the field with this number, and the name of the field."""
+_EMPTY_HEADER = length_delimited(1, b"")
+"""Header of a nested transaction's response."""
+
+_PUT_RESULTS = [
+    length_prefix(2, size + 3) + length_prefix(1, size + 1) + b"\x18" for size in range(VARINT_BYTES_MAX + 1)
+]
+"""Bytes before the revision in the KvResult of a put, by the length of the revision."""
+
+
+def _header(revision: int) -> bytes:
+    return length_delimited(1, b"\x18" + varint(revision))
+
+
+def encode_result(result: Result) -> bytes:
+    """Encodes a result as a KvResult."""
+    if isinstance(result, KvPutResult):
+        if result.prev_kv is None:
+            revision = varint(result.revision)
+            return _PUT_RESULTS[len(revision)] + revision
+        return length_delimited(2, encode_response(result, _header(result.revision)))
+    if isinstance(result, KvRangeResult):
+        return length_delimited(1, encode_response(result, _header(result.revision)))
+    if isinstance(result, KvError):
+        return pb.KvResult(error=pb.KvError(code=result.code, message=result.message)).SerializeToString()
+    field, response = _RESPONSE_OF[type(result)]
+    return length_delimited(field, _fill(response(), result).SerializeToString())
+
+
+_RESPONSE_OF: dict[type, tuple[int, type[Any]]] = {
+    KvRangeResult: (1, pb.RangeResponse),
+    KvPutResult: (2, pb.PutResponse),
+    DeleteRangeResult: (3, pb.DeleteRangeResponse),
+    KvTxnResult: (4, pb.TxnResponse),
+    t.CompactResult: (5, pb.CompactionResponse),
+    t.LeaseGrantResult: (6, pb.LeaseGrantResponse),
+    t.LeaseRevokeResult: (7, pb.LeaseRevokeResponse),
+    t.LeaseKeepAliveResult: (8, pb.LeaseKeepAliveResponse),
+    t.SetQuotaResult: (9, pb.SetQuotaResponse),
+    t.AccessResult: (16, pb.AccessResponse),
+}
+"""The response for each result, and its field in KvResult."""
+
+
+def result_to_pb(result: Result | bytes) -> Response | KvError:
+    """Converts a result, or a KvResult from a snapshot, to etcd's response. Errors stay as they are."""
+    if isinstance(result, bytes):
+        return response_from_bytes(result)
+    if isinstance(result, KvError):
+        return result
+    response: Response = _fill(_RESPONSE_OF[type(result)][1](), result)
+    return response
+
+
+def response_from_bytes(data: bytes) -> Response | KvError:
+    """Converts a serialized KvResult to etcd's response or an error. Raises ValueError if it is invalid."""
+    try:
+        message = pb.KvResult.FromString(data)
+    except DecodeError as error:
+        raise ValueError(f"{len(data)} bytes are not a KvResult: {error}") from error
+    kind = message.WhichOneof("response")
+    if kind is None:
+        raise ValueError("a KvResult has no response that this version knows")
+    if kind == "error":
+        return KvError(message.error.code, message.error.message)
+    response: Response = getattr(message, kind)
+    return response
+
+
+def fill_kv(message: pb.KeyValue, kv: KeyVersion | Record) -> None:
+    """Sets the fields of an empty message."""
+    # Setting the lease only if there is one saves time.
+    message.key, message.create_revision, message.mod_revision, message.version, message.value, lease = kv
+    if lease:
+        message.lease = lease
+
+
+def _fill_kvs(message: pb.RangeResponse, result: KvRangeResult) -> pb.RangeResponse:
+    add = message.kvs.add
+    for kv in result.kvs:  # fill_kv, inlined
+        each = add()
+        each.key, each.create_revision, each.mod_revision, each.version, each.value, lease = kv
+        if lease:
+            each.lease = lease
+    message.count = result.count
+    if result.more:
+        message.more = True
+    return message
+
+
+def _fill(message: Any, result: Any) -> Any:
+    message.header.revision = result.revision
+    if type(result) is KvRangeResult:
+        _fill_kvs(message, result)
+    elif type(result) is KvPutResult:
+        if result.prev_kv is not None:
+            fill_kv(message.prev_kv, result.prev_kv)
+    elif isinstance(result, KvTxnResult):
+        message.succeeded = result.succeeded
+        for response in result.responses:
+            _fill_operation(message.responses.add(), response)
+    elif isinstance(result, DeleteRangeResult):
+        message.deleted = result.deleted
+        for kv in result.prev_kvs:
+            fill_kv(message.prev_kvs.add(), kv)
+    elif isinstance(result, t.LeaseGrantResult | t.LeaseKeepAliveResult):
+        message.ID, message.TTL = result.id, result.ttl_s
+    elif isinstance(result, t.SetQuotaResult):
+        message.state_bytes = result.state_bytes
+    return message
+
+
+_OPERATIONS: dict[type, str] = {
+    KvRangeResult: "response_range",
+    KvPutResult: "response_put",
+    DeleteRangeResult: "response_delete_range",
+    KvTxnResult: "response_txn",
+}
+
+
+def _fill_operation(message: pb.ResponseOp, result: t.OperationResult) -> None:
+    response = _fill(getattr(message, _OPERATIONS[type(result)]), result)
+    if isinstance(result, KvTxnResult):
+        # As in etcd, the header is present and empty.
+        response.header.Clear()
+        response.header.SetInParent()
+
+
+class KvCodec:
+    """The CommandCodec for a KeyValueMachine."""
+
+    # The functions themselves, without another call in between: `decode` runs for each command.
+    decode = staticmethod(decode_command)
+    encode_result = staticmethod(encode_result)
+    encode_large_result = staticmethod(encode_large_result)

@@ -1,0 +1,327 @@
+"""Opens a data directory: locks it, checks its identity and reads its log.
+
+    LOCK        held by the process that uses the directory; contains its process id
+    identity    identity.py
+    initial     initial.py, if the initial state came from a backup
+    log/        segments.py, start.py
+    member      etcd_directory.py, if the path contains "etcd"
+    snapshots/  snapshot_files.py
+    set-aside/  set_aside.py, if the directory has had another member
+
+At the first start each step is durable before the next one. The boot count is increased last, before any other server
+hears of this member. So an interrupted first start is repeated, and a used directory is never treated as new: an
+identity without its log, or a log without its identity, is refused (rule 9).
+
+After a crash, a snapshot may be ahead of the log. Then the log is compacted through the snapshot first. The log may be
+ahead of every snapshot if the one that it was compacted for is damaged. Then the server votes, but it must fetch a
+snapshot before it applies or serves anything.
+
+A running server writes files anew that another program has deleted or changed (:meth:`DataDirectory.look`). The
+identity comes before the log, so that a crash in between leaves a directory that is refused.
+"""
+
+import contextlib
+import dataclasses
+import os
+from collections.abc import Callable, Sequence
+
+from paxos_rsm.core.codec.lives import Life
+from paxos_rsm.core.datadir.identity import (
+    IDENTITY_NAME,
+    Identity,
+    draw_incarnation,
+    read_identity,
+    write_identity,
+)
+from paxos_rsm.core.datadir.initial import INITIAL_NAME, NEXT_INITIAL_NAME, InitialState, read_initial
+from paxos_rsm.core.datadir.replacement import finish_replacement
+from paxos_rsm.core.datadir.snapshot_files import SNAPSHOTS_NAME, SnapshotStore
+from paxos_rsm.core.paxos.ready import WriteCompacted
+from paxos_rsm.core.paxos.types import NO_BALLOT
+from paxos_rsm.core.wal.base import REPLACE_MEMBER, DrawBits, Recovered
+from paxos_rsm.core.wal.files import FileLock, FileSystem, is_lost, is_no_space, storage_error
+from paxos_rsm.core.wal.recovery import LOG_NAME, segment_sequences
+from paxos_rsm.core.wal.segments import SEGMENT_BYTES, SegmentLog
+from paxos_rsm.errors import DirectoryLocked, DirectoryUnusable, DiskFull, IdentityMismatch, LogDamaged
+from paxos_rsm.util.structs import mutable
+
+_LOCK_NAME = "LOCK"
+
+
+@mutable
+class DataDirectory:
+    """An open data directory. The newest snapshot or the log has each decided slot, unless a snapshot is damaged."""
+
+    path: str
+    identity: Identity
+    log: SegmentLog
+    recovered: Recovered
+    snapshots: SnapshotStore
+    hold_owed_us: int
+    """``identity.hold_us`` of earlier processes. The last one may have been killed just now."""
+    _files: FileSystem
+    _lock: FileLock
+    on_lost: Callable[[Sequence[str]], None] = lambda paths: None
+    """Called by :meth:`look` with the files that it finds lost."""
+    on_repaired: Callable[[], None] = lambda: None
+    """Called when these are durable again, except for the state: the initial one and the snapshots may be lost, too."""
+    _initial_bytes: int | None = 0
+    """Size of the initial state at the last look. None: its loss was reported."""
+
+    def __post_init__(self) -> None:
+        self.log.on_lost = self.look
+
+    @classmethod
+    def open(
+        cls,
+        path: str | os.PathLike[str],
+        files: FileSystem,
+        *,
+        cluster_id: int,
+        member_id: int,
+        name: str,
+        draw_bits: DrawBits,
+        segment_bytes: int = SEGMENT_BYTES,
+        joined: bool = False,
+        alone: bool = False,
+        repair: bool = False,
+        hold_us: int = 0,
+    ) -> "DataDirectory":
+        """Opens the directory of the member ``name``, or creates it if it is empty.
+
+        A ``joined`` directory has the ids of a running cluster, which are not compared at later starts. ``hold_us``
+        (see Identity) is durable when this returns. For ``repair`` see recovery.py. The first start records ``alone``.
+
+        Raises DirectoryLocked, DirectoryUnusable, IdentityMismatch, LogDamaged, LogIOError, DiskFull, and UnknownEntry
+        or InvariantViolation for content that a newer version or a bug has written.
+        """
+        directory = os.path.abspath(path)
+        lock = make_and_lock(files, directory)
+        try:
+            finish_replacement(files, directory)
+            wanted = Identity(cluster_id, member_id, name, 0, joined=joined)
+            identity = _identify(files, directory, wanted, draw_bits)
+            if identity.boot_count == 0:
+                identity = dataclasses.replace(identity, founded_alone=alone and not identity.joined)
+            snapshots = SnapshotStore.open(files, f"{directory}/{SNAPSHOTS_NAME}")
+            log, recovered = SegmentLog.open(
+                files,
+                f"{directory}/{LOG_NAME}",
+                owner=identity.incarnation,
+                draw_bits=draw_bits,
+                create=identity.boot_count == 0,
+                segment_bytes=segment_bytes,
+                repair=repair,
+            )
+            try:
+                if identity.boot_count == 0 and (recovered.slots or recovered.promised != NO_BALLOT):
+                    raise LogDamaged(
+                        f"{directory}/{IDENTITY_NAME} is older than the log: it says that no server has run here "
+                        f"yet, but the log has votes. Restore the files that belong together, or {REPLACE_MEMBER}"
+                    )
+                _reconcile(snapshots, log, recovered, identity)
+                hold_owed_us = identity.hold_us
+                identity = identity.started(Life(draw_bits(63) | 1, log.durable_record), hold_us)
+                write_identity(files, directory, identity)
+                if recovered.compacted_through or not identity.restored_from:
+                    with contextlib.suppress(FileNotFoundError):
+                        files.remove(f"{directory}/{INITIAL_NAME}")
+            except BaseException:
+                log.close()
+                raise
+        except BaseException as error:
+            lock.close()
+            if isinstance(error, OSError):
+                raise storage_error(error, f"opening the data directory {directory}") from error
+            raise
+        return cls(directory, identity, log, recovered, snapshots, hold_owed_us, files, lock)
+
+    def initial(self) -> InitialState | None:
+        """Reads the initial state, if the log still needs one. Raises SnapshotDamaged and StorageError."""
+        if not self.identity.restored_from or self.recovered.compacted_through:
+            return None
+        return read_initial(self._files, self.path, self.identity.restored_from)
+
+    def mark_refused(self, why: str) -> None:
+        """Records durably that a peer has refused this directory as a copy. Raises LogIOError and DiskFull.
+
+        That peer may be the only one that can tell, and may be down at the next start.
+        """
+        self.identity = dataclasses.replace(self.identity, refusal=why)
+        try:
+            write_identity(self._files, self.path, self.identity)
+        except OSError as error:
+            raise storage_error(error, f"recording the refusal in {self.path}") from error
+
+    def close(self) -> None:
+        """Closes the log and releases the lock, even if it raises LogIOError or DiskFull."""
+        with contextlib.closing(self._lock):
+            self.log.close()
+
+    def look(self) -> None:
+        """Finds files that were deleted, replaced or truncated, and writes them anew. Only for the log's thread.
+
+        Raises the errors of the log, and DirectoryLocked or IdentityMismatch if the path now names the directory of
+        another server.
+        """
+        checks = {
+            _LOCK_NAME: self._has_lock,
+            IDENTITY_NAME: self._has_identity,
+            INITIAL_NAME: self._has_initial,
+        }
+        lost = [f"{self.path}/{name}" for name, is_whole in checks.items() if is_lost(is_whole)]
+        if f"{self.path}/{INITIAL_NAME}" in lost:
+            self._initial_bytes = None
+        if lost := self.log.lost_files() + lost:
+            self.on_lost(lost)
+            self.log.repair(self._repair)
+            self.on_repaired()
+
+    def _has_lock(self) -> bool:
+        return self._lock.is_at(f"{self.path}/{_LOCK_NAME}")
+
+    def _found_identity(self) -> Identity | None:
+        try:
+            return read_identity(self._files, self.path)
+        except LogDamaged:
+            return None
+
+    def _has_identity(self) -> bool:
+        return self._found_identity() == self.identity
+
+    def _has_initial(self) -> bool:
+        is_needed = self.identity.restored_from and not (
+            self.recovered.compacted_through or self.snapshots.infos()
+        )
+        if not is_needed or self._initial_bytes is None:
+            return True
+        with contextlib.closing(self._files.open(f"{self.path}/{INITIAL_NAME}")) as file:
+            size = file.size()
+        least, self._initial_bytes = max(self._initial_bytes, 1), size
+        return size >= least
+
+    def _repair(self) -> None:
+        """Makes the directory, its lock, the identity and the log's directory durable again. Raises OSError."""
+        files, directory = self._files, self.path
+        if is_lost(self._has_lock):
+            found = self._found_identity()
+            if found is not None and found.incarnation != self.identity.incarnation:
+                raise IdentityMismatch(
+                    f"the data directory {directory} was replaced by another one while this server was running. "
+                    "The server has stopped and left it unchanged. Start it again to use that directory"
+                )
+            _make_directories(files, directory)
+            lock = _take_lock(files, directory)
+            self._lock.close()
+            self._lock = lock
+        if is_lost(self._has_identity):
+            write_identity(files, directory, self.identity)
+        files.mkdir(f"{directory}/{LOG_NAME}")
+        files.sync_directory(directory)
+        sync_above(files, directory)
+
+
+def make_and_lock(files: FileSystem, directory: str) -> FileLock:
+    """Creates the directory if necessary, and locks it. Raises the errors of :func:`lock_directory`."""
+    try:
+        _make_directories(files, directory)
+    except OSError as error:
+        raise _unusable(directory, error) from error
+    return lock_directory(files, directory)
+
+
+def lock_directory(files: FileSystem, directory: str) -> FileLock:
+    """Locks an existing directory. Raises DirectoryLocked, DirectoryUnusable, DiskFull."""
+    try:
+        return _take_lock(files, directory)
+    except OSError as error:
+        raise _unusable(directory, error) from error
+
+
+def _take_lock(files: FileSystem, directory: str) -> FileLock:
+    path = f"{directory}/{_LOCK_NAME}"
+    try:
+        return files.lock(path, f"{os.getpid()}\n".encode())
+    except BlockingIOError as error:
+        raise DirectoryLocked(
+            f"the data directory {directory} is in use by {_holder(files, path)}. Stop that process, or give this "
+            "server another directory (--data-dir)"
+        ) from error
+
+
+def _unusable(directory: str, error: OSError) -> DiskFull | DirectoryUnusable:
+    if is_no_space(error):
+        return DiskFull(
+            f"no space left to create the data directory {directory}; free some space, then start again"
+        )
+    return DirectoryUnusable(
+        f"the data directory {directory} cannot be made or written: {error.strerror or error}. Give this server a "
+        "directory that it can read and write (--data-dir)"
+    )
+
+
+def _holder(files: FileSystem, path: str) -> str:
+    try:
+        note = files.read(path).decode("ascii").strip()
+    except (OSError, UnicodeDecodeError):
+        note = ""
+    return f"the process {note}" if note.isdigit() else "another process"
+
+
+def _make_directories(files: FileSystem, directory: str) -> None:
+    try:
+        files.mkdir(directory)
+    except FileNotFoundError:
+        _make_directories(files, os.path.dirname(directory))
+        files.mkdir(directory)
+
+
+def _identify(files: FileSystem, directory: str, wanted: Identity, draw_bits: DrawBits) -> Identity:
+    """Returns the identity of the directory. Creates it, with the log's directory, if there was nothing."""
+    log_directory = f"{directory}/{LOG_NAME}"
+    identity = read_identity(files, directory)
+    if identity is None:
+        if segment_sequences(files, log_directory):
+            raise LogDamaged(
+                f"{directory}/{IDENTITY_NAME} is missing, and there is a log, so the incarnation under which this "
+                f"member has voted is unknown. Restore the file from a copy of this directory, or {REPLACE_MEMBER}"
+            )
+        if not {INITIAL_NAME, NEXT_INITIAL_NAME}.isdisjoint(files.names(directory)):
+            raise DirectoryUnusable(
+                f"a restore into {directory} was cut short: run the same `paxos-rsm snapshot restore` again, or give "
+                "this server another directory (--data-dir)"
+            )
+        identity = dataclasses.replace(wanted, incarnation=draw_incarnation(draw_bits))
+        write_identity(files, directory, identity)
+    identity.check(directory, cluster_id=wanted.cluster_id, member_id=wanted.member_id, name=wanted.name)
+    if identity.boot_count == 0:
+        files.mkdir(log_directory)
+        files.sync_directory(directory)
+        sync_above(files, directory)
+    return identity
+
+
+def _reconcile(snapshots: SnapshotStore, log: SegmentLog, recovered: Recovered, identity: Identity) -> None:
+    """Compacts the log through a newer snapshot, since its entries below may differ from the decided ones."""
+    newest = snapshots.newest()
+    if newest is None:
+        return
+    if newest.meta.cluster_id != identity.cluster_id:
+        raise IdentityMismatch(
+            f"{newest.path} is a snapshot of the cluster {newest.meta.cluster_id:x}, but the identity file says "
+            f"{identity.cluster_id:x}. Restore the files that belong together; do not mix data directories"
+        )
+    if newest.slot > recovered.decided_through:
+        compacted = WriteCompacted(newest.slot)
+        log.append([compacted])
+        recovered.apply(compacted)
+
+
+def sync_above(files: FileSystem, directory: str) -> None:
+    """Makes the names of the parent directories durable, since a start may have created them."""
+    while directory != "/":
+        directory = os.path.dirname(directory)
+        try:
+            files.sync_directory(directory)
+        except PermissionError:
+            return  # we cannot read it, so we have not created it

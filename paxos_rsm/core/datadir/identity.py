@@ -1,0 +1,152 @@
+"""The identity of a data directory: a small file that a server reads before all others.
+
+The *incarnation* is a random number that never changes. The member promises and votes under it, so a new directory is
+another voter (rule 9). Each start increases the *boot count* and adds a *life*, durably, before the server contacts
+others. They recognise a copy of the directory by these (core/transport/handshake.py). While the boot count is zero, no
+server has started, and the log may be missing.
+
+Versions without lives read this file, and drop the list when they start. So the list never has a gap.
+"""
+
+from dataclasses import fields, replace
+
+from google.protobuf.message import DecodeError
+
+from paxos_rsm._proto import storage_pb2
+from paxos_rsm.core.codec.lives import LIVES_MAX, Life, lives_from_pb, lives_to_pb
+from paxos_rsm.core.wal.base import REPLACE_MEMBER, DrawBits
+from paxos_rsm.core.wal.files import FileSystem
+from paxos_rsm.core.wal.small_files import payload_of, replace_file
+from paxos_rsm.errors import IdentityMismatch, LogDamaged
+from paxos_rsm.settings.definitions import ServerConfig
+from paxos_rsm.util.structs import frozen
+
+FORMAT_VERSION = 2
+"""Version of the data directory. Increase it with every change that older versions would misread.
+
+1: the log is never compacted, and records have their content in the payload. 2: snapshots, ``start``, records of
+version 2.
+"""
+_READABLE = (1, FORMAT_VERSION)
+
+IDENTITY_NAME = "identity"
+NEXT_IDENTITY_NAME = "identity.next"
+"""The next identity during a replacement; see replacement.py."""
+_MAGIC = b"paxos_rsm identity\n\0"
+_ADD_ANEW = f"Restore the file from a copy of this directory, or {REPLACE_MEMBER}"
+_NUMBER_MAX = (1 << 63) - 1
+
+
+@frozen
+class Identity:
+    """Owner of a data directory. ``incarnation`` has 63 random bits and is not zero."""
+
+    cluster_id: int
+    member_id: int
+    name: str
+    incarnation: int
+    boot_count: int = 0
+    format_version: int = FORMAT_VERSION
+    joined: bool = False
+    """Whether its ids came from a running cluster or a forced new one, not from ``--initial-cluster``."""
+    restored_from: str = ""
+    """SHA-256 of the backup that it was restored from, in hexadecimal; empty if there is none."""
+    hold_us: int = 0
+    """Maximum microseconds for which a process of this member may follow only one leader (paxos/read_leases.py)."""
+    lives: tuple[Life, ...] = ()
+    """The latest starts. The last one is start number ``boot_count``."""
+    refusal: str = ""
+    """Why a peer has refused this directory as a copy. If that is set, the directory never votes again."""
+    founded_alone: bool = False
+    """Whether its first start had no ``--initial-cluster``. Earlier releases do not record it."""
+
+    def started(self, life: Life, hold_us: int) -> "Identity":
+        """Returns the identity of the next start. ``hold_us`` never decreases: an earlier hold may still last."""
+        return replace(
+            self,
+            boot_count=self.boot_count + 1,
+            lives=(*self.lives, life)[-LIVES_MAX:],
+            format_version=FORMAT_VERSION,
+            hold_us=max(hold_us, self.hold_us),
+        )
+
+    def may_give_way(self, config: ServerConfig) -> bool:
+        """Whether it was founded alone, and ``config`` names other members (server/bootstrap/lone_founder.py)."""
+        # For earlier releases, the id shows a cluster that was founded without any settings.
+        had_no_settings = self.cluster_id == ServerConfig().cluster_id and not self.joined
+        return len(config.members) > 1 and (self.founded_alone or had_no_settings)
+
+    def check(self, directory: str, *, cluster_id: int, member_id: int, name: str) -> None:
+        """Raises IdentityMismatch if the flags describe another member. After a join, only ``name`` counts."""
+        if self.joined:
+            cluster_id, member_id = self.cluster_id, self.member_id
+        for what, found, wanted in (
+            ("member", self.name, name),
+            ("cluster", f"{self.cluster_id:x}", f"{cluster_id:x}"),
+            ("member id", f"{self.member_id:x}", f"{member_id:x}"),
+        ):
+            if found != wanted:
+                raise IdentityMismatch(
+                    f"the data directory {directory} belongs to {what} {found}, and this server was started as "
+                    f"{what} {wanted}. Start it with the --name, --initial-cluster (or if that is not used, the peer "
+                    "URL) and --initial-cluster-token with which the directory was created, or use another "
+                    "directory (--data-dir)"
+                )
+
+
+def coming_identity(files: FileSystem, directory: str) -> Identity | None:
+    """Returns the identity that the next start will use. Raises the errors of :func:`read_identity`."""
+    coming = read_identity(files, directory, NEXT_IDENTITY_NAME)
+    return read_identity(files, directory) if coming is None else coming
+
+
+def read_identity(files: FileSystem, directory: str, name: str = IDENTITY_NAME) -> Identity | None:
+    """Reads the identity, if there is one. Raises LogDamaged, IdentityMismatch for a newer version, and OSError."""
+    path = f"{directory}/{name}"
+    try:
+        data = files.read(path)
+    except FileNotFoundError:
+        return None
+    message = _decode(data)
+    if message is None:
+        raise LogDamaged(
+            f"{path} is damaged: it does not match its checksum, so the incarnation under which this member has "
+            f"voted is unknown. {_ADD_ANEW}"
+        )
+    if message.format_version not in _READABLE:
+        raise IdentityMismatch(
+            f"the data directory {directory} has format {message.format_version}, but this version of paxos_rsm only "
+            f"knows formats up to {FORMAT_VERSION}. Start the version of paxos_rsm that wrote it, or a newer one"
+        )
+    numbers = (message.incarnation, message.cluster_id, message.member_id)
+    if not all(0 < number <= _NUMBER_MAX for number in numbers) or message.boot_count > _NUMBER_MAX:
+        raise LogDamaged(
+            f"{path} has incarnation {message.incarnation} of member {message.member_id} in cluster "
+            f"{message.cluster_id}, started {message.boot_count} times, which cannot be. {_ADD_ANEW}"
+        )
+    values = {each.name: getattr(message, each.name) for each in fields(Identity)}
+    return Identity(**values | {"lives": lives_from_pb(message.lives)})
+
+
+def draw_incarnation(draw_bits: DrawBits) -> int:
+    """Draws the incarnation of a new directory."""
+    incarnation = 0
+    while incarnation == 0:
+        incarnation = draw_bits(63)
+    return incarnation
+
+
+def write_identity(files: FileSystem, directory: str, identity: Identity, name: str = IDENTITY_NAME) -> None:
+    """Replaces the identity, atomically and durably. Raises OSError."""
+    values = {each.name: getattr(identity, each.name) for each in fields(identity)}
+    message = storage_pb2.Identity(**values | {"lives": lives_to_pb(identity.lives)})
+    payload = message.SerializeToString(deterministic=True)
+    replace_file(files, directory, name, (_MAGIC, payload), temporary="identity.new")
+
+
+def _decode(data: bytes) -> storage_pb2.Identity | None:
+    payload = payload_of(data, _MAGIC)
+    try:
+        return None if payload is None else storage_pb2.Identity.FromString(payload)
+    except DecodeError:
+        return None

@@ -1,0 +1,84 @@
+"""Moves the files of a member to ``set-aside/NUMBER`` in its data directory, which a new member can then use.
+
+The files stay inside, because the directory may be a volume, or the only place where the server may write. Nothing is
+deleted, and files of other programs are left alone. Steps::
+
+    1. set-aside/NUMBER/    a new directory, durable
+    2. setting-aside        an empty file, durable: this decides
+    3. the member's files   moved, durably; the identity is last
+    4. setting-aside        removed, durably
+
+After a crash, the next start repeats steps 3 and 4 if step 2 was done.
+"""
+
+import contextlib
+
+from paxos_rsm.core.datadir.directory import lock_directory
+from paxos_rsm.core.datadir.identity import IDENTITY_NAME, NEXT_IDENTITY_NAME
+from paxos_rsm.core.datadir.initial import INITIAL_NAME, NEXT_INITIAL_NAME
+from paxos_rsm.core.datadir.snapshot_files import SNAPSHOTS_NAME
+from paxos_rsm.core.wal.files import FileSystem, names_in, storage_error
+from paxos_rsm.core.wal.recovery import LOG_NAME
+
+SET_ASIDE_NAME = "set-aside"
+UNFINISHED_NAME = "setting-aside"
+_FOLDERS = (LOG_NAME, SNAPSHOTS_NAME)
+_FILES = ("machine", "others", INITIAL_NAME, NEXT_INITIAL_NAME, NEXT_IDENTITY_NAME, IDENTITY_NAME)
+"""The first two are those of server/bootstrap/machine_code.py and server/bootstrap/other_members.py."""
+
+
+def set_aside(files: FileSystem, directory: str) -> str | None:
+    """Moves the member's files. Returns where they are now, or None if there were none. Raises StorageError."""
+    try:
+        has_files = not set(_FILES).isdisjoint(names_in(files, directory))
+        if not has_files and not any(names_in(files, f"{directory}/{each}") for each in _FOLDERS):
+            return None
+        with contextlib.closing(lock_directory(files, directory)):
+            target = _make_target(files, directory, _last_number(files, directory) + 1)
+            files.create(f"{directory}/{UNFINISHED_NAME}", 0).close()
+            files.sync_directory(directory)
+            _move_all(files, directory, target)
+    except OSError as error:
+        raise storage_error(error, f"setting the old data in {directory} aside") from error
+    return target
+
+
+def finish_setting_aside(files: FileSystem, directory: str) -> None:
+    """Completes :func:`set_aside` if a crash has interrupted it. Raises OSError, and StorageError for the lock."""
+    if UNFINISHED_NAME not in names_in(files, directory):
+        return
+    with contextlib.closing(lock_directory(files, directory)):
+        if UNFINISHED_NAME in files.names(directory):  # no other process has done it before we had the lock
+            _move_all(files, directory, _make_target(files, directory, _last_number(files, directory)))
+
+
+def _last_number(files: FileSystem, directory: str) -> int:
+    names = names_in(files, f"{directory}/{SET_ASIDE_NAME}")
+    return max((int(name) for name in names if name.isdecimal()), default=0)
+
+
+def _make_target(files: FileSystem, directory: str, number: int) -> str:
+    return _make_folder(files, _make_folder(files, directory, SET_ASIDE_NAME), str(number))
+
+
+def _make_folder(files: FileSystem, parent: str, name: str) -> str:
+    files.mkdir(f"{parent}/{name}")
+    files.sync_directory(parent)
+    return f"{parent}/{name}"
+
+
+def _move_all(files: FileSystem, directory: str, target: str) -> None:
+    for folder in _FOLDERS:
+        if names := names_in(files, f"{directory}/{folder}"):
+            _move(files, names, f"{directory}/{folder}", _make_folder(files, target, folder))
+    present = files.names(directory)
+    _move(files, [name for name in _FILES if name in present], directory, target)
+    files.remove(f"{directory}/{UNFINISHED_NAME}")
+    files.sync_directory(directory)
+
+
+def _move(files: FileSystem, names: list[str], source: str, target: str) -> None:
+    for name in names:
+        files.rename(f"{source}/{name}", f"{target}/{name}")
+        files.sync_directory(target)
+    files.sync_directory(source)

@@ -1,0 +1,77 @@
+"""Hands over the leadership (docs/PROTOCOL.md). Safety does not depend on this: the heir wins a usual election."""
+
+from paxos_rsm.core.paxos.core import NodeCore
+from paxos_rsm.core.paxos.election import LeaderElection
+from paxos_rsm.core.paxos.leading import Leading
+from paxos_rsm.core.paxos.messages import HandOver
+from paxos_rsm.core.paxos.read_leases import LeaderLease
+from paxos_rsm.core.paxos.types import NodeId, Slot
+
+
+class Succession:
+    """Hands over the leadership."""
+
+    def __init__(self, core: NodeCore, election: LeaderElection, lease: LeaderLease) -> None:
+        self._core = core
+        self._lease = lease
+        self._election = election
+        self._heir: NodeId | None = None
+        self._since = 0
+        self._has_asked_heir = False
+
+    def begin(self, leading: Leading, to: NodeId | None) -> NodeId | None:
+        """Starts to hand over to ``to``, or else to the best voter. Returns the heir, or None if there is none."""
+        if self._heir is not None and to in (None, self._heir):
+            return self._heir
+        able = self._able()
+        if to is None:
+            to = self._closest(leading, able)
+        if to is None or to not in able:
+            return None
+        self._heir, self._since, self._has_asked_heir = to, self._core.now, False
+        leading.pause()
+        return to
+
+    def turn(self, leading: Leading) -> None:
+        """Sends HandOver once the heir has everything. Called once a turn, after all proposals of the turn."""
+        if self._heir is None or self._has_asked_heir:
+            return
+        if self._highest_slot(leading, self._heir) >= leading.next_slot - 1:
+            self._has_asked_heir = True
+            self._lease.give_up()
+            self._core.out.send(self._heir, HandOver(leading.ballot))
+
+    def leave(self, leading: Leading) -> None:
+        """Asks the best voter to start an election, because this leader was removed. The caller steps down."""
+        heir = self._closest(leading, self._able())
+        if heir is not None:
+            self._lease.give_up()
+            self._core.out.send(heir, HandOver(leading.ballot))
+
+    def tick(self, leading: Leading) -> None:
+        """Aborts the hand-over if the heir has not taken over in time."""
+        if self._heir is not None and self._core.now - self._since > self._core.distances.election_ticks:
+            leading.resume()
+            self._heir = None
+
+    def step_down(self) -> None:
+        """Forgets the hand-over, because this node no longer leads."""
+        self._heir = None
+
+    def _able(self) -> list[NodeId]:
+        configuration = self._core.configurations.newest
+        links = self._election.links() - {self._core.me}
+        return sorted(configuration.nodes.intersection(links)) if configuration is not None else []
+
+    def _closest(self, leading: Leading, able: list[NodeId]) -> NodeId | None:
+        """Returns the voter that has accepted most. Returns a busy one, which cannot lead now, only if all are busy."""
+        return max(
+            able,
+            key=lambda node: (not self._election.is_busy(node), self._highest_slot(leading, node)),
+            default=None,
+        )
+
+    def _highest_slot(self, leading: Leading, node: NodeId) -> Slot:
+        """Estimates the highest slot that ``node`` has from this leader. Phase 1 fills any holes."""
+        peer = self._election.peers.get(node)
+        return max(leading.acked.get(node, 0), peer.decided_through if peer is not None else 0)

@@ -1,0 +1,203 @@
+"""Compares the states of the servers, to find one that has diverged.
+
+State machines are deterministic, but a flipped bit in memory or a bug can make states differ. All servers keep digests
+of the changes to their state at the same slots (``SessionMachine.digests``; each includes the one before), and exchange
+them about once a second. They trust each other: the fault model has no malicious members.
+
+A server whose digest differs from that of a majority of the voters replaces its state by that of a member of the
+majority. Its promises and votes do not depend on the state and stay. Without a majority, the right state is unknown,
+and the server only logs that.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from enum import Enum
+from typing import NamedTuple
+
+from paxos_rsm.core.paxos.messages import Envelope, StateDigest
+from paxos_rsm.core.paxos.types import NodeId, Slot
+
+PAIRS_MAX = 32
+"""Maximum digests in one message: enough for those of a second, and to find the first slot that differs."""
+KEPT_MAX = 256
+"""Maximum digests kept of each peer, as many as a server keeps of its own."""
+PATIENCE = 5
+"""Comparisons in a row without a majority before the server logs that. The next message of a peer may bring one."""
+
+
+class StateVerdict(Enum):
+    """Result of a comparison."""
+
+    MINORITY = "minority"
+    """A majority has another state than this server."""
+    MAJORITY = "majority"
+    """This server agrees with a majority, and another server does not."""
+    UNDECIDED = "undecided"
+    """States differ, and no majority agrees."""
+    EQUAL = "equal"
+
+
+class Difference(NamedTuple):
+    """Which servers differ from this one, and since which slot."""
+
+    verdict: StateVerdict
+    others: tuple[NodeId, ...]
+    """Servers that differ from this one, ascending; empty if all are equal."""
+    first: Slot
+    """First slot with different digests."""
+    agreed: Slot
+    """Last slot before ``first`` with equal digests; 0 if none is known."""
+
+
+EQUAL = Difference(StateVerdict.EQUAL, (), 0, 0)
+
+
+class Comparison:
+    """The digests of this server and its peers."""
+
+    def __init__(self, me: NodeId) -> None:
+        self._me = me
+        self._own: dict[Slot, bytes] = {}
+        self._theirs: dict[NodeId, dict[Slot, bytes]] = {}
+        self._told: Slot = 0
+        """Newest slot whose digest was sent to the others."""
+        self._owed: set[NodeId] = set()
+        """Peers that may have missed earlier messages."""
+        self._undecided = 0
+        self.standing = EQUAL
+        """The last reported result."""
+
+    # ---- input -----------------------------------------------------------------------------------------------
+
+    def observe(self, digests: Sequence[tuple[Slot, bytes]]) -> None:
+        """Takes this server's digests, oldest first."""
+        if not digests:
+            self._own = {}
+        elif self._own.get(digests[-1][0]) != digests[-1][1] or len(self._own) != len(digests):
+            self._own = dict(digests)
+
+    def heard(self, sender: NodeId, message: StateDigest) -> None:
+        """Takes the digests of a member."""
+        known = self._theirs.setdefault(sender, {})
+        for slot, digest in message.pairs:
+            # A member that has replaced its state sends a slot again. The new digest counts, and is the newest here.
+            known.pop(slot, None)
+            known[slot] = digest
+        while len(known) > KEPT_MAX:  # not simulated: rare
+            del known[next(iter(known))]
+
+    def peer_up(self, node: NodeId) -> None:
+        """Notes a new connection: earlier messages to the peer may be lost."""
+        self._owed.add(node)
+
+    def rebuilt(self) -> None:
+        """This server's state was replaced by a peer's."""
+        self._own = {}
+        self._told = 0
+        self._undecided = 0
+        self.standing = EQUAL
+
+    # ---- output ----------------------------------------------------------------------------------------------
+
+    def messages(self, others: Collection[NodeId]) -> list[Envelope]:
+        """Returns the new digests for all other members, and older ones too for those that have just connected."""
+        newest = list(self._own.items())[-PAIRS_MAX:]
+        new = tuple(pair for pair in newest if pair[0] > self._told)
+        envelopes: list[Envelope] = []
+        if newest:
+            to_owed, to_all = StateDigest(tuple(newest)), StateDigest(new)
+            for node in sorted(others):
+                if node in self._owed:
+                    envelopes.append(Envelope(node, to_owed))
+                elif new:
+                    envelopes.append(Envelope(node, to_all))
+            self._owed.difference_update(others)
+            self._told = newest[-1][0]
+        return envelopes
+
+    # ---- result ----------------------------------------------------------------------------------------------
+
+    def judge(self, voters: Collection[NodeId]) -> Difference | None:
+        """Compares the digests of the voters. Returns the result if it has changed."""
+        self._theirs = {node: said for node, said in self._theirs.items() if node in voters}
+        found = self._find(voters)
+        if found.verdict is StateVerdict.UNDECIDED:
+            self._undecided += 1
+            if self._undecided < PATIENCE:
+                return None
+        else:
+            self._undecided = 0
+        if (found.verdict, found.others) == (self.standing.verdict, self.standing.others):
+            return None
+        self.standing = found
+        return found
+
+    def _find(self, voters: Collection[NodeId]) -> Difference:
+        """Searches back to the newest slot with a majority, which decides. Newer slots can only raise doubt."""
+        doubtful: set[NodeId] = set()
+        for slot in reversed(self._own):
+            mine = self._own[slot]
+            said = {node: known[slot] for node, known in self._theirs.items() if slot in known}
+            if not said:
+                continue
+            votes = Counter(said.values())
+            votes[mine] += self._me in voters
+            digest, count = votes.most_common(1)[0]
+            if 2 * count > len(voters):
+                if digest != mine:
+                    return self._difference(StateVerdict.MINORITY, [n for n in said if said[n] == digest])
+                others = [node for node in said if said[node] != mine]
+                # Digests of newer slots count more: the member may have replaced its state since.
+                others = [node for node in others if not self._agrees_since(node, slot)]
+                if others:
+                    return self._difference(StateVerdict.MAJORITY, others)
+                break
+            doubtful.update(n for n in said if said[n] != mine and not self._agrees_since(n, slot))
+        return self._difference(StateVerdict.UNDECIDED, doubtful) if doubtful else EQUAL
+
+    def _agrees_since(self, node: NodeId, slot: Slot) -> bool:
+        known = self._theirs[node]
+        newest = max(each for each in known if each in self._own)
+        return newest > slot and known[newest] == self._own[newest]
+
+    def _difference(self, verdict: StateVerdict, others: Iterable[NodeId]) -> Difference:
+        nodes = sorted(others)
+        said = [self._theirs[node] for node in nodes]
+        differing, agreeing = [], [0]
+        for slot, mine in self._own.items():
+            digests = [known[slot] for known in said if slot in known]
+            if any(digest != mine for digest in digests):
+                differing.append(slot)
+            elif digests:
+                agreeing.append(slot)
+        agreed = max(slot for slot in agreeing if slot < differing[-1])
+        first = min(slot for slot in differing if slot > agreed)
+        return Difference(verdict, tuple(nodes), first, agreed)
+
+
+def told(found: Difference, names: Mapping[NodeId, str]) -> str:  # not simulated: only services use it
+    """Returns the message for an operator."""
+    others = " and ".join(sorted(names.get(node, f"{node:x}") for node in found.others))
+    before = (
+        f"the last equal one that of slot {found.agreed}" if found.agreed else "no earlier one was compared"
+    )
+    where = f"the first different digest is that of slot {found.first}, {before}"
+    match found.verdict:
+        case StateVerdict.MINORITY:
+            return (
+                f"the state of this server differs from that of a majority, {others}: {where}. This server serves no "
+                "clients until it has copied the state of one of them. Its own snapshots are set aside"
+            )
+        case StateVerdict.MAJORITY:
+            return (
+                f"the state of {others} differs from that of this server and a majority: {where}. It is replaced "
+                "automatically by a correct one"
+            )
+        case StateVerdict.UNDECIDED:
+            return (
+                f"the states of this server and {others} differ, and no majority shows which is right: {where}. "
+                "Compare them (`paxos-rsm endpoint hashkv`, `paxos-rsm status --digest`), remove the member with the "
+                "wrong state, and add it again with an empty data directory"
+            )
+        case StateVerdict.EQUAL:
+            return "all compared servers have equal states again"

@@ -1,0 +1,96 @@
+"""Expires the sessions of silent clients. The leader measures the time-outs and proposes the expiry in the log.
+
+Every frame in the log shows that its session is alive. A server sends an empty frame for an attached session that has
+sent nothing for a quarter of its time-out. So a session has expired if its last active slot has not changed for a whole
+time-out under this leadership. The ``Expire`` frame is void if another command was executed meanwhile.
+
+A slow or full log must not make a session look silent:
+
+- Time only counts once the frames that reached the leader in that time are applied (:class:`Backlog`).
+- A frame that the leader drops, because its queue is full, also shows that its session is alive.
+- A session that is attached to the leader is alive, wherever its frames wait.
+"""
+
+from collections.abc import Container, Iterable
+
+from paxos_rsm.core.codec.frames import decode_frame, encode_frame
+from paxos_rsm.core.paxos.core import Ticks
+from paxos_rsm.core.paxos.proposer import Proposer
+from paxos_rsm.core.paxos.types import NO_BALLOT, Slot
+from paxos_rsm.machines.frames import Expire, Frame
+from paxos_rsm.machines.sessions import SessionMachine
+
+
+class Backlog:
+    """Measures how far the leader's state is behind its queue. It follows one frame at a time through the log."""
+
+    def __init__(self, ticks: Ticks, proposer: Proposer) -> None:
+        self._ticks = ticks
+        self._proposer = proposer
+        self._applied_until = 0
+        """Every frame that was queued before this tick is applied, or was dropped with a leadership."""
+        self._followed_at = 0
+        self._followed_in = NO_BALLOT
+        """The ballot in which the leader queued the followed frame."""
+        self._followed = 0
+        """Number of the frame that was the last one in the queue at the tick ``_followed_at``."""
+        self._slot: Slot | None = None
+        """A slot at or after that of this frame. None while it is in the queue."""
+
+    def lag_ticks(self, applied_slot: Slot) -> int:
+        """Returns for how many ticks a frame may have waited that is not applied yet. Call it on each tick."""
+        leading, now = self._proposer.leading, self._ticks.now
+        if leading is None:
+            self._applied_until, self._followed_at, self._slot = self._followed_at, now, 0
+            return now - self._applied_until
+        if self._slot is not None and applied_slot >= self._slot:
+            self._applied_until, self._followed_at, self._slot = self._followed_at, now, None
+            self._followed_in, self._followed = leading.ballot, leading.queued_count
+        was_dropped = leading.ballot != self._followed_in
+        if self._slot is None and (was_dropped or leading.dequeued_count >= self._followed):
+            self._slot = leading.next_slot - 1
+        return now - self._applied_until
+
+
+class Expiry:
+    """The leader's time-outs of all sessions."""
+
+    def __init__(self, ticks: Ticks, tick_ms: int) -> None:
+        self.ticks = ticks
+        self._tick_ms = tick_ms
+        self._every_ticks = max(1, 1000 // tick_ms)
+        self._seen: dict[int, tuple[int, int]] = {}
+        self._next_at = 0
+
+    def dropped(self, frames: Iterable[bytes]) -> None:
+        """Restarts the time of the sessions whose frames found no room in the leader's queue."""
+        for frame in map(decode_frame, frames):
+            if isinstance(frame, Frame):
+                self._seen.pop(frame.session, None)
+
+    def tick(
+        self, leading: bool, machine: SessionMachine, lag_ticks: int = 0, attached: Container[int] = ()
+    ) -> list[bytes]:
+        """Returns the Expire frames to propose, about once a second. Forgets everything while not leading.
+
+        ``lag_ticks`` is that of the :class:`Backlog`. ``attached`` has the sessions of this server.
+        """
+        if not leading:
+            self._seen = {}
+            return []
+        now = self.ticks.now
+        if now < self._next_at:
+            return []
+        self._next_at = now + self._every_ticks
+        seen: dict[int, tuple[int, int]] = {}
+        frames: list[bytes] = []
+        for info in machine.sessions():
+            slot, since = self._seen.get(info.session, (-1, 0))
+            if slot != info.last_active_slot or info.session in attached:
+                since = now
+            elif (now - lag_ticks - since) * self._tick_ms >= info.timeout_ms:
+                frames.append(encode_frame(Frame(expire=Expire(info.session, info.last_seq))))
+                since = now
+            seen[info.session] = info.last_active_slot, since
+        self._seen = seen
+        return frames

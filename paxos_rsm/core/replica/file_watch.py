@@ -1,0 +1,119 @@
+"""Notices that another program has deleted or changed files of the data directory, and tells the operator.
+
+Once a second, and before a server stops, the storage thread looks at the log and the small files, and then the snapshot
+thread at the snapshots. Each thread writes its lost files anew. Compaction runs on the same threads, so it is never
+taken for a loss.
+"""
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.replica.turns import Turns
+from paxos_rsm.core.wal.base import LogWriter
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 1.0
+"""Seconds between two looks at the files."""
+
+
+class FileWatch:
+    """Watches the files of a running replica. ``from_thread(callback, *arguments)`` calls back on the event loop."""
+
+    def __init__(
+        self,
+        directory: DataDirectory,
+        writer: LogWriter,
+        turns: Turns,
+        from_thread: Callable[..., None],
+        failed: "asyncio.Future[None]",
+    ) -> None:
+        self._directory = directory
+        self._writer = writer
+        self._turns = turns
+        self._from_thread = from_thread
+        self._failed = failed
+        self._task: asyncio.Task[None] | None = None
+        self._looking: set[asyncio.Future[None]] = set()
+        self._log_waits = False
+        self.look_s = LOOK_S
+        self.lost_at = 0.0
+        """When a file was last found lost, in seconds since 1970; 0: not since the start."""
+        self.lost_path = ""
+        """The first of the files that were lost then."""
+        self.repairs = 0
+        """Times that the log or a small file was written anew."""
+        self.after_repair: Callable[[], None] = lambda: None
+        """Called on the snapshot thread after a repair, to write further files."""
+        directory.on_lost = partial(from_thread, self.lost)
+        directory.on_repaired = partial(from_thread, self._repaired)
+
+    @property
+    def obstacle(self) -> str:
+        """Why lost files cannot be written now; empty if there is no such reason."""
+        return self._directory.log.obstacle
+
+    def start(self) -> None:
+        """Begins to look at the files regularly."""
+        self._task = asyncio.create_task(self._run())
+
+    async def stop(self) -> None:
+        """Looks a last time, so that the next start finds all files."""
+        if self._task is not None:
+            self._task.cancel()
+            await self.look()
+            self._task = None
+
+    async def _run(self) -> None:
+        while not self._failed.done():
+            await asyncio.sleep(self.look_s)
+            await self.look()
+
+    async def look(self) -> None:
+        """Waits until all files are there again, unless the replica fails or its log has to wait for the disk."""
+        if self._task is None or self._failed.done() or self._log_waits:
+            return
+        looked: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        def on_storage_thread() -> None:
+            self._directory.look()
+            self._from_thread(self._turns.snapshots.look, looked.cancel)
+
+        self._looking.add(looked)
+        try:
+            self._writer.run(on_storage_thread)
+            await asyncio.wait({looked, self._failed}, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            self._looking.remove(looked)
+
+    def lost(self, paths: Sequence[str]) -> None:
+        """Reports lost files."""
+        self.lost_at, self.lost_path = time.time(), paths[0]
+        log.error(
+            "another program has deleted or changed files of the data directory. This server writes them anew from "
+            "its memory. Find that program, such as a job that cleans up *.log files, and exclude the directory",
+            extra={"files": ",".join(paths)},
+        )
+
+    def log_waits(self, waits: bool) -> None:
+        """The log has started or stopped waiting for space, or for a directory that it can write."""
+        self._log_waits = waits
+        for looked in self._looking if waits else ():
+            looked.cancel()
+        if waits and self.obstacle:
+            log.error(
+                "cannot write the lost files (%s). Do not stop this server, because only its memory has them. It "
+                "neither votes nor leads until %s exists, and it has the permission and the space to write there",
+                self.obstacle,
+                self._directory.path,
+            )
+
+    def _repaired(self) -> None:
+        self.repairs += 1
+        log.warning("the identity and the log are complete again", extra={"data_dir": self._directory.path})
+        self._turns.host.work_on_files(self.after_repair, lambda result, error: None)
+        self._turns.repaired()

@@ -1,0 +1,438 @@
+"""Sessions that are attached to this server, and their frames until they are applied here.
+
+A frame that may be lost is resent: after a change of the leader or of the route to it, and when apply finds a gap.
+Resending is safe, because commands are executed once. Frames are sent in order, so a gap means that one was lost.
+
+**A time-out alone resends nothing**, because that would delay late frames even more. Instead, the session sends a
+*probe*: an empty frame that names the end of what was sent. Its outcome in the log says whether the frames before it
+have arrived. The time between probes doubles.
+
+**Signs of life.** The leader expires a session of which it gets no frame (``expiry.py``). So a session that has sent
+nothing for a quarter of its time-out sends an empty frame, whatever it waits for.
+
+**Large frames wait here** while frames of this server take up ``1 / LOG_SHARE`` of the limit on their way through the
+log. So small frames of other sessions are never behind more than that. Sessions with waiting frames take turns: one of
+the server, one of a client.
+"""
+
+import math
+from collections import deque
+from collections.abc import Callable
+from itertools import islice
+
+from paxos_rsm.core.codec.frames import encode_frame, expire_frame, register_frame
+from paxos_rsm.core.paxos.core import Ticks
+from paxos_rsm.core.replica.api import SessionSink
+from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.errors import InvalidArgument, PaxosRsmError, ResourceExhausted, SessionExpired, Unavailable
+from paxos_rsm.machines.base import Caller
+from paxos_rsm.machines.frames import (
+    Executed,
+    Expired,
+    Frame,
+    FrameOutcome,
+    Gap,
+    Overloaded,
+    Registered,
+)
+from paxos_rsm.machines.sessions import registration_slot
+from paxos_rsm.util.histogram import WAIT_SECONDS, Histogram
+from paxos_rsm.util.structs import frozen
+
+MEND_PATIENCE_TICKS = 8
+"""Minimum ticks between two resends for the same gap. Doubles with each further one."""
+DOUBLINGS_MAX = 3
+"""Maximum number of times that a time-out doubles, so that a lossy route does not cause long waits."""
+
+LOG_SHARE = 16
+"""Frames on their way through the log may have this fraction of the bytes that all pending frames may have."""
+SMALL_FRAME_BYTES = 64 * 1024
+"""Frames up to this size do not wait for room on the way through the log."""
+
+
+@frozen
+class Pending:
+    """A frame without a result."""
+
+    frame: bytes
+    first_seq: int
+    end_seq: int
+    arrived_at: float
+
+
+class Attachment:
+    """The attachment of a session to this server: its sink, and its frames until they are applied here."""
+
+    def __init__(self, owner: "LocalSessions", sink: SessionSink, session: int, nonce: int) -> None:
+        self._owner = owner
+        self.sink = sink
+        self.session = session
+        """Number of the session; 0 until it is registered."""
+        self.nonce = nonce
+        self.pending: deque[Pending] = deque()
+        self.pending_bytes = 0
+        self.postponed = 0
+        """Number of frames at the end of ``pending`` that wait for room on the way through the log."""
+        self.waits_since = 0
+        """Start of the current wait: tick of the last outcome, resend, probe or registration request."""
+        self.asked = 0
+        """Number of probes or registration requests since the last outcome."""
+        self.mended_seq = 0
+        """First command of the last gap. Frames were resent for it ``mended`` times, last at tick ``mended_at``."""
+        self.mended = 0
+        self.mended_at = 0
+        self.sent_at: float = -math.inf
+        """Tick at which this server last sent a frame of the session."""
+        self.timeout_ms = owner.settings.session_timeout_ms
+        self.last_seq = 0
+        """Last command that this server knows to be executed."""
+        self.is_clients = False
+        """Whether a client owns the session, and not this server."""
+        self.caller: Caller | None = None
+        self.on_slow: Callable[[Pending], None] | None = None
+        """Called with each frame that took at least ``LocalSessions.slow_s``, in the step that has applied it."""
+        self.closed = False
+
+    def submit(self, frame: bytes, first_seq: int, count: int) -> None:
+        """Sends a serialized Frame with ``count`` commands to the leader, and repeats it until it is applied here.
+
+        Raises InvalidArgument if the frame is too large, ResourceExhausted if too much is waiting already (nothing was
+        sent), and Unavailable if the server is stopping.
+        """
+        owner = self._owner
+        if self.closed or owner.stopping:
+            raise Unavailable(
+                "this session is no longer attached to this server; open it again on any server"
+            )
+        if len(frame) > owner.settings.frame_bytes_max:
+            raise InvalidArgument(
+                f"a frame of {len(frame)} bytes is larger than the limit of {owner.settings.frame_bytes_max}"
+            )
+        if owner.pending_bytes and owner.pending_bytes + len(frame) > owner.settings.pending_bytes_max:
+            raise ResourceExhausted(
+                f"{owner.pending_bytes} bytes are waiting for the log at this server, and the limit is "
+                f"{owner.settings.pending_bytes_max}; the frame was not accepted, send it again later"
+            )
+        if not self.pending:
+            self.waits_since = owner.ticks.now
+        self.pending.append(Pending(frame, first_seq, first_seq + count, owner.clock()))
+        self.pending_bytes += len(frame)
+        owner.pending_bytes += len(frame)
+        if self.postponed or (len(frame) > SMALL_FRAME_BYTES and not owner.has_room(frame)):
+            # not simulated: frames are small
+            owner.postpone(self)
+        else:
+            self.sent_at = owner.ticks.now
+            owner.send(frame)
+
+    def close(self) -> None:
+        """Detaches the sink. Sent commands may still be executed. The session stays alive and can be opened again."""
+        self._owner.detach(self)
+
+    def end(self) -> None:
+        """Detaches the sink and ends the session. With frames in flight, the session ends by its time-out instead."""
+        if self.session and not self.closed and not self.pending:
+            self._owner.expire(self.session, self.last_seq)
+        self.close()
+
+
+class LocalSessions:
+    """All attached sessions. Invariant: ``pending_bytes`` is the total size of the kept frames, and is limited."""
+
+    def __init__(
+        self,
+        settings: ReplicaSettings,
+        ticks: Ticks,
+        clock: Callable[[], float],
+        ask_turn: Callable[[], None],
+    ) -> None:
+        """``clock`` returns the time by which waits are measured. ``ask_turn`` is called when there is more to send."""
+        self.settings = settings
+        self.ticks = ticks
+        self._by_number: dict[int, Attachment] = {}
+        self._by_nonce: dict[int, Attachment] = {}
+        self.outgoing: list[bytes] = []
+        """Frames to send to the leader in this turn, in order."""
+        self.pending_bytes = 0
+        self.sent_bytes = 0
+        """Total size of the pending frames that are not postponed."""
+        self._waiting: tuple[dict[Attachment, None], dict[Attachment, None]] = {}, {}
+        """Sessions with postponed frames, in the order of their turns: those of the server, and those of clients."""
+        self._is_clients_turn = False
+        self.stopping = False
+        self.clock = clock
+        self._ask_turn = ask_turn
+        self.waits = Histogram(WAIT_SECONDS)
+        """Seconds from the arrival of a frame until it was applied here."""
+        self.executed = 0
+        """Number of commands in these frames."""
+        self.slow_s = math.inf
+
+    def stop(self) -> None:  # not simulated: only services use it
+        """Refuses all new frames, because the server is stopping."""
+        self.stopping = True
+
+    def __len__(self) -> int:  # not simulated: only services use it
+        return len(self._by_number) + len(self._by_nonce)
+
+    def __contains__(self, number: object) -> bool:
+        return number in self._by_number
+
+    def pending_frames(self) -> int:  # not simulated: only services use it
+        """Returns the number of frames without a result."""
+        return sum(len(session.pending) for session in self._by_number.values())
+
+    def oldest_wait_s(self) -> float:  # not simulated: only services use it
+        """Returns for how many seconds the oldest frame without a result has waited."""
+        arrived = [each.pending[0].arrived_at for each in self._by_number.values() if each.pending]
+        return self.clock() - min(arrived) if arrived else 0.0
+
+    # ---- attaching and detaching -----------------------------------------------------------------------------
+
+    def register(
+        self, sink: SessionSink, nonce: int, timeout_ms: int = 0, caller: Caller | None = None
+    ) -> Attachment:
+        """Attaches a new session and requests its registration. The nonce identifies it in the log."""
+        session = Attachment(self, sink, 0, nonce)
+        session.timeout_ms = timeout_ms or self.settings.session_timeout_ms
+        session.caller = caller
+        session.sent_at = self.ticks.now
+        self._by_nonce[nonce] = session
+        self._send_registration(session)
+        return session
+
+    def resume(self, sink: SessionSink, number: int) -> Attachment:
+        """Attaches an existing session. An older sink of the session on this server gets an error.
+
+        The next tick sends a sign of life, because the session may have been silent for most of its time-out.
+        """
+        older = self._by_number.get(number)
+        if older is not None:
+            self.detach(older)
+            older.sink.failed(
+                Unavailable(f"session {number:x} was opened again on another stream; this one ends")
+            )
+        session = Attachment(self, sink, number, 0)
+        self._by_number[number] = session
+        return session
+
+    def detach(self, session: Attachment) -> None:
+        """Forgets a session and its frames. Sent frames may still be executed."""
+        session.closed = True
+        while session.pending:
+            self._forget_first(session)
+        self._waiting[session.is_clients].pop(session, None)
+        if self._by_number.get(session.session) is session:
+            del self._by_number[session.session]
+        self._by_nonce.pop(session.nonce, None)
+        self._send_postponed()
+
+    def fail(self, session: Attachment, error: PaxosRsmError) -> None:
+        """Detaches a session with an error."""
+        self.detach(session)
+        session.sink.failed(error)
+
+    def _send_registration(self, session: Attachment) -> None:
+        session.waits_since = self.ticks.now
+        self.outgoing.append(register_frame(session.nonce, session.timeout_ms, session.caller))
+
+    # ---- to the log ------------------------------------------------------------------------------------------
+
+    def expire(self, session: int, last_seq: int) -> None:
+        """Requests the end of any session, once. It has no effect if the session first executes another command."""
+        self.outgoing.append(expire_frame(session, last_seq))
+        self._ask_turn()
+
+    def has_room(self, frame: bytes) -> bool:  # not simulated: frames are small
+        """Whether a large frame may be sent now. A single one always may."""
+        return (
+            not self.sent_bytes
+            or self.sent_bytes + len(frame) <= self.settings.pending_bytes_max // LOG_SHARE
+        )
+
+    def send(self, frame: bytes) -> None:
+        self.sent_bytes += len(frame)
+        self.outgoing.append(frame)
+        self._ask_turn()
+
+    def postpone(self, session: Attachment) -> None:  # not simulated: frames are small
+        """Leaves the last frame of ``session`` for later."""
+        session.postponed += 1
+        self._waiting[session.is_clients][session] = None
+
+    def _send_postponed(self) -> None:
+        while any(self._waiting):  # not simulated: frames are small
+            sessions = self._waiting[self._is_clients_turn] or self._waiting[not self._is_clients_turn]
+            session = next(iter(sessions))
+            frame = session.pending[-session.postponed].frame
+            if not self.has_room(frame):
+                return
+            session.postponed -= 1
+            session.sent_at = session.waits_since = self.ticks.now
+            del sessions[session]
+            if session.postponed:
+                sessions[session] = None  # behind the others
+            self._is_clients_turn = not session.is_clients
+            self.send(frame)
+
+    def _forget_first(self, session: Attachment) -> Pending:
+        """Removes the first pending frame of ``session``."""
+        is_postponed = session.postponed == len(session.pending)
+        first = session.pending.popleft()
+        session.pending_bytes -= len(first.frame)
+        self.pending_bytes -= len(first.frame)
+        if is_postponed:  # not simulated: frames are small
+            session.postponed -= 1
+            if not session.postponed:
+                self._waiting[session.is_clients].pop(session, None)
+        else:
+            self.sent_bytes -= len(first.frame)
+        return first
+
+    def resend_all(self) -> None:
+        """Resends everything that is not applied, in order, because the leader or the route to it is new."""
+        self.outgoing.clear()
+        for session in list(self._by_number.values()):
+            session.asked = session.mended_seq = 0
+            self._resend(session)
+        for session in self._by_nonce.values():
+            session.asked = 0
+            self._send_registration(session)
+
+    def _resend(self, session: Attachment) -> None:
+        session.waits_since = self.ticks.now
+        sent = islice(session.pending, len(session.pending) - session.postponed)
+        self.outgoing.extend([pending.frame for pending in sent])
+
+    def tick(self, patience_ticks: int, is_queued: bool = False) -> None:
+        """Sends probes for what has waited for ``patience_ticks``, and keeps idle sessions alive.
+
+        ``is_queued``: all waiting frames are in this server's own queue, where none can be lost.
+        """
+        now = self.ticks.now
+        for session in list(self._by_number.values()):
+            if session.pending and is_queued:
+                session.waits_since = now
+            elif session.pending and now - session.waits_since >= patience_ticks << session.asked:
+                session.asked = min(session.asked + 1, DOUBLINGS_MAX)
+                self._say(session)
+            elif (now - session.sent_at) * self.settings.tick_ms * 4 >= session.timeout_ms:
+                self._say(session)
+        for session in self._by_nonce.values() if not is_queued else ():
+            if now - session.waits_since >= patience_ticks << session.asked:
+                session.asked = min(session.asked + 1, DOUBLINGS_MAX)
+                self._send_registration(session)
+
+    def _say(self, session: Attachment) -> None:
+        """Sends an empty frame, which keeps the session alive and probes for all commands that were sent."""
+        session.sent_at = session.waits_since = self.ticks.now
+        sent = len(session.pending) - session.postponed
+        end_seq = session.pending[sent - 1].end_seq if sent else 0
+        self.outgoing.append(encode_frame(Frame(session=session.session, first_seq=end_seq)))
+
+    # ---- results ---------------------------------------------------------------------------------------------
+
+    def applied(self, outcome: FrameOutcome) -> None:
+        """Handles the outcome of a frame. Ignores it if the session is not attached here."""
+        if type(outcome) is Registered:
+            self._registered(outcome)
+        elif isinstance(outcome, (Executed, Gap, Overloaded, Expired)):
+            session = self._by_number.get(outcome.session)
+            if session is None:
+                return
+            session.asked = 0
+            session.waits_since = self.ticks.now
+            if type(outcome) is Executed:
+                self._executed(session, outcome)
+            elif type(outcome) is Gap:
+                self._gap(session, outcome)
+            elif type(outcome) is Overloaded:  # not simulated: clients are honest
+                error = ResourceExhausted(
+                    f"session {outcome.session:x} has too many unacknowledged results; acknowledge them "
+                    f"(received_below), open the session again and submit from {outcome.next_seq}"
+                )
+                self.fail(session, error)
+            else:
+                self.fail(session, SessionExpired(expired_sentence(outcome.session)))
+
+    def restored(self, slot: int, kept_results: Callable[[int], Executed | None]) -> None:
+        """The state is now a snapshot of ``slot``. Its session table has the results of the slots that were skipped."""
+        for number, session in list(self._by_number.items()):
+            kept = kept_results(number)
+            if kept is not None:
+                self.applied(kept)
+            elif registration_slot(number) <= slot:  # not simulated: rare
+                self.applied(Expired(number, session.last_seq + 1))
+
+    def _registered(self, outcome: Registered) -> None:
+        session = self._by_nonce.pop(outcome.nonce, None)
+        if session is not None:
+            session.session = outcome.session
+            session.asked = 0
+            self._by_number[outcome.session] = session
+            session.sink.opened(outcome.session, 1)
+
+    def _executed(self, session: Attachment, outcome: Executed) -> None:
+        first_seq, results = outcome.first_seq, outcome.results
+        session.last_seq = max(session.last_seq, outcome.next_seq - 1)
+        # A frame is finished when its own results are here. Earlier results may have gone to another server.
+        received, end_seq = outcome.received_below, first_seq + len(results)
+        pending = session.pending
+        while pending:
+            head = pending[0]
+            owed = max(head.first_seq, received)
+            if owed < head.end_seq and not first_seq <= owed < head.end_seq <= end_seq:
+                break
+            if head.first_seq < min(first_seq, received):  # not simulated: rare
+                # The client acknowledged these results in a later frame, but still waits for this frame.
+                has = min(head.end_seq, received) - head.first_seq
+                session.sink.results(head.first_seq, [None] * has)
+            self._forget_first(session)
+            waited_s = self.clock() - head.arrived_at
+            self.waits.add(waited_s)
+            if waited_s >= self.slow_s and session.on_slow is not None:  # not simulated: only services use it
+                session.on_slow(head)
+            self.executed += head.end_seq - head.first_seq
+        if any(self._waiting):  # not simulated: frames are small
+            self._send_postponed()
+        if results:
+            session.sink.results(first_seq, results)
+        elif pending and pending[0].first_seq < outcome.next_seq:
+            # The outcome of a probe: the results of this frame are missing. Sending it again returns them.
+            self._mend(session, outcome.next_seq)
+
+    def _gap(self, session: Attachment, outcome: Gap) -> None:
+        """An earlier frame was lost. All frames behind it find the same gap, which is repaired once."""
+        if not session.pending or session.pending[0].first_seq > outcome.next_seq:
+            # The missing commands were never submitted to this server. Only the client can send them.
+            if session.pending and session.pending[0].first_seq <= outcome.first_seq:
+                # not simulated: clients are honest
+                self.fail(
+                    session,
+                    InvalidArgument(
+                        f"session {outcome.session:x} submitted command {outcome.first_seq}, but its next command is "
+                        f"{outcome.next_seq}; open the session again and submit from there"
+                    ),
+                )
+            return
+        self._mend(session, outcome.next_seq)
+
+    def _mend(self, session: Attachment, next_seq: int) -> None:
+        """Resends all frames, unless that was done recently for the same reason."""
+        session.sent_at = self.ticks.now  # the resends are its signs of life
+        if session.mended_seq != next_seq:
+            session.mended_seq, session.mended = next_seq, 0
+        elif self.ticks.now - session.mended_at < MEND_PATIENCE_TICKS << session.mended:
+            return
+        else:
+            session.mended = min(session.mended + 1, DOUBLINGS_MAX)
+        session.mended_at = self.ticks.now
+        self._resend(session)
+
+
+def expired_sentence(session: int) -> str:
+    """Returns the error message for an expired session."""
+    return (
+        f"session {session:x} has expired or does not exist. Commands without a result may have been executed, and are "
+        "not sent again in a new session; read the state to find out"
+    )

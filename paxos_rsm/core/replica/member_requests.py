@@ -1,0 +1,87 @@
+"""Changes of the members that were requested at this server and are not finished.
+
+The server repeats a request until the decided configuration has its random id among its ``changes``, or the leader
+refuses. The leader carries it out only once. If there is nothing to change, no configuration gets the id. Then the
+request is finished once the change has no effect on this server's configuration either.
+"""
+
+from collections.abc import Callable
+from typing import TypeAlias
+
+from paxos_rsm.core.paxos.configuration_changes import Change, Reason, changed
+from paxos_rsm.core.paxos.membership import Configuration
+from paxos_rsm.core.paxos.node import Node
+from paxos_rsm.core.paxos.ready import ChangeAnswer
+from paxos_rsm.errors import MembershipRefused
+from paxos_rsm.util.structs import mutable
+
+ChangeDone: TypeAlias = Callable[[Configuration | MembershipRefused], None]
+"""Called with this server's configuration once it includes the change, or with the leader's refusal."""
+
+
+@mutable
+class _WaitingChange:
+    change: Change
+    done: ChangeDone
+    asked_at: int
+    is_decided: bool = False
+    """Whether the leader says that the change is done. This server may not have learned of it yet."""
+
+
+class MemberRequests:
+    """The unfinished requests."""
+
+    def __init__(self, node: Node, patience_ticks: int) -> None:
+        self._node = node
+        self._patience = patience_ticks
+        self.waiting: dict[int, _WaitingChange] = {}
+        self._seen: Configuration | None = None
+
+    def ask(self, request_id: int, change: Change, done: ChangeDone) -> None:
+        """Requests a change, and repeats the request until it is finished or forgotten. Calls ``done`` once."""
+        self.waiting[request_id] = _WaitingChange(change, done, self._node.ticks.now)
+        self._node.reconfiguration.ask(request_id, change)
+
+    def forget(self, request_id: int) -> None:  # not simulated: only services use it
+        """Stops repeating a request. The change may still be carried out."""
+        self.waiting.pop(request_id, None)
+
+    def tick(self) -> None:
+        """Repeats requests without an answer."""
+        now = self._node.ticks.now
+        for request_id, waiting in self.waiting.items():
+            if not waiting.is_decided and now - waiting.asked_at >= self._patience:
+                waiting.asked_at = now
+                self._node.reconfiguration.ask(request_id, waiting.change)
+
+    def answered(self, answers: list[ChangeAnswer]) -> None:
+        """Handles answers of the leader."""
+        for request_id, refusal, reason in answers:
+            waiting = self.waiting.get(request_id)
+            if waiting is None or reason == Reason.UNAVAILABLE:
+                continue  # tick() repeats the request
+            if reason == Reason.DONE:
+                waiting.is_decided = True
+                self._seen = None
+            else:
+                del self.waiting[request_id]
+                waiting.done(MembershipRefused(refusal, reason))
+
+    def decided(self) -> None:
+        """Finishes the changes that the latest decided configuration includes."""
+        configuration = self._node.configuration
+        if configuration is None or configuration is self._seen:
+            return
+        self._seen = configuration
+        for request_id in [n for n, w in self.waiting.items() if _is_in(configuration, n, w)]:
+            self.waiting.pop(request_id).done(configuration)
+
+
+def _is_in(configuration: Configuration, request_id: int, waiting: _WaitingChange) -> bool:
+    """Whether the configuration includes a change, by this request or (according to the leader) an earlier one."""
+    if request_id in configuration.changes:
+        return True
+    try:
+        return waiting.is_decided and changed(configuration, waiting.change, request_id) is configuration
+    except MembershipRefused:  # not simulated: rare
+        return False  # this server's configuration is older than the leader's

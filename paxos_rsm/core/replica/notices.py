@@ -1,0 +1,57 @@
+"""Notices: time-outs that a server puts before its commands (docs/PROTOCOL.md, "Time and versions").
+
+They bring the time of the cluster, which never goes back. So if the clock of one server is wrong and ahead, the others
+must not follow their own clocks, or the time would stand still until they have caught up. It runs on, but slower, until
+they agree.
+"""
+
+from paxos_rsm.core.replica.surroundings import Clock, Peers
+from paxos_rsm.machines.base import (
+    CLOCK,
+    BeginStrict,
+    ClockStateMachine,
+    FormedStateMachine,
+    StateMachine,
+    StrictStateMachine,
+    Timeout,
+    VersionedStateMachine,
+)
+
+SLOWER = 0.9
+"""Speed of the time while it is ahead of the server's clock."""
+
+
+class Notices:
+    """Makes the notices of a server. Without ``versions``, its state machine needs none."""
+
+    def __init__(self, machine: StateMachine, peers: Peers, clock: Clock, tick_ms: int) -> None:
+        self._formed = machine if isinstance(machine, FormedStateMachine) else None
+        self._strict = machine if isinstance(machine, StrictStateMachine) else None
+        self._timed = machine if isinstance(machine, ClockStateMachine) else None
+        self.versions = machine.versions if isinstance(machine, VersionedStateMachine) else {}
+        self.forms = {} if self._formed is None else self._formed.forms
+        self._peers = peers
+        self._clock = clock
+        self._tick_ms = tick_ms
+        self._seen_ms = 0
+        """The last time in the state, and when it was first seen."""
+        self._seen_at = 0.0
+
+    def time_ms(self) -> int:
+        """Returns the time of the cluster, in milliseconds since 1970. Ask for it at least once a tick."""
+        now, in_state_ms = self._clock.now(), 0 if self._timed is None else self._timed.time_ms
+        if in_state_ms != self._seen_ms:
+            self._seen_ms, self._seen_at = in_state_ms, now
+        passed_ms = (now - self._seen_at) * self._tick_ms / self._clock.tick
+        return max(self._clock.day_ms(), in_state_ms + int(SLOWER * passed_ms))
+
+    def make(self) -> list[Timeout]:
+        """Returns the next notice."""
+        lowest, time = self._peers.least_versions(), Timeout(CLOCK, self.time_ms())
+        if self._formed is not None:
+            notice = [time, *self._formed.announcements(lowest, self._peers.other_forms)]
+            strict = () if self._strict is None else self._strict.strict_notices()
+            if strict and any(lowest.values()) and self._peers.all_know(BeginStrict):  # 0: a member is not up
+                notice += strict
+            return notice
+        return [time, *map(Timeout._make, lowest.items())]

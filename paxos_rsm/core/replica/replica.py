@@ -1,0 +1,606 @@
+"""The replica of one server: protocol, sessions and state machine, as one synchronous step.
+
+This module never waits, reads no clock and does no I/O. Inputs are method calls. After each turn the driver
+(``turns.py``) takes the :class:`Effects`, performs them, and reports when writes are durable. The order of a turn::
+
+    inputs (messages, ticks, frames, reads, durable)  ->  turn()  ->  Effects  ->  apply(effects)
+
+Messages and writes are handed over before ``apply`` runs the state machine, so that the peers and the disk work at the
+same time. Messages that must not leave before their writes are durable wait in ``_unsent``.
+"""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import field
+
+from paxos_rsm.core.codec.frames import timeouts_frame
+from paxos_rsm.core.paxos.log import entry_bytes
+from paxos_rsm.core.paxos.membership import Base
+from paxos_rsm.core.paxos.messages import (
+    Accepted,
+    Envelope,
+    FetchSnapshot,
+    Heartbeat,
+    HeartbeatReply,
+    Message,
+    ReadReply,
+    ReadRequest,
+    SnapshotChunk,
+    StateDigest,
+    TimerReply,
+    TimerRequest,
+)
+from paxos_rsm.core.paxos.node import HELD_UP_TIMEOUTS_MAX, Node
+from paxos_rsm.core.paxos.ready import ReadGranted, Write, WriteCompacted, WriteDecidedThrough
+from paxos_rsm.core.paxos.types import Ballot, Batch, Entry, NodeId, Route, Slot, split_frames
+from paxos_rsm.core.replica.api import SessionSink
+from paxos_rsm.core.replica.comparison import Comparison, Difference, StateVerdict
+from paxos_rsm.core.replica.expiry import Backlog, Expiry
+from paxos_rsm.core.replica.local_sessions import Attachment, LocalSessions, expired_sentence
+from paxos_rsm.core.replica.member_requests import MemberRequests
+from paxos_rsm.core.replica.notices import Notices
+from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.core.replica.surroundings import Peers
+from paxos_rsm.core.replica.timer_requests import TimerRequests
+from paxos_rsm.core.replica.timers import TWINS_LEVEL, Timers
+from paxos_rsm.core.replica.transfer import SnapshotTask, Transfer
+from paxos_rsm.errors import InvariantViolation, SessionExpired, Unavailable
+from paxos_rsm.machines.base import Caller, NewForm
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.machines.slices import Slices
+from paxos_rsm.util.structs import mutable
+
+ReadDone = Callable[[Slot | None], None]
+"""Called with the applied slot that serves a read, or with None if there is no leader."""
+
+
+@mutable
+class Effects:
+    """The work of a turn: give ``writes`` to the log as ``batch`` (0: none), send ``messages``, then apply."""
+
+    batch: int = 0
+    writes: list[Write] = field(default_factory=list)
+    sync: bool = False
+    messages: list[Envelope] = field(default_factory=list)
+    decided: list[tuple[Slot, Entry]] = field(default_factory=list)
+    snapshot_tasks: list[SnapshotTask] = field(default_factory=list)
+    """Work on snapshot files, in order, after all tasks of earlier turns."""
+
+
+_UNSYNCED = frozenset([WriteDecidedThrough, WriteCompacted])
+"""Writes that need no sync, unless ``Ready.with_marks`` is set."""
+_OFTEN_QUIET = frozenset([Accepted, Heartbeat, HeartbeatReply, ReadReply, ReadRequest])
+"""Messages that often need no turn, or only an answer."""
+
+TAIL_SHARE = 4
+"""The log keeps 1/TAIL_SHARE of the snapshot threshold, for peers that are slightly behind."""
+LOST_COMPARISONS = 20
+"""Comparisons to wait for a member with the right state, before the state of any member is accepted."""
+LATE_SHARE = 4
+"""The log keeps up to LATE_SHARE times the threshold for peers that are further behind, or are fetching a snapshot."""
+TICKS_AT_ONCE_MAX = 6
+"""Maximum ticks that pass in one step, because nothing was due or because the event loop was busy."""
+SLOW_DISK_SHARE = 4
+"""A disk is slow if votes wait for it for more than this fraction of an election time-out."""
+COMPACT_SLOTS = 20_000
+"""Maximum slots that one turn removes from the log. This takes some milliseconds."""
+
+
+class Replica:
+    """The synchronous core of a server."""
+
+    def __init__(
+        self,
+        node: Node,
+        machine: SessionMachine,
+        settings: ReplicaSettings,
+        peers: Peers,
+        now: Callable[[], float],
+        ask_turn: Callable[[], None],
+        notices: Notices | None = None,
+    ) -> None:
+        """See :meth:`paxos_rsm.core.replica.blueprint.Blueprint.build`."""
+        self.node = node
+        self.machine = machine
+        self.settings = settings
+        self.ticks = node.ticks
+        self.local = LocalSessions(settings, node.ticks, now, ask_turn)
+        self._expiry = Expiry(node.ticks, settings.tick_ms)
+        self._backlog = Backlog(node.ticks, node.proposer)
+        self.timers = Timers(
+            node.ticks,
+            settings.tick_ms,
+            None if notices is None else notices.time_ms,
+            lambda: peers.least_level() >= TWINS_LEVEL,
+        )
+        self.timer_requests = TimerRequests(self, peers)
+        self.member_requests = MemberRequests(node, settings.resend_ticks)
+        self.transfer = Transfer(
+            node.ticks,
+            settings.snapshot_rate_bytes_per_s * settings.tick_ms // 1000,
+            settings.resend_ticks,
+            settings.snapshot_part_bytes,
+            node.election.fresh,
+            node.distances.ticks_to,
+        )
+        self.comparison = Comparison(node.me)
+        self.differences: list[Difference] = []
+        """Results of comparisons for the driver to report. The driver removes them."""
+        self._rebuild_from: tuple[NodeId, ...] = ()
+        """If the state of this server is wrong: the members with the right one, whose snapshot will replace it."""
+        self._rebuilder_seen_at = 0
+        self.bytes_since_snapshot = 0
+        """Size of the entries applied since the last snapshot, which are still in memory."""
+        self._bytes_at_snapshot = 0
+        self.snapshot_bytes = 0
+        self._compact_to: Slot = 0
+        """The slot up to which the turns have to compact the log, in steps; 0: there is nothing to compact."""
+        self._batch = 0
+        self._durable = 0
+        self._must_be_durable = 0
+        self._unsent: deque[tuple[int, int, list[Envelope]]] = deque()
+        """(batch, tick, messages): the messages wait for the batch to be durable, since that tick."""
+        self._disk_slow_until = 0
+        """The tick until which this server tells the others that its disk is slow."""
+        self.durable_promise = node.acceptor.promised
+        """The acceptor's promise on disk. The one in memory may be newer."""
+        self._promises: deque[tuple[int, Ballot]] = deque()
+        self.released: list[Envelope] = []
+        """Messages that may be sent now: see :meth:`take_released`."""
+        self._frames_sent_by: Route | None = None
+        """The route on which the frames of local sessions were sent. None: send them all again."""
+        self._full = False
+        """Whether this server leads and took only some of the waiting frames. Later turns take the rest."""
+        self._new_reads: list[ReadDone] = []
+        """Reads whose index has to be requested, or requested again."""
+        self._reads: dict[int, tuple[int, list[ReadDone]]] = {}
+        """By number: the tick at which the read index was requested, and the reads that wait for it."""
+        self._next_read = 0
+        self.granted: list[tuple[Slot, list[ReadDone]]] = []
+        """Reads with their index. ``apply`` serves those whose slot has been applied."""
+        self._unled_ticks = 0
+        self._again = False
+        self.notices = notices
+        """None if the state machine needs no notices."""
+        self._time_is_due = False
+        self.has_caught_up = False
+        """Whether a linearizable read has succeeded since the start. Until then the state may be very old."""
+
+    # ---- inputs ----------------------------------------------------------------------------------------------
+
+    def receive(self, sender: NodeId, messages: Sequence[Message]) -> bool:
+        """Handles messages from a peer. Returns whether they need a turn.
+
+        If not, their answers are in :meth:`take_released` and ``granted``.
+        """
+        step = self.node.step
+        needs_turn = False
+        for message in messages:
+            kind = type(message)
+            needs_turn |= kind not in _OFTEN_QUIET
+            if kind is SnapshotChunk:
+                self.transfer.chunk(sender, message)  # type: ignore[arg-type]
+            elif kind is FetchSnapshot:
+                self.transfer.asked(sender, message)  # type: ignore[arg-type]
+            elif kind is StateDigest:
+                self.comparison.heard(sender, message)  # type: ignore[arg-type]
+            elif kind is TimerRequest:
+                self.timer_requests.asked(sender, message)  # type: ignore[arg-type]
+            elif kind is TimerReply:
+                self.timer_requests.answered(message)  # type: ignore[arg-type]
+            else:
+                step(sender, message)
+        if needs_turn or self.node.is_stirred:
+            return True
+        answers = self.node.answers()
+        if answers is not None:
+            self.released += answers.messages
+            self._grant(answers.reads)
+        return False
+
+    def durable(self, batch: int) -> bool:
+        """Releases the messages that waited for ``batch``, and counts own votes. Returns whether that needs a turn."""
+        self._durable = max(self._durable, batch)
+        while self._promises and self._promises[0][0] <= batch:
+            self.durable_promise = self._promises.popleft()[1]
+        me, needs_turn = self.node.me, False
+        while self._unsent and self._unsent[0][0] <= self._durable:
+            for envelope in self._unsent.popleft()[2]:
+                if envelope.to == me:
+                    needs_turn |= self.receive(me, (envelope.message,))
+                else:
+                    self.released.append(envelope)
+        return needs_turn
+
+    def take_released(self) -> list[Envelope]:
+        """Returns the released messages. The next turn sends those that were not taken."""
+        released, self.released = self.released, []
+        return released
+
+    def peer_up(self, node: NodeId) -> None:
+        """A peer is connected. Earlier messages to it may be lost."""
+        self.node.peer_up(node)
+        self.comparison.peer_up(node)
+        leader = self.node.leader
+        if leader is not None and leader[0] == node:
+            self.local.resend_all()
+
+    def peer_down(self, node: NodeId) -> None:
+        """The streams to a peer have closed."""
+        self.node.peer_down(node)
+        self.transfer.lost(node)
+        if self._frames_sent_by is not None and self._frames_sent_by.next_hop == node:
+            # These frames may be lost, even if the same route reopens at once.
+            self._frames_sent_by = None
+
+    def tick(self, ticks: int = 1) -> None:
+        """Advances the clock: see :meth:`paxos_rsm.core.paxos.node.Node.tick`."""
+        self.node.pass_ticks(ticks)
+        self._watch_disk()
+        self.node.tick(ticks)
+        self.transfer.tick()
+        self.member_requests.tick()
+        is_time_to_compare = self.ticks.now % self.settings.compare_ticks < ticks
+        if is_time_to_compare:
+            self._compare()
+        # Frames in this server's own queue are not lost: they will be proposed, unless the route changes.
+        leading, route = self.node.proposer.leading, self.node.route
+        mine = leading is not None and route == self._frames_sent_by
+        self.local.tick(self.resend_ticks, mine)
+        lag_ticks = self._backlog.lag_ticks(self.machine.applied_slot)
+        expired = self._expiry.tick(leading is not None, self.machine, lag_ticks, self.local)
+        run_out: list[bytes] = []
+        if not self.node.log.waits_for_state:
+            # While the state is being replaced, the machine must not be used. Timers only run longer.
+            has_recovered = leading is not None and self.machine.applied_slot >= leading.recovery_end
+            run_out = self.timers.tick(route.ballot if route else None, has_recovered, self.machine)
+            if has_recovered and is_time_to_compare and self._has_new_form():
+                # not simulated: the store has no versions
+                self.propose_time()  # so that it begins without a command, too
+        if expired or run_out:
+            self.node.propose(expired + run_out)
+        self.timer_requests.tick()
+        latest = self.ticks.now - self.resend_ticks
+        for read_id in [n for n, (asked_at, _) in self._reads.items() if asked_at <= latest]:
+            self._new_reads += self._reads.pop(read_id)[1]
+        self._unled_ticks = 0 if route is not None else self._unled_ticks + ticks
+        if self._new_reads and self._unled_ticks >= self.resend_ticks:
+            waiting, self._new_reads = self._new_reads, []
+            for done in waiting:
+                done(None)
+        self._again |= self.node.has_output or bool(expired or run_out or self.released)
+
+    @property
+    def resend_ticks(self) -> int:
+        """Ticks after which a request to the leader is repeated. It travels to the leader, and on to a quorum."""
+        return self.settings.resend_ticks + 2 * self.node.distances.farthest_ticks
+
+    def _has_new_form(self) -> bool:
+        return self.notices is not None and any(isinstance(each, NewForm) for each in self.notices.make())
+
+    def _watch_disk(self) -> None:
+        """Looks how long votes wait for the disk, and remembers a long wait for twice its time."""
+        waited = self.ticks.now - self._unsent[0][1] if self._unsent else 0
+        if waited > self.node.settings.election_ticks // SLOW_DISK_SHARE:
+            self._disk_slow_until = max(self._disk_slow_until, self.ticks.now + 2 * waited)
+        self.node.election.disk_is_slow = self.ticks.now < self._disk_slow_until
+        if waited > self.settings.stall_ticks:
+            # If the others can decide without this disk, the queue for it grows, and another server should lead. Slow
+            # members can do that, too. So the leader also resigns if its disk does not answer at all.
+            hangs = waited > HELD_UP_TIMEOUTS_MAX * self.node.settings.election_ticks
+            self.node.resign(unless_held_up=not hangs)
+
+    def attach(
+        self, sink: SessionSink, session: int = 0, timeout_ms: int = 0, caller: Caller | None = None
+    ) -> Attachment:
+        """See :meth:`paxos_rsm.core.replica.loop.ReplicaLoop.attach`."""
+        if session == 0:
+            return self.local.register(sink, self.node.draw_nonce(), timeout_ms, caller)
+        handle = self.local.resume(sink, session)
+        # The registration may not have been applied here yet. The answer needs a state as new as this call.
+        self.read(lambda applied: self._resumed(handle, applied))
+        return handle
+
+    def _resumed(self, handle: Attachment, applied: Slot | None) -> None:
+        if handle.closed:
+            return
+        if applied is None:
+            self.local.fail(
+                handle,
+                Unavailable("there is no leader; open the session again, on this server or another one"),
+            )
+            return
+        info = self.machine.session(handle.session)
+        if info is None:
+            self.local.fail(handle, SessionExpired(expired_sentence(handle.session)))
+        else:
+            handle.last_seq, handle.timeout_ms = info.last_seq, info.timeout_ms
+            handle.sink.opened(handle.session, info.last_seq + 1)
+
+    def read(self, done: ReadDone) -> None:
+        """Calls ``done`` with the applied slot once that is as new as this call (rule 8). None: there is no leader."""
+        self._new_reads.append(done)
+
+    def propose_time(self) -> None:  # not simulated: only services use it
+        """Puts a notice into the log with the next turn, which it requests. It may be lost."""
+        self._time_is_due = self._again = True
+
+    def send(self, envelope: Envelope) -> None:
+        """Sends a message with the next turn, which it requests."""
+        self.released.append(envelope)
+        self._again = True
+
+    # ---- the turn --------------------------------------------------------------------------------------------
+
+    def turn(self, clock_us: int | None = None) -> Effects:
+        """Processes all inputs since the last turn. ``clock_us`` is read after them, from a clock that never pauses."""
+        node = self.node
+        self._again = False
+        if self._compact_to:
+            self._compact()
+        self._send_frames()
+        if self._new_reads and (node.route is not None or node.reads.quorum.are_on):
+            self._next_read += 1
+            self._reads[self._next_read] = self.ticks.now, self._new_reads
+            self._new_reads = []
+            node.read(self._next_read)
+        ready = node.ready(clock_us)
+        if ready.dropped_frames:
+            self._expiry.dropped(ready.dropped_frames)
+        if ready.change_replies:
+            self.member_requests.answered(ready.change_replies)
+        if self.member_requests.waiting:
+            self.member_requests.decided()
+        if ready.fetch_snapshot is not None:
+            if self._rebuild_from:
+                self._fetch_state(ready.fetch_snapshot[0])
+            else:
+                self.transfer.want(*ready.fetch_snapshot)
+        effects = Effects(writes=ready.writes, messages=ready.messages, decided=ready.decided)
+        if self.transfer.has_output:
+            messages, effects.snapshot_tasks = self.transfer.take()
+            effects.messages += messages
+        if ready.writes or ready.with_marks:
+            self._batch += 1
+            effects.batch = self._batch
+            effects.sync = ready.with_marks or not _UNSYNCED.issuperset(map(type, ready.writes))
+            if effects.sync:
+                self._must_be_durable = self._batch
+                if node.acceptor.promised != (
+                    self._promises[-1][1] if self._promises else self.durable_promise
+                ):
+                    self._promises.append((self._batch, node.acceptor.promised))
+        if ready.messages_after_writes:
+            self._unsent.append((self._must_be_durable, self.ticks.now, ready.messages_after_writes))
+            if self._must_be_durable <= self._durable:
+                # The writes are durable already. Own votes among these messages are for the next turn.
+                self.durable(self._durable)
+                self._again = True
+        if self.released:
+            effects.messages += self.take_released()
+        if ready.reads:
+            self._grant(ready.reads)
+        return effects
+
+    def _send_frames(self) -> None:
+        """Sends the new frames of local sessions to the leader, which proposes them.
+
+        Frames that were sent by another route may be lost. So all frames that are not applied here are sent again when
+        the leader has changed, or the way to it. Commands that were not lost are still executed once (rule 11).
+        """
+        route, local = self.node.route, self.local
+        if route is not None and route != self._frames_sent_by:
+            self._frames_sent_by, self._full = route, False
+            local.resend_all()
+        if not local.outgoing and not self._time_is_due:
+            return
+        if route is None or (self.notices is not None and not self._may_notify()):
+            # The frames stay with their sessions, and are sent again when the route or the state is known.
+            self._frames_sent_by, self._full = route, False
+            local.outgoing = []
+            return
+        self._time_is_due = False
+        # With a full queue, these frames are left from an earlier turn, which has put a notice before them.
+        if self.notices is not None and not self._full:  # not simulated: the store has no versions
+            local.outgoing.insert(0, timeouts_frame(self.notices.make()))
+        taken = self.node.propose(local.outgoing)
+        self._full = taken < len(local.outgoing)
+        del local.outgoing[:taken]
+
+    def _may_notify(self) -> bool:  # not simulated: the store has no versions
+        """Whether this server can make a notice.
+
+        The first one in a cluster begins a form of a class, and stops servers that do not have it. So a server that
+        starts or joins first reads what the others have decided.
+        """
+        if self.has_caught_up:
+            return True
+        if not self._reads and not self._new_reads:
+            self.read(lambda _applied: None)
+        return False
+
+    def _grant(self, grants: Sequence[ReadGranted]) -> None:
+        for grant in grants:
+            _, waiting = self._reads.pop(grant.read_id, (0, []))
+            if grant.index is None:
+                self._new_reads += waiting
+            elif waiting:
+                self.granted.append((grant.index, waiting))
+
+    def apply(self, effects: Effects) -> None:
+        """Feeds the state machine, and passes the results to local sessions and reads."""
+        applied = self.local.applied
+        for slot, entry in effects.decided:
+            try:
+                frames = split_frames(entry.data) if type(entry) is Batch else ()
+            except ValueError as error:
+                raise InvariantViolation(
+                    f"slot {slot} holds a batch that cannot be split into frames: {error}. This is a bug in paxos_rsm, "
+                    "or another program sends to its peer port"
+                ) from error
+            for outcome in self.machine.apply_slot(slot, frames):
+                applied(outcome)
+            self.bytes_since_snapshot += entry_bytes(entry)
+        if self.granted and not self.node.log.waits_for_state:
+            self._serve_reads()
+
+    def _serve_reads(self) -> None:
+        at = self.machine.applied_slot
+        granted, self.granted = self.granted, []
+        for index, waiting in granted:
+            if index > at:
+                self.granted.append((index, waiting))
+            else:
+                if not self.has_caught_up:
+                    self.has_caught_up = True
+                    if self.notices is not None:  # not simulated: the store has no versions
+                        self._frames_sent_by, self._again = None, True  # sends the frames that wait
+                for done in waiting:
+                    done(at)
+
+    # ---- snapshots -------------------------------------------------------------------------------------------
+
+    @property
+    def snapshot_is_due(self) -> bool:
+        """Whether the log has grown enough for a snapshot, or a peer needs a newer one."""
+        transfer = self.transfer
+        if self.node.log.waits_for_state or transfer.fetching or self.machine.applied_slot <= transfer.newest:
+            return False
+        due = max(self.settings.snapshot_log_bytes, self.snapshot_bytes)
+        if transfer.newest < transfer.wanted_from <= self.machine.applied_slot:  # not simulated: rare
+            return True
+        return self.bytes_since_snapshot >= (LATE_SHARE * due if transfer.sending else due)
+
+    def begin_snapshot(self) -> tuple[Base, Slices]:
+        """Returns the current state in slices that later slots do not change, and its base. Only call between turns."""
+        slices = self.machine.snapshot()
+        self._bytes_at_snapshot = self.bytes_since_snapshot
+        return self.node.base(self.machine.applied_slot), slices
+
+    def snapshot_taken(self, slot: Slot, size: int) -> None:
+        """The snapshot of ``slot``, with ``size`` bytes, is durable: the log can be compacted."""
+        self.transfer.newest = max(self.transfer.newest, slot)
+        self.snapshot_bytes = size
+        self.bytes_since_snapshot -= self._bytes_at_snapshot
+        self._compact_to = self._compact_through(slot)
+        self._compact()
+
+    def snapshot_lost(self, newest: Slot) -> None:
+        """Another program has deleted the newest snapshot. That of ``newest`` is left, or none if it is 0."""
+        self.transfer.newest = newest
+        self._compact_to = 0
+
+    def compact_all(self) -> None:
+        """Removes the slots up to the snapshot with which this server started. Peers that need them get a snapshot."""
+        if not self.node.log.waits_for_state:
+            self._compact_to = self.node.log.released_through
+
+    def _compact(self) -> None:
+        through = min(self._compact_to, self.node.compacted_through + COMPACT_SLOTS)
+        self.node.compact(through)
+        if through == self._compact_to:
+            self._compact_to = 0
+
+    def _compact_through(self, slot: Slot) -> Slot:
+        """Returns up to which slot the log can be removed. Keeps a tail, and what lagging peers may need."""
+        log, limit = self.node.log, max(self.settings.snapshot_log_bytes, self.snapshot_bytes)
+        wanted = [peer.decided_through for peer in self.node.election.peers.values()]
+        sent = self.transfer.keep_above()
+        if sent is not None:
+            wanted.append(sent)
+        late = min([through for through in wanted if through >= log.compacted_through], default=slot)
+        tail, most = limit // TAIL_SHARE, LATE_SHARE * limit
+        size = 0
+        for through in range(min(slot, log.released_through), log.compacted_through, -1):
+            size += entry_bytes(log.slots[through].entry)
+            if size > most or (size > tail and through <= late):
+                return through
+        return log.compacted_through
+
+    def installed(self, base: Base, size: int) -> None:
+        """The state machine has restored a durable snapshot. The log continues from there."""
+        if self.machine.applied_slot != base.slot:
+            raise InvariantViolation(
+                f"a snapshot of slot {base.slot} left the state machine at slot {self.machine.applied_slot} (rule 7)"
+            )
+        self.node.install(base)
+        self.transfer.newest = max(self.transfer.newest, base.slot)
+        self.snapshot_bytes, self.bytes_since_snapshot = size, 0
+        if self._rebuild_from:
+            self._rebuild_from = ()
+            self.comparison.rebuilt()
+        self.transfer.finished()
+
+    def answer_from_snapshot(self) -> None:
+        """Answers sessions and reads from the state that :meth:`installed` has announced."""
+        self.local.restored(self.machine.applied_slot, self.machine.kept_results)
+        if self.granted:
+            self._serve_reads()
+
+    # ---- states that differ ----------------------------------------------------------------------------------
+
+    @property
+    def divergent(self) -> frozenset[NodeId]:  # not simulated: only services use it
+        """Incarnations whose state differs from a majority's; without a majority, all that differ."""
+        found = self.comparison.standing
+        match found.verdict:
+            case StateVerdict.MINORITY:
+                return frozenset({self.node.me})
+            case StateVerdict.UNDECIDED:
+                return frozenset({self.node.me, *found.others})
+            case _:
+                return frozenset(found.others)
+
+    def _compare(self) -> None:
+        configuration = self.node.configuration
+        if configuration is None or self.node.log.waits_for_state or self.transfer.fetching:
+            return
+        self.comparison.observe(self.machine.digests())
+        self.released += self.comparison.messages(configuration.everybody - {self.node.me})
+        found = self.comparison.judge(configuration.nodes)
+        if found is None:
+            return
+        self.differences.append(found)
+        if found.verdict is StateVerdict.MINORITY:
+            self._rebuild_from, self._rebuilder_seen_at = found.others, self.ticks.now
+            self.node.wait_for_state(True)
+            self.transfer.drop()
+            self._compact_to = 0  # the snapshot that allowed it is set aside
+            self._fetch_state()
+
+    def _fetch_state(self, anybody: NodeId | None = None) -> None:
+        """Requests a snapshot from a member with the right state, or after a long time without one from ``anybody``."""
+        able = [node for node in self._rebuild_from if node in self.node.election.reach()]
+        patience = LOST_COMPARISONS * self.settings.compare_ticks
+        if able:
+            self._rebuilder_seen_at = self.ticks.now
+            self.transfer.want(able[self.transfer.begun % len(able)], self.machine.applied_slot)
+        elif (
+            anybody is not None and self.ticks.now - self._rebuilder_seen_at > patience
+        ):  # not simulated: rare
+            self.transfer.want(anybody, self.machine.applied_slot)
+
+    # ---- for the driver --------------------------------------------------------------------------------------
+
+    @property
+    def needs_turn(self) -> bool:
+        """Whether another turn is needed at once."""
+        return (
+            self._again
+            or self.transfer.has_output
+            or (bool(self.local.outgoing) and not self._full)
+            or self._compact_to > 0
+        )
+
+    @property
+    def idle_ticks(self) -> int:
+        """Number of ticks that may pass in one step if there is no input: see ``Node.idle_ticks``."""
+        is_busy = (
+            self._unsent
+            or self._reads
+            or self._new_reads
+            or self.timer_requests.waiting
+            or self.transfer.fetching
+            or self.transfer.sending
+        )
+        return 1 if is_busy else min(self.node.idle_ticks, TICKS_AT_ONCE_MAX)

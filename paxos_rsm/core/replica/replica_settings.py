@@ -1,0 +1,29 @@
+"""The settings of a replica, which follow from those of its server."""
+
+from paxos_rsm.core.replica.transfer import PART_BYTES
+from paxos_rsm.machines.sessions import DIGEST_SLOTS
+from paxos_rsm.util.structs import frozen
+
+
+@frozen
+class ReplicaSettings:
+    """Limits and time-outs of a replica."""
+
+    tick_ms: int = 25
+    resend_ticks: int = 40
+    """Ticks without an answer after which a session sends a probe, and other requests to peers are repeated."""
+    stall_ticks: int = 60
+    """Ticks without an answer of its disk after which a leader steps down."""
+    frame_bytes_max: int = 1_600_000
+    pending_bytes_max: int = 64 << 20
+    session_timeout_ms: int = 60_000
+    snapshot_log_bytes: int = 64 << 20
+    """Size of applied entries after which a snapshot is due, or the size of the last snapshot if that is larger."""
+    snapshot_rate_bytes_per_s: int = 128 << 20
+    """Maximum rate at which snapshots are sent to peers."""
+    compare_ticks: int = 40
+    """Ticks between two comparisons with the states of the other servers."""
+    digest_slots: int = DIGEST_SLOTS
+    """Slots between two digests of the state. It must be the same on all servers."""
+    snapshot_part_bytes: int = PART_BYTES
+    """Size of the parts in which snapshots are requested and sent. It must be the same on all servers."""

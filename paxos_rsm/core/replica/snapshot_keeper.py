@@ -1,0 +1,360 @@
+"""Takes snapshots, fetches them from peers, and installs them. The :class:`SnapshotHost` is the ``ReplicaLoop``.
+
+The host does the work on files in small pieces, between which the server continues to vote and to apply slots. While a
+fetched snapshot is restored, the server still votes. Linearizable reads wait, and other reads see the old state if the
+state machine supports that.
+
+A snapshot is checked and durable before the log records that it may start later, and then drops slots. So a crash
+leaves one state and a log that continues it (rule 7). If another program deletes the snapshot, the keeper takes a new
+one, and the server's votes wait for it (:meth:`SnapshotKeeper.look`).
+"""
+
+import logging
+from collections.abc import Callable, Coroutine, Generator, Iterator, Sequence
+from contextlib import closing
+from functools import partial
+from typing import Any, Protocol, TypeAlias, TypeVar
+
+from paxos_rsm.core.datadir.snapshot_files import SnapshotFetch, SnapshotInfo, SnapshotStore
+from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
+from paxos_rsm.core.paxos.membership import Base
+from paxos_rsm.core.paxos.types import Slot
+from paxos_rsm.core.replica.replica import Replica
+from paxos_rsm.core.replica.transfer import DropSnapshots, FinishFetch, ReadPart, SnapshotTask, WritePart
+from paxos_rsm.errors import DiskFull, InvariantViolation, MachineFailed, SnapshotDamaged
+
+log = logging.getLogger(__name__)
+
+RETRY_MS = 10_000
+"""Milliseconds until the next snapshot after one that could not be written."""
+
+T = TypeVar("T")
+
+Work: TypeAlias = Callable[[], Any]
+Done: TypeAlias = Callable[..., None]
+"""Called with the result of some work and, if it failed, with the error."""
+Outcome: TypeAlias = SnapshotInfo | DiskFull | SnapshotDamaged | None
+"""Result of a requested snapshot. None if nothing was applied since the last one."""
+
+
+class _Pause:
+    """Pauses the job that awaits it. ``begin(done)`` starts what the job waits for, and ``done`` continues the job."""
+
+    def __init__(self, begin: Callable[[Done], None]) -> None:
+        self._begin = begin
+
+    def __await__(self) -> Generator[Callable[[Done], None], Any, Any]:
+        return (yield self._begin)
+
+
+Job: TypeAlias = Coroutine[Callable[[Done], None], Any, None]
+"""A coroutine that awaits only a pause. So it needs no asyncio."""
+
+
+class SnapshotHost(Protocol):
+    """What a server provides to its keeper."""
+
+    def work_on_files(self, work: Work, done: Done) -> None:
+        """Does ``work`` after all earlier work, then calls ``done`` between two turns."""
+
+    def cut(self, slices: Iterator[bytes]) -> Iterator[bytes]:
+        """Returns the same bytes in the pieces in which they are written. Called when the snapshot begins."""
+
+    def installing(self, begins: bool) -> None:
+        """Called right before a snapshot replaces the state, and right after, before anything is answered from it."""
+
+    def report(self, event: str, detail: SnapshotInfo | Exception | None = None) -> None:
+        """Reports an event to the operator."""
+
+    def files_lost(self, paths: Sequence[str]) -> None:
+        """Reports that another program has deleted or changed these files of the data directory."""
+
+
+class SnapshotKeeper:
+    """Takes, fetches and installs snapshots. After the start, only the host's work on files uses ``store``."""
+
+    def __init__(self, replica: Replica, store: SnapshotStore, cluster_id: int, host: SnapshotHost) -> None:
+        self._replica = replica
+        self._store = store
+        self._cluster_id = cluster_id
+        self._host = host
+        self._fetch: SnapshotFetch | None = None
+        self._retry_at = 0
+        """The tick until which no snapshot is taken, because the last one could not be written."""
+        self._until_taken: list[Callable[[Outcome], None]] = []
+        """Called with the outcome of the snapshot that is being taken."""
+        self._owed: Slot = 0
+        """The lowest slot of a snapshot that replaces what the disk has lost."""
+        self.saving = 0
+        """Number of jobs that may have to save a lost state. Votes wait while there is one."""
+        self.taking = False
+        self.installing = False
+        """Whether the state is being replaced, so that the state machine must not be queried."""
+
+    # ---- start -----------------------------------------------------------------------------------------------
+
+    def restore(self) -> None:
+        """Restores the snapshot that the log continues from, if there is one. :func:`sound_snapshot` has checked it."""
+        log = self._replica.node.log
+        slot = log.released_through
+        if log.waits_for_state or not slot:
+            return
+        size = next(info.bytes for info in self._store.infos() if info.slot == slot)
+        self._replica.machine.restore(self._store.read(slot, was_checked=True)[1])
+        self._replica.transfer.newest, self._replica.snapshot_bytes = slot, size
+
+    def resume(self) -> None:
+        """Continues an interrupted fetch of a snapshot where it ended."""
+        fetched = self._store.partial()
+        if fetched is not None:
+            self._host.report("resuming the fetch of a snapshot")
+            self._replica.transfer.resume(*fetched)
+
+    # ---- taking ----------------------------------------------------------------------------------------------
+
+    def tick(self) -> None:
+        """Takes a snapshot if one is due. Called at most once per tick."""
+        if self._replica.node.ticks.now >= self._retry_at and self._replica.snapshot_is_due:
+            self.take()
+
+    def take(self, done: Callable[[Outcome], None] = lambda outcome: None) -> None:
+        """Takes a snapshot of the current state, or waits for the one that is being taken."""
+        if self.taking:
+            self._until_taken.append(done)
+        elif self.installing or self._replica.machine.applied_slot <= self._replica.transfer.newest:
+            done(None)
+        else:
+            self.taking = True
+            self._until_taken.append(done)
+            self._run(self._take())
+
+    async def _take(self) -> None:
+        replica = self._replica
+        outcome: Outcome = None
+        base, slices = replica.begin_snapshot()
+        pieces = self._host.cut(slices)
+        meta = SnapshotMeta(self._cluster_id, base.slot, base.changed_in, base.configuration)
+        try:
+            with closing(slices):
+                writer = await self._on_files(partial(self._store.begin, meta))
+                for piece in pieces:
+                    await self._on_files(partial(writer.write, piece))
+                info = await self._on_files(writer.finish)
+        except (DiskFull, SnapshotDamaged) as error:
+            outcome = error
+            self._retry_at = replica.node.ticks.now + RETRY_MS // replica.settings.tick_ms
+            is_full = isinstance(error, DiskFull)
+            self._host.report("no space for a snapshot" if is_full else "a new snapshot is gone", error)
+        else:
+            # If the state was found to be wrong meanwhile, the snapshot is wrong, too.
+            if not self.installing:
+                outcome = info
+                replica.snapshot_taken(info.slot, info.bytes)
+                self._host.report("took a snapshot", info)
+        self.taking = False
+        until_taken, self._until_taken = self._until_taken, []
+        for done in until_taken:
+            done(outcome)
+
+    # ---- lost files ------------------------------------------------------------------------------------------
+
+    def look(self, done: Callable[[], object] = lambda: None) -> None:
+        """Takes a snapshot if another program has deleted or changed the newest one. Then calls ``done``."""
+        self._run(self._look(done))
+
+    def look_after_loss(self, *, has_initial_state: bool) -> None:
+        """Like :meth:`look`, after other files were lost. Votes wait at once, because the state may be lost, too."""
+        self._owed = max(self._owed, int(has_initial_state))
+        self._retry_at = 0
+        self.saving += 1
+        self.look(self._saved)
+
+    def _saved(self) -> None:
+        self.saving -= 1
+
+    async def _look(self, done: Callable[[], object]) -> None:
+        replica = self._replica
+        lost, newest = await self._on_files(self._forget_lost)
+        if lost:
+            self._host.files_lost(lost)
+        if newest < replica.transfer.newest:
+            self._owed = max(self._owed, min(replica.transfer.newest, replica.node.log.released_through))
+            self._retry_at = 0
+            replica.snapshot_lost(newest)
+        if self._can_save() and replica.node.ticks.now >= self._retry_at:
+            self.saving += 1
+            outcome = await _Pause(self.take)
+            if self._can_save() and not isinstance(outcome, DiskFull):  # not simulated: rare
+                await _Pause(self.take)  # the first one had begun before the loss
+            self._saved()
+        done()
+
+    def _can_save(self) -> bool:
+        """Whether the disk lacks a state that is in memory."""
+        replica = self._replica
+        is_there = not (self.installing or replica.node.log.waits_for_state)
+        return is_there and replica.transfer.newest < self._owed <= replica.machine.applied_slot
+
+    def _forget_lost(self) -> tuple[list[str], Slot]:
+        lost, newest = self._store.forget_lost(), self._store.newest()
+        return lost, 0 if newest is None else newest.slot
+
+    # ---- tasks of the replica ----------------------------------------------------------------------------------
+
+    def perform(self, tasks: list[SnapshotTask]) -> None:
+        """Performs the tasks of a turn, after all earlier ones."""
+        for task in tasks:
+            match task:
+                case ReadPart():
+                    self._run(self._read(task))
+                case WritePart():
+                    self._run(self._write(task))
+                case FinishFetch():
+                    self._run(self._finish(task))
+                case DropSnapshots():
+                    self._begin_installing()
+                    self._run(self._drop())
+
+    # ---- jobs --------------------------------------------------------------------------------------------------
+
+    def _run(self, job: Job, result: Any = None, error: Exception | None = None) -> None:
+        """Runs a job, between two turns, until it pauses. The end of the pause calls this again."""
+        try:
+            begin = job.send(result) if error is None else job.throw(error)
+        except StopIteration:
+            return
+        except DiskFull as full:
+            self._host.report("no space for a snapshot", full)
+            self._fetch = None
+            self._replica.transfer.finished()
+            return
+        begin(partial(self._run, job))
+
+    async def _on_files(self, work: Callable[[], T]) -> T:
+        """Lets the host do some work on files. Meanwhile the server continues."""
+        result: T = await _Pause(partial(self._host.work_on_files, work))
+        return result
+
+    async def _wait_until_taken(self) -> None:
+        """Waits until no snapshot is being taken."""
+        while self.taking:  # not simulated: rare
+            await _Pause(self._until_taken.append)
+
+    async def _read(self, task: ReadPart) -> None:
+        size, data = await self._on_files(partial(self._read_part, task))
+        if not data:  # not simulated: rare
+            self._host.report("a peer asks for a snapshot that is gone")
+        self._replica.transfer.send_part(task.to, task.slot, size, task.offset, data)
+
+    def _read_part(self, task: ReadPart) -> tuple[int, bytes]:
+        size = next((each.bytes for each in self._store.infos() if each.slot == task.slot), 0)
+        part_bytes = self._replica.settings.snapshot_part_bytes
+        data = self._store.read_range(task.slot, task.offset, part_bytes) if size else None
+        return (size, data) if data else (0, b"")
+
+    async def _write(self, task: WritePart) -> None:
+        try:
+            through = await self._on_files(partial(self._write_part, task))
+        except SnapshotDamaged as error:  # not simulated: rare
+            self._host.report("a fetched snapshot is damaged", error)
+            self._replica.transfer.finished()
+        else:
+            self._replica.transfer.written(task.slot, through)
+
+    def _write_part(self, task: WritePart) -> int:
+        fetch = self._open_fetch(task.slot, task.size)
+        fetch.write(task.offset, task.data)
+        return fetch.offset
+
+    def _open_fetch(self, slot: Slot, size: int) -> SnapshotFetch:
+        if self._fetch is None or (self._fetch.slot, self._fetch.size) != (slot, size):
+            self.close()
+            self._fetch = None
+            self._fetch = self._store.fetch(slot, size)
+        return self._fetch
+
+    def close(self) -> None:
+        """Closes the file of an unfinished fetch. A later fetch, or the next start, continues it."""
+        if self._fetch is not None:  # not simulated: rare
+            self._fetch.close()
+
+    async def _drop(self) -> None:
+        await self._on_files(self._abort_fetch)  # at once, or it would abort a later fetch
+        await self._wait_until_taken()
+        await self._on_files(self._put_aside)
+
+    def _abort_fetch(self) -> None:
+        if self._fetch is not None:  # not simulated: rare
+            self._fetch.abort()
+            self._fetch = None
+
+    def _put_aside(self) -> None:
+        self._store.forget_lost()
+        for info in self._store.infos():
+            self._store.mark_damaged(info.slot)
+
+    async def _finish(self, task: FinishFetch) -> None:
+        if self.installing:
+            # _drop() sets the old snapshots aside first: this one must be kept.
+            await self._wait_until_taken()
+        try:
+            info = await self._on_files(partial(self._finish_fetch, task))
+            # If the file turns out damaged during the restore, the server has no state until the next fetch ends.
+            await self._install(info)
+        except SnapshotDamaged as error:  # not simulated: rare
+            self._host.report("a fetched snapshot is damaged", error)
+        else:
+            # A leader has not installed the snapshot, but it is on disk, where it may have replaced an older one.
+            self._replica.transfer.newest = max(self._replica.transfer.newest, info.slot)
+        self._replica.transfer.finished()
+
+    def _finish_fetch(self, task: FinishFetch) -> SnapshotInfo:
+        fetch = self._open_fetch(task.slot, task.size)
+        self._fetch = None
+        return fetch.finish()
+
+    async def _install(self, info: SnapshotInfo) -> None:
+        replica = self._replica
+        meta, slices = await self._on_files(partial(self._store.read, info.slot, was_checked=True))
+        if meta.cluster_id != self._cluster_id:
+            raise InvariantViolation(f"a peer has sent a snapshot of another cluster, {meta.cluster_id:x}")
+        await self._wait_until_taken()
+        if not replica.node.may_install(info.slot):  # not simulated: rare
+            return
+        replica.node.wait_for_state(True)
+        self._begin_installing()
+        await self._on_files(partial(self._restore_fetched, info, slices))
+        replica.installed(Base(meta.slot, meta.changed_in, meta.configuration), info.bytes)
+        self.installing = False
+        self._host.installing(False)
+        replica.answer_from_snapshot()
+        self._host.report("installed a snapshot", info)
+
+    def _restore_fetched(self, info: SnapshotInfo, slices: Iterator[bytes]) -> None:
+        """Raises SnapshotDamaged, and sets the file aside, if it has changed since its parts were checked."""
+        try:
+            self._replica.machine.restore(slices)
+        except (MachineFailed, SnapshotDamaged) as error:  # not simulated: rare
+            if sound_snapshot(self._store, info.slot) is None:
+                raise SnapshotDamaged(f"the snapshot {info.path} has changed since it was fetched") from error
+            raise
+
+    def _begin_installing(self) -> None:
+        if not self.installing:
+            self.installing = True
+            self._host.installing(True)
+
+
+def sound_snapshot(store: SnapshotStore, at_least: Slot) -> SnapshotMeta | None:
+    """Returns the newest valid snapshot of slot ``at_least`` or later. Reads it completely. Sets damaged ones aside."""
+    while (newest := store.newest()) is not None and newest.slot >= at_least:
+        try:
+            meta, slices = store.read(newest.slot)
+            for _ in slices:
+                pass
+        except SnapshotDamaged as error:
+            log.error("%s", error)
+            store.mark_damaged(newest.slot)
+        else:
+            return meta
+    return None

@@ -1,0 +1,69 @@
+"""Reads and writes snapshot files on a thread, and serializes the state on the event loop in short steps."""
+
+import asyncio
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from time import thread_time
+from typing import Any
+
+from paxos_rsm.core.replica.snapshot_keeper import Done, Work
+from paxos_rsm.util.threads import in_thread
+
+SLICE_S = 0.005
+"""Seconds of serializing at a time. A client's command is delayed by about as much at most."""
+
+
+class SnapshotThread:
+    """Does the work of the snapshot keeper in a server. ``fail`` gets every error that the keeper does not handle."""
+
+    def __init__(self, ask_turn: Callable[[], None], fail: Callable[[BaseException], None]) -> None:
+        self._ask_turn = ask_turn
+        self._fail = fail
+        self._loop = asyncio.get_running_loop()
+        self._thread = ThreadPoolExecutor(1, "snapshots")
+        self._walked_s = 0.0
+        """Seconds spent on serializing the next piece."""
+        self._closed = False
+
+    def work_on_files(self, work: Work, done: Done) -> None:
+        walked_s, self._walked_s = self._walked_s, 0.0
+        if walked_s:
+            self._loop.call_later(walked_s, self._start, work, done)
+        else:
+            self._start(work, done)
+
+    def _start(self, work: Work, done: Done) -> None:
+        if not self._closed:
+            in_thread(work, self._thread).add_done_callback(partial(self._finished, done))
+
+    def _finished(self, done: Done, future: "asyncio.Future[Any]") -> None:
+        if self._closed:
+            return
+        error = future.exception()
+        try:
+            if isinstance(error, Exception):
+                done(None, error)
+            else:
+                done(future.result(), None)
+        except Exception as failure:
+            self._fail(failure)
+        else:
+            self._ask_turn()
+
+    def cut(self, slices: Iterator[bytes]) -> Iterator[bytes]:
+        parts: list[bytes] = []
+        started = thread_time()
+        for part in slices:
+            parts.append(part)
+            self._walked_s = thread_time() - started
+            if self._walked_s >= SLICE_S:
+                yield b"".join(parts)
+                parts = []
+                started = thread_time()
+        yield b"".join(parts)
+
+    async def close(self) -> None:
+        """Ends the thread. An unfinished snapshot is discarded."""
+        self._closed = True
+        await in_thread(partial(self._thread.shutdown, cancel_futures=True))

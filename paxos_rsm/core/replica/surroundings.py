@@ -1,0 +1,58 @@
+"""The network and the clocks of a member. A server or the simulator provides them."""
+
+import asyncio
+import time
+from collections.abc import Mapping
+from typing import Protocol
+
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.messages import Envelope
+from paxos_rsm.core.paxos.types import NodeId
+from paxos_rsm.util.loop_clock import clock_of
+from paxos_rsm.util.steady_clock import steady_s
+
+
+class Peers(Protocol):
+    """The streams to the other members."""
+
+    def send(self, envelopes: list[Envelope]) -> None:
+        """Queues messages. Never blocks, and drops messages to peers without a stream."""
+
+    def form(self, configuration: Configuration) -> None:
+        """Connects to the members of the configuration, and disconnects from those that it removed."""
+
+    def arrived(self) -> list[Member]:
+        """Returns connected servers that were added as members and have not joined yet."""
+
+    def all_know(self, message: type) -> bool:
+        """Whether every connected server knows this message."""
+
+    def distances_ms(self) -> Mapping[NodeId, int]:
+        """Returns the time to allow for a round trip to each connected peer that is not near."""
+
+    def least_level(self) -> int:
+        """Returns the lowest protocol level of the members; 0 while one of them is not up."""
+
+    def least_versions(self) -> Mapping[int, int]:
+        """Returns the lowest versions of the members' state machines, by timer; 0 while one member is not up."""
+
+    def other_forms(self) -> Mapping[int, set[int | None]]:
+        """Returns the forms of the other members' state machines, by timer: see ``FormedStateMachine``."""
+
+
+class Clock:
+    """The clocks of a server. The simulator has others."""
+
+    def __init__(self, tick_ms: int) -> None:
+        self.tick = tick_ms / 1000
+        """Seconds between two ticks."""
+        self.now = clock_of(asyncio.get_running_loop())
+        """Returns the time of the event loop, in seconds."""
+
+    def read_us(self) -> int:
+        """Returns microseconds of a clock that never pauses, for read leases (core/paxos/read_leases.py)."""
+        return int(steady_s() * 1_000_000)
+
+    def day_ms(self) -> int:
+        """Returns the milliseconds since 1970. This clock may be wrong, and set back."""
+        return time.time_ns() // 1_000_000

@@ -1,0 +1,136 @@
+"""Restarts timers without the log, or asks for their remaining time, at the leader.
+
+The leader restarts a timer in its memory (``timers.py``), and answers after the check of a linearizable read::
+
+    follower                       leader                          a quorum
+       |------ TimerRequest -------->| restarts the timers             |
+       |                             |------ poll, as for reads ------>|
+       |                             |<--------- confirmed ------------|
+       |<----- TimerReply(slot) -----|
+       | answers when it has applied the slot
+
+So no other leader was elected before the request came, and a later one gives every timer its whole time. A timer that
+the leader cannot restart must be armed again in the log. So must all of them while a connected member does not know
+these messages, because it measures the timers by the log alone.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, TypeAlias
+
+from paxos_rsm.core.paxos.messages import Envelope, TimerReply, TimerRequest
+from paxos_rsm.core.paxos.types import Ballot, NodeId, Slot
+from paxos_rsm.core.replica.surroundings import Peers
+from paxos_rsm.util.structs import frozen
+
+if TYPE_CHECKING:
+    from paxos_rsm.core.replica.replica import Replica
+
+Told: TypeAlias = Callable[[Sequence[int] | None], None]
+"""Called with the remaining milliseconds of each timer, once this server's state is as new as the request. -1: it was
+not restarted, so arm it in the log. None: the same for all timers, because no leader has answered."""
+
+
+@frozen
+class _AskedTimer:
+    ballot: Ballot
+    asked_at: int
+    told: Told
+
+
+class TimerRequests:
+    """The requests of a server and, while it leads, those of the others."""
+
+    def __init__(self, replica: "Replica", peers: Peers) -> None:
+        self._replica = replica
+        self._peers = peers
+        self._asked: dict[int, _AskedTimer] = {}
+        """Requests to the leader, by number."""
+        self._next_id = 0
+
+    def are_known(self) -> bool:
+        """Whether all connected members know the messages."""
+        return self._peers.all_know(TimerRequest)
+
+    @property
+    def waiting(self) -> bool:
+        """Whether the leader has yet to answer a request."""
+        return bool(self._asked)
+
+    def ask(self, timers: Sequence[int], told: Told, *, restarts: bool, hops: int = 0) -> None:
+        """Asks the leader for the remaining time of timers. ``restarts``: restarts them first."""
+        route = self._replica.node.route
+        if route is None or not self.are_known():
+            told(None)
+            return
+        if route.leader == self._replica.node.me:
+            self._serve(timers, restarts, lambda _, remaining_ms: told(remaining_ms))
+        else:
+            # Starts at random, so that an answer to the process before a restart is not taken for a later one.
+            self._next_id = self._next_id + 1 if self._next_id else self._replica.node.draw_nonce()
+            self._asked[self._next_id] = _AskedTimer(route.ballot, self._replica.node.ticks.now, told)
+            message = TimerRequest(self._next_id, tuple(timers), restarts, hops)
+            self._replica.send(Envelope(route.next_hop, message))
+
+    def tick(self) -> None:
+        """Gives up requests that a former leader got, or that are too old."""
+        if self._asked:
+            node = self._replica.node
+            leader, latest = node.leader, node.ticks.now - self._replica.resend_ticks
+            ballot = None if leader is None else leader[1]
+            for number in [n for n, a in self._asked.items() if a.ballot != ballot or a.asked_at <= latest]:
+                self._asked.pop(number).told(None)
+
+    # ---- at the leader, or at a member that hears it ---------------------------------------------------------
+
+    def asked(self, sender: NodeId, message: TimerRequest) -> None:
+        """Handles the request of another server. One that cannot hear the leader sends it to a member that does."""
+
+        def answer(slot: Slot, remaining_ms: Sequence[int] | None) -> None:
+            reply = TimerReply(message.request_id, slot, tuple(remaining_ms or ()))
+            self._replica.send(Envelope(sender, reply))
+
+        def relay(remaining_ms: Sequence[int] | None) -> None:
+            answer(0 if remaining_ms is None else self._replica.machine.applied_slot, remaining_ms)
+
+        if self._replica.node.proposer.leading and self.are_known():
+            self._serve(message.timers, message.restarts, answer)
+        elif message.hops == 0:
+            self.ask(message.timers, relay, restarts=message.restarts, hops=1)
+        else:
+            answer(0, None)
+
+    def _serve(
+        self, timers: Sequence[int], restarts: bool, answer: Callable[[Slot, Sequence[int] | None], None]
+    ) -> None:
+        replica = self._replica
+        proposer, measured = replica.node.proposer, replica.timers
+        ballot = proposer.ballot
+        restarted = [measured.restart(timer, ballot) for timer in timers] if restarts else None
+
+        def confirmed(applied: Slot | None) -> None:
+            # Another leader may have confirmed the read, if this one has lost the leadership meanwhile.
+            if applied is None or not proposer.leading or proposer.ballot != ballot:
+                answer(0, None)
+            elif restarted is not None:
+                answer(applied, restarted)
+            else:
+                answer(applied, [measured.remaining_ms(timer, replica.machine) for timer in timers])
+
+        replica.read(confirmed)
+
+    # ---- at the server that has asked ------------------------------------------------------------------------
+
+    def answered(self, message: TimerReply) -> None:
+        """Handles the answer of the leader."""
+        asked = self._asked.pop(message.request_id, None)
+        if asked is None:
+            return
+        if message.index:
+            self._replica.granted.append((message.index, [partial(_tell, asked.told, message.remaining_ms)]))
+        else:
+            asked.told(None)
+
+
+def _tell(told: Told, remaining_ms: Sequence[int], _applied: Slot | None) -> None:
+    told(remaining_ms)

@@ -1,0 +1,205 @@
+"""Timers of the state machine. Every server measures them, and the leader proposes their time-outs in the log.
+
+A timer runs out when its full duration has passed since this server applied its arming, and since it began to follow
+the present leader (or to lead). So a new leader gives every timer its full time again, without visiting each one. Only
+a ``OneShot`` runs on when the leader changes. Proposals may be lost, so they are repeated. The state machine ignores
+those for timers that were armed again.
+
+The leader can also *restart* a timer without the log, in its memory. That must not fail after the time-out was decided,
+and a time-out that an earlier leader has proposed may still be decided much later: the next leader finds it in the log
+of a member that was cut off. So a leader only restarts timers whose arming is its own, which no earlier leader can have
+named in a time-out, and whose time-out it has not proposed itself (docs/PROTOCOL.md, "Timers and leases").
+
+Each timer has one valid place in a heap, at or before the time at which it runs out. Arming it again only changes a
+dictionary entry. When its old place comes up, the timer moves to the new one.
+"""
+
+from collections.abc import Callable
+from dataclasses import field
+from heapq import heappop, heappush
+
+from paxos_rsm.core.codec.frames import timeouts_frame
+from paxos_rsm.core.paxos.core import Ticks
+from paxos_rsm.core.paxos.types import Ballot
+from paxos_rsm.machines.base import CLOCK, FOR_TWIN, NOT_FOR_TWIN, TWIN, OneShot, Timeout, Timer
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.util.structs import mutable
+
+TIMEOUTS_MAX = 1_000
+LOOKS_MAX = 4_000
+"""Maximum numbers of timers that run out, and that are checked, in one tick. The next tick continues."""
+SPARE_TICKS = 2
+"""Extra ticks of each timer: the one in which it was armed, and one that makes up for a late tick (loop.py)."""
+REPEAT_MS = 1_000
+"""Milliseconds after which a time-out that has not been applied is proposed again."""
+CLOCKS_MS = 5_000
+"""Maximum difference between the servers' clocks for which a time-out makes up. Commands see the time of any server."""
+TWINS_LEVEL = 5
+"""The protocol level from which members know the marks of twins in time-outs."""
+NOT_RESTARTED = -1
+"""In place of the remaining time of a timer that must be armed again in the log."""
+
+
+@mutable
+class _Queue:
+    """Timers in the order in which they run out, by ticks or by the time of day in milliseconds."""
+
+    now: int = 0
+    """The time at the last tick."""
+    heap: list[tuple[int, int]] = field(default_factory=list)
+    """(time, timer): when to check which timer."""
+
+
+@mutable
+class _Watched:
+    queue: _Queue
+    armed: int = 0
+    since: int = 0
+    ticks: int = 0
+    once: OneShot | None = None
+    """None for a timer that can be renewed."""
+    look_at: int = 0
+    """Time of its valid entry in the heap. Its other entries are ignored. 0: it has none."""
+    restartable_in: Ballot | None = None
+    """The ballot in which this server has proposed the arming, until it proposes the time-out."""
+
+
+class Timers:
+    """All timers of the state machine, as measured by one server."""
+
+    def __init__(
+        self,
+        ticks: Ticks,
+        tick_ms: int,
+        read_day_ms: Callable[[], int] | None = None,
+        all_know_twins: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """``read_day_ms`` returns the milliseconds since 1970, for a VersionedStateMachine.
+
+        ``all_know_twins`` returns whether all members have TWINS_LEVEL.
+        """
+        self._all_know_twins = all_know_twins
+        self.ticks = ticks
+        self._tick_ms = tick_ms
+        self._watched: dict[int, _Watched] = {}
+        self._repeat_ticks = max(1, REPEAT_MS // tick_ms)
+        self._by_ticks = _Queue()
+        self._by_day = _Queue()
+        self._read_day_ms = read_day_ms
+        self._ballot: Ballot | None = None
+        self._base = 0
+        self._has_led = False
+        """Whether this server led in the last tick, so that the armings since then are its own."""
+        self._restarted: list[_Watched] = []
+        """Timers that were armed or restarted since the last tick. Their time begins with the next one."""
+
+    def tick(self, ballot: Ballot | None, leading: bool, machine: SessionMachine) -> list[bytes]:
+        """Returns the time-outs to propose under the leader of ``ballot``, as frames.
+
+        ``leading``: this server leads, and has applied everything that it found in the log when it was elected. Before
+        that, it may have lost the leadership without knowing, and have learned of armings by its successor.
+        """
+        self._by_ticks.now = self.ticks.now
+        if self._read_day_ms is not None:  # not simulated: the store sets only leases
+            self._by_day.now = self._read_day_ms()
+        if ballot != self._ballot:
+            self._ballot = ballot
+            self._base = self.ticks.now
+            self._has_led = False
+        self._take_armed(machine)
+        self._has_led = leading
+        for restarted in self._restarted:
+            restarted.since = self.ticks.now
+        self._restarted.clear()
+        run_out: list[Timeout] = []
+        day_ms = self._by_day.now
+        for queue in (self._by_ticks, self._by_day):
+            heap, now = queue.heap, queue.now
+            for _ in range(LOOKS_MAX):
+                if not heap or heap[0][0] > now or len(run_out) == TIMEOUTS_MAX:
+                    break
+                look_at, number = heappop(heap)
+                watched = self._watched.get(number)
+                if watched is None or watched.look_at != look_at:  # not simulated: rare
+                    continue
+                if not machine.is_armed(number):
+                    del self._watched[number]
+                    continue
+                due, next_queue = self._due(watched), watched.queue
+                if due <= next_queue.now:
+                    # The time of day may be set back, so it does not say when to look again.
+                    next_queue, ticks_now = self._by_ticks, self.ticks.now
+                    due = ticks_now + self._repeat_ticks
+                    if leading:
+                        run_out += self._timeouts(number, watched.armed, machine)
+                        watched.restartable_in = None
+                        if watched.once is not None:  # not simulated: the store sets only leases
+                            day_ms = max(day_ms, min(watched.once.due_ms, self._by_day.now + CLOCKS_MS))
+                    elif watched.once is not None:  # not simulated: the store sets only leases
+                        due = ticks_now + 1  # it ends as soon as this server leads
+                    else:
+                        # The next leader will give it its whole time. Until then, only the present one knows of
+                        # restarts.
+                        due = max(due, ticks_now + watched.ticks)
+                watched.look_at = due
+                heappush(next_queue.heap, (due, number))
+        if not run_out:
+            return []
+        time = [] if self._read_day_ms is None else [timeouts_frame([Timeout(CLOCK, day_ms)])]
+        return [*time, timeouts_frame(run_out)]
+
+    def _timeouts(self, number: int, armed: int, machine: SessionMachine) -> list[Timeout]:
+        """Returns the time-out of a timer, or none while an older member would also apply it to another timer."""
+        is_twin = number >= TWIN // 2
+        if is_twin or number + TWIN in self._watched:  # not simulated: the store has no objects
+            number, other = (number - TWIN, number - TWIN) if is_twin else (number, number + TWIN)
+            rival = self._watched.get(other)
+            if self._all_know_twins():
+                armed += FOR_TWIN if is_twin else NOT_FOR_TWIN
+            elif machine.is_armed(other) and (rival is None or rival.armed == armed):
+                return []
+        return [Timeout(number, armed)]
+
+    def restart(self, timer: int, ballot: Ballot) -> int:
+        """Restarts a timer in the memory of the leader of ``ballot``. Returns its time, or NOT_RESTARTED."""
+        # Clients name the timer, and a negative number may be that of an object's.
+        watched = self._watched.get(timer) if timer >= 0 else None
+        if watched is None or watched.restartable_in != ballot:
+            return NOT_RESTARTED
+        watched.since = self.ticks.now
+        self._restarted.append(watched)
+        return watched.ticks * self._tick_ms
+
+    def remaining_ms(self, timer: int, machine: SessionMachine) -> int:
+        """Returns the milliseconds left on a timer, as measured here; 0 if there is none that can be renewed."""
+        self._take_armed(machine)
+        watched = self._watched.get(timer + TWIN) or self._watched.get(timer)
+        if watched is None:
+            return 0
+        return 0 if watched.once else max(0, self._due(watched) - self.ticks.now) * self._tick_ms
+
+    def _take_armed(self, machine: SessionMachine) -> None:
+        for timer in machine.take_timers():
+            self._arm(timer)
+
+    def _due(self, watched: _Watched) -> int:
+        once = watched.once
+        if once is None:
+            return max(watched.since, self._base) + watched.ticks + SPARE_TICKS
+        return once.due_ms if once.duration_ms is None else watched.since + watched.ticks + SPARE_TICKS
+
+    def _arm(self, timer: Timer | OneShot) -> None:
+        queue = self._by_ticks if timer.duration_ms is not None else self._by_day
+        watched = self._watched.get(timer.timer)
+        if watched is None or watched.queue is not queue:
+            watched = self._watched[timer.timer] = _Watched(queue)
+        watched.armed, watched.since = timer.armed, self.ticks.now
+        watched.once = timer if isinstance(timer, OneShot) else None
+        watched.restartable_in = self._ballot if self._has_led else None
+        self._restarted.append(watched)
+        watched.ticks = -(-(timer.duration_ms or 0) // self._tick_ms)
+        due = self._due(watched)
+        # It was gone and is armed again with a shorter duration, so it has to be checked earlier.
+        if not watched.look_at or due < watched.look_at:
+            watched.look_at = due
+            heappush(queue.heap, (due, timer.timer))

@@ -1,0 +1,363 @@
+"""Transfers snapshots between servers.
+
+A server that needs slots which its peers have compacted fetches a snapshot from one of them. It gets the file
+unchanged, in parts: it requests each part by its offset, as many ahead as the link needs (``FetchWindow``). So an
+interrupted fetch can continue, with the same peer or after a restart. The peer answers at a limited rate that leaves
+capacity for its clients. If it shows no sign of life, the fetch ends after the first wait without progress, so that
+another peer can be asked.
+
+**The file decides where a fetch continues.** A part is written only if it starts at the end of the file, which may be
+that of an earlier fetch or of another snapshot. Therefore each report of a write names the end of the file. Unless a
+part that has arrived or is expected next starts exactly there, the transfer requests parts from there on.
+
+The driver performs :data:`SnapshotTask` objects in order, and reports their results in the same order.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import field
+from typing import TypeAlias
+
+from paxos_rsm.core.paxos.core import Ticks
+from paxos_rsm.core.paxos.fetch_window import WINDOW_PARTS, WINDOW_PARTS_MAX, FetchWindow
+from paxos_rsm.core.paxos.messages import Envelope, FetchSnapshot, SnapshotChunk
+from paxos_rsm.core.paxos.types import NodeId, Slot
+from paxos_rsm.util.structs import frozen, mutable
+
+PART_BYTES = 256 << 10
+QUESTIONS_MAX = WINDOW_PARTS_MAX + WINDOW_PARTS
+"""Maximum waiting requests of one peer. A peer that sends more is repeating lost ones."""
+TRIES_MAX = 5
+SILENT_TRIES_MAX = 2
+"""Tries with a peer that has not sent a part yet. Nothing is lost by trying another one."""
+PART_ROUND_TRIPS = 6
+"""Round trips to allow for a part. TCP needs five after a pause, in which its window has shrunk (RFC 5681, 4.1)."""
+PATIENCE_FACTOR_MAX = 10
+"""Maximum factor by which a long or slow link lengthens the wait for a part."""
+SNAPSHOT_BYTES_MAX = 1 << 40
+"""Maximum size of a snapshot, more than a state in memory can have. Guards against creating a file of a wrong size."""
+
+
+@frozen
+class ReadPart:
+    """Task: read a part of the snapshot of ``slot`` for the peer ``to``, then call :meth:`Transfer.send_part`."""
+
+    to: NodeId
+    slot: Slot
+    offset: int
+
+
+@frozen
+class WritePart:
+    """Task: write a part of a snapshot that is being fetched, then call :meth:`Transfer.written`."""
+
+    slot: Slot
+    size: int
+    offset: int
+    data: bytes
+
+
+@frozen
+class FinishFetch:
+    """Task: check the complete snapshot, make it durable, install it, and always call :meth:`Transfer.finished`."""
+
+    slot: Slot
+    size: int
+
+
+@frozen
+class DropSnapshots:
+    """Task: set all snapshots aside, because the state is wrong and they may be, too. Stop all queries of the state."""
+
+
+SnapshotTask: TypeAlias = ReadPart | WritePart | FinishFetch | DropSnapshots
+
+
+@mutable
+class _Fetch:
+    """Invariant: ``written <= come <= asked``, all of them offsets in the file."""
+
+    peer: NodeId
+    progress_at: int
+    window: FetchWindow
+    slot: Slot = 0
+    size: int = 0
+    asked: int = 0
+    come: int = 0
+    written: int = 0
+    unwritten: list[int] = field(default_factory=list)
+    """Offsets of the parts that have arrived and wait to be written."""
+    early: dict[int, bytes] = field(default_factory=dict)
+    """Parts that have overtaken the one at ``come`` on another connection, by offset."""
+    tries: int = 0
+    heard: bool = False
+    """Whether this peer has sent a part."""
+
+
+class Transfer:
+    """The snapshots that a server fetches and sends."""
+
+    def __init__(
+        self,
+        ticks: Ticks,
+        rate_bytes_per_tick: int,
+        patience_ticks: int,
+        part_bytes: int = PART_BYTES,
+        is_alive: Callable[[NodeId], bool] = lambda node: True,
+        round_trip_ticks: Callable[[NodeId], int] = lambda node: 0,
+    ) -> None:
+        self.ticks = ticks
+        self._rate = rate_bytes_per_tick
+        self._part = part_bytes
+        self._patience = patience_ticks
+        self._is_alive = is_alive
+        self._round_trip_ticks = round_trip_ticks
+        self._ticked_at = ticks.now
+        # receiving
+        self._fetch: _Fetch | None = None
+        self._window: FetchWindow | None = None
+        """Kept for the next fetch from the same peer, because parts that were requested earlier may still arrive."""
+        self.begun = 0
+        self._at_least: Slot = 0
+        self._partial: tuple[Slot, int, int] | None = None
+        # sending
+        self._questions: dict[NodeId, deque[tuple[Slot, int]]] = {}
+        self._budget = 0
+        self.newest: Slot = 0
+        """Slot of the newest durable snapshot on this server; 0 if there is none."""
+        self.wanted_from: Slot = 0
+        """The last request of a peer for a snapshot that does not exist yet: of this slot or a later one."""
+        self._sent: dict[NodeId, tuple[Slot, int]] = {}
+
+        self._messages: list[Envelope] = []
+        self._tasks: list[SnapshotTask] = []
+
+    # ---- output ----------------------------------------------------------------------------------------------
+
+    def take(self) -> tuple[list[Envelope], list[SnapshotTask]]:
+        """Returns the messages to send and the tasks to perform, once."""
+        messages, tasks = self._messages, self._tasks
+        if messages:
+            self._messages = []
+        if tasks:
+            self._tasks = []
+        return messages, tasks
+
+    @property
+    def has_output(self) -> bool:
+        """Whether :meth:`take` would return anything."""
+        return bool(self._messages or self._tasks)
+
+    def tick(self) -> None:
+        """Repeats requests without an answer, and sends parts as the rate allows."""
+        now = self.ticks.now
+        ticks, self._ticked_at = now - self._ticked_at, now
+        fetch = self._fetch
+        if fetch is not None and fetch.size and fetch.written == fetch.size:
+            fetch.progress_at = now  # it is being checked and installed
+        if fetch is not None and self._has_vanished(fetch):
+            self._give_up()
+        elif fetch is not None and now - fetch.progress_at >= self._patience_with(fetch) << fetch.tries:
+            fetch.tries += 1
+            tries_max = TRIES_MAX if fetch.heard else SILENT_TRIES_MAX
+            if fetch.tries >= tries_max:  # not simulated: rare
+                self._give_up()
+            else:
+                # Parts on their way may be lost. A part that arrives twice is written once.
+                fetch.asked = fetch.come
+                fetch.progress_at = now
+                fetch.window.timed_out(has_gap=bool(fetch.early))
+                self._ask()
+        self._budget = min(self._budget + ticks * self._rate, max(self._rate, WINDOW_PARTS * self._part))
+        self._serve()
+        for node in [n for n, (_, at) in self._sent.items() if now - at > 20 * self._patience]:
+            # not simulated: rare
+            del self._sent[node]
+
+    # ---- fetching --------------------------------------------------------------------------------------------
+
+    @property
+    def fetching(self) -> bool:
+        """Whether a snapshot is being fetched or installed."""
+        return self._fetch is not None
+
+    def resume(self, slot: Slot, size: int, written: int) -> None:
+        """At start: ``written`` bytes of the snapshot of ``slot`` were fetched before."""
+        self._partial = (slot, size, written) if written else None
+
+    def want(self, peer: NodeId, at_least: Slot) -> None:
+        """Fetches a snapshot of slot ``at_least`` or later from ``peer``, unless a fetch is running."""
+        if self._fetch is not None:
+            return
+        self._at_least = at_least
+        self.begun += 1
+        if self._window is None or self._window.peer != peer:
+            self._window = FetchWindow(peer)
+        fetch = self._fetch = _Fetch(peer, self.ticks.now, self._window)
+        if self._partial is not None and self._partial[0] >= at_least:
+            fetch.slot, fetch.size, fetch.written = self._partial
+            fetch.come = fetch.asked = fetch.written
+            if fetch.come == fetch.size:  # not simulated: rare
+                self._tasks.append(FinishFetch(fetch.slot, fetch.size))
+                return
+        self._ask()
+
+    def _ask(self) -> None:
+        fetch = self._fetch
+        if fetch is None:  # not simulated: wrong use
+            return
+        if not fetch.come:
+            # A peer answers a request for the first part with its newest snapshot, whichever that is.
+            self._request(fetch, self._at_least, 0)
+            return
+        end = min(fetch.size, fetch.written + fetch.window.parts * self._part)
+        while fetch.asked < end:
+            if fetch.asked not in fetch.early:
+                self._request(fetch, fetch.slot, fetch.asked)
+            fetch.asked = min(fetch.asked + self._part, fetch.size)
+
+    def _request(self, fetch: _Fetch, slot: Slot, offset: int) -> None:
+        fetch.window.requested(offset, self.ticks.now)
+        self._send(fetch.peer, FetchSnapshot(slot, offset))
+
+    def _patience_with(self, fetch: _Fetch) -> int:
+        """Returns the ticks without progress after which requests are first repeated."""
+        link_ticks = max(
+            2 * (fetch.window.round_trip_ticks or 0), PART_ROUND_TRIPS * self._round_trip_ticks(fetch.peer)
+        )
+        return min(self._patience + link_ticks, PATIENCE_FACTOR_MAX * self._patience)
+
+    def chunk(self, sender: NodeId, message: SnapshotChunk) -> None:
+        """Handles a part, or the answer that there is none."""
+        fetch = self._fetch
+        if fetch is None or sender != fetch.peer:
+            return
+        if not message.data:  # not simulated: rare
+            self._gone(fetch, message)
+            return
+        if message.size > SNAPSHOT_BYTES_MAX:  # not simulated: servers are honest
+            return
+        if not fetch.come and message.offset == 0 and message.slot >= self._at_least:
+            fetch.slot, fetch.size = message.slot, message.size
+            fetch.asked = len(message.data)
+        if message.slot == fetch.slot and message.size != fetch.size:  # not simulated: rare
+            # The earlier parts came from another peer, whose file of that slot is different: equal states may have
+            # different bytes.
+            self._gone(fetch, message)
+            return
+        is_expected = message.offset == fetch.come or fetch.come < message.offset < fetch.asked
+        if message.slot == fetch.slot and is_expected:
+            # Counts now, and not in its order: the link is busy with it, even if an earlier part is late.
+            fetch.window.arrived(message.offset, self.ticks.now)
+            fetch.progress_at = self.ticks.now
+            fetch.early[message.offset] = message.data
+        while (data := fetch.early.pop(fetch.come, None)) is not None:
+            self._take_next(fetch, data)
+
+    def _take_next(self, fetch: _Fetch, data: bytes) -> None:
+        """Passes the part at ``fetch.come`` to the driver, which writes it."""
+        self._tasks.append(WritePart(fetch.slot, fetch.size, fetch.come, data))
+        fetch.unwritten.append(fetch.come)
+        fetch.come += len(data)
+        fetch.asked = max(fetch.asked, fetch.come)  # after a time-out, parts may arrive that were only late
+        fetch.tries, fetch.heard = 0, True
+
+    def _gone(self, fetch: _Fetch, message: SnapshotChunk) -> None:  # not simulated: rare
+        """The peer no longer has that snapshot. Requests another one from the start."""
+        if message.slot == fetch.slot:
+            self._partial = None
+            self._fetch = _Fetch(fetch.peer, self.ticks.now, fetch.window)
+            self._ask()
+
+    def written(self, slot: Slot, through: int) -> None:
+        """A part was written, or did not fit. The file of the snapshot of ``slot`` now ends at ``through``."""
+        fetch = self._fetch
+        if fetch is None or fetch.slot != slot or fetch.written == fetch.size:  # not simulated: rare
+            return
+        if through in fetch.unwritten:
+            del fetch.unwritten[: fetch.unwritten.index(through)]
+        else:
+            fetch.unwritten.clear()
+            if through != fetch.come:  # not simulated: rare
+                fetch.come = fetch.asked = through
+                fetch.early.clear()
+        fetch.written = through
+        fetch.progress_at = self.ticks.now
+        if through == fetch.size:
+            self._tasks.append(FinishFetch(slot, fetch.size))
+        else:
+            self._ask()
+
+    def finished(self) -> None:
+        """The fetched snapshot was installed or cannot be used. The next fetch starts anew."""
+        self._fetch = self._partial = self._window = None
+
+    def drop(self) -> None:
+        """Forgets all snapshots of this server, even partial ones. They may be wrong, so peers must not get them."""
+        self.finished()
+        self._questions.clear()
+        self._sent.clear()
+        self.newest = self.wanted_from = 0
+        self._tasks.append(DropSnapshots())
+
+    def lost(self, node: NodeId) -> None:
+        """The streams to a peer have closed. Fetched parts are kept, in case a peer still has that snapshot."""
+        self._questions.pop(node, None)
+        fetch = self._fetch
+        if fetch is not None and fetch.peer == node and not (fetch.size and fetch.written == fetch.size):
+            self._give_up()
+
+    def _has_vanished(self, fetch: _Fetch) -> bool:
+        # Received parts are written first, because they may complete the snapshot.
+        waits_for_peer = fetch.written >= fetch.come and self.ticks.now - fetch.progress_at >= self._patience
+        return waits_for_peer and not self._is_alive(fetch.peer)
+
+    def _give_up(self) -> None:
+        fetch, self._fetch = self._fetch, None
+        if fetch is not None and fetch.written:
+            self._partial = fetch.slot, fetch.size, fetch.written
+
+    # ---- sending ---------------------------------------------------------------------------------------------
+
+    @property
+    def sending(self) -> bool:
+        """Whether a peer has recently requested a part of a snapshot."""
+        return bool(self._questions) or any(
+            self.ticks.now - at < 2 * self._patience for _, at in self._sent.values()
+        )
+
+    def asked(self, sender: NodeId, message: FetchSnapshot) -> None:
+        """Handles a peer's request for a part."""
+        slot = message.slot
+        if message.offset == 0 and slot <= self.newest:
+            slot = self.newest
+        elif message.offset == 0:
+            # The peer repeats its request, and by then there may be such a snapshot.
+            self.wanted_from = slot
+            return
+        questions = self._questions.setdefault(sender, deque())
+        if len(questions) < QUESTIONS_MAX and (slot, message.offset) not in questions:
+            questions.append((slot, message.offset))
+            self._serve()
+
+    def _serve(self) -> None:
+        while self._budget > 0 and self._questions:
+            to = next(iter(self._questions))
+            questions = self._questions.pop(to)
+            slot, offset = questions.popleft()
+            if questions:
+                self._questions[to] = questions
+            self._budget -= self._part
+            self._sent[to] = slot, self.ticks.now
+            self._tasks.append(ReadPart(to, slot, offset))
+
+    def send_part(self, to: NodeId, slot: Slot, size: int, offset: int, data: bytes) -> None:
+        """Sends a part that was read. It is empty if there is no such snapshot any more."""
+        self._send(to, SnapshotChunk(slot, size, offset, data))
+
+    def keep_above(self) -> Slot | None:
+        """Returns the lowest slot of the snapshots recently sent to peers, which need the log after it next."""
+        return min((slot for slot, _ in self._sent.values()), default=None)
+
+    def _send(self, to: NodeId, message: FetchSnapshot | SnapshotChunk) -> None:
+        self._messages.append(Envelope(to, message))

@@ -1,0 +1,473 @@
+"""The handshake of a peer stream: what each server says about itself, and why the other may refuse it.
+
+A stream begins with a :class:`Hello`, which the other server answers with its own Hello or a :class:`Refusal`. Both
+compare the other's Hello with what they remember (:class:`PeerBook`):
+
+- Another incarnation under a known member id means that the data directory was wiped or replaced, and that its votes
+  are lost (rule 9). Only a *pending* member, which was added and has not joined yet, may have any incarnation.
+- A new process must continue the one that was heard last. Its *lives* (core/datadir/identity.py) must include that one,
+  and the next life must have begun with every record of the log that the peer had reported as durable. Each frame
+  reports that number, so it covers every vote that was counted. Otherwise the directory is an old copy, or one of two
+  copies. Versions without lives are judged by their boot count and promise alone.
+- A new process waits while the earlier one is connected. It may be a copy of a server that still runs.
+- A virtual machine that is set back with its memory is the same process as before. Hellos of one process cannot be
+  compared, because one may be read late. So each Hello also says what its sender has heard, and the receiver compares
+  that with its own log (:func:`check_own_log`).
+- A *stranger* knows a configuration but is not in ours. It may be in a later one, and may be the only one to tell us
+  about it, so its stream is accepted. Its votes do not count (``paxos``).
+
+Only a running peer that has heard the later process or record can recognise a copy. So a server that was refused as
+one records that in its identity.
+
+After a *fatal* refusal the refused server should stop: its directory must never vote again, or it has no data yet and
+the cluster does not want it. Other refusals are repeated at each attempt until an operator fixes the cause, so that a
+stranger at a peer's address cannot stop a working server.
+"""
+
+import shlex
+from collections.abc import Iterable, Mapping, Sized
+from dataclasses import field
+from enum import IntEnum
+from types import MappingProxyType
+
+from paxos_rsm._proto import paxos_pb2 as pb
+from paxos_rsm.core.codec.entries import ballot_to_pb, member_from_pb, member_to_pb
+from paxos_rsm.core.codec.lives import Life, lives_from_pb, lives_to_pb
+from paxos_rsm.core.codec.messages import NUMBER_MAX, MalformedMessage, read_ballot
+from paxos_rsm.core.paxos.configuration_changes import ReplaceMember
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.messages import Accepted, Message, Promise, StateDigest, TimerReply, TimerRequest
+from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, NodeId
+from paxos_rsm.machines.base import BeginStrict
+from paxos_rsm.util.structs import frozen, mutable
+
+PROTOCOL_VERSIONS = (1,)
+"""Versions of the peer protocol that this code supports."""
+
+LEVEL = 6
+"""Extensions of the protocol that this code supports. Each level includes those below it. Level 1: the message
+StateDigest, and the command that sets the quota of the key-value store. Level 2: users of frames, and access control.
+Level 3: TimerRequest and TimerReply. Level 4: alarms that people set. Level 5: rules that make the commands of objects
+independent of the process, and the marks of twins in time-outs. Level 6: the command that sets the rules of the
+key-value store. A server uses an extension only if all servers concerned support it."""
+
+LEVEL_OF: Mapping[type, int] = MappingProxyType(
+    {StateDigest: 1, TimerRequest: 3, TimerReply: 3, ReplaceMember: 5, BeginStrict: 5}
+)
+"""Level that a peer needs for messages and notices that the first version does not know."""
+
+TEXT_CHARS_MAX = 4_096
+LIST_ITEMS_MAX = 256
+
+STRANGERS_MAX = 64
+"""Maximum number of servers that know a configuration other than ours."""
+
+SHOWN_CHARS_MAX = 200
+"""Maximum length of another server's text in our messages."""
+
+
+@frozen
+class Hello:
+    """What a server says about itself at the start of a stream.
+
+    ``promised`` must be *durable*: otherwise a crash could lose it and make the server look like an old copy.
+    ``process`` is a random number of this process, not 0.
+    """
+
+    cluster_id: int
+    member: Member
+    boot_count: int
+    promised: Ballot
+    formed: bool
+    versions: tuple[int, ...] = PROTOCOL_VERSIONS
+    process: int = 0
+    joining: bool = False
+    """Whether it is joining a running cluster and does not know the configuration yet. Excludes ``formed``."""
+    restored_from: str = ""
+    """Checksum of the backup that its directory was restored from. It is part of the cluster id."""
+    level: int = LEVEL
+    """Supported extensions; 0 for a version without this field."""
+    machine_versions: Mapping[int, int] = field(default_factory=dict)
+    """Versions of the state machine's code (VersionedStateMachine)."""
+    machine_forms: Mapping[int, int] = field(default_factory=dict)
+    """Hashes of that code (FormedStateMachine)."""
+    lives: tuple[Life, ...] = ()
+    """The latest starts on its directory, this one last. Empty for a version without them."""
+    durable_record: int = 0
+    """Number of the last durable record of its log."""
+    heard_records: Mapping[NodeId, int] = field(default_factory=dict)
+    """The highest such number that each peer has reported to it; the transport sets it."""
+    level_min: int = 0
+    """The level that a peer needs to execute this server's log. It is not sent."""
+
+
+class RefusalReason(IntEnum):
+    """Why a server refuses another one. The numbers are part of the protocol."""
+
+    UNSPECIFIED = 0
+    WRONG_CLUSTER = 1
+    UNKNOWN_INCARNATION = 2
+    ROLLED_BACK = 3
+    NOT_A_MEMBER = 4
+    VERSION = 5
+    REMOVED = 6
+    IN_USE = 7
+
+
+@frozen
+class Refusal:
+    """The answer to a Hello that is refused. ``message`` is for the operator of the refused server."""
+
+    reason: RefusalReason
+    message: str
+    fatal: bool
+
+
+@mutable
+class _Heard:
+    boot_count: int
+    process: int
+    promised: Ballot
+    durable_record: int
+
+
+class PeerBook:
+    """What a server remembers about its peers."""
+
+    def __init__(self, member_ids: frozenset[int] | set[int]) -> None:
+        self._named: dict[int, NodeId | None] = dict.fromkeys(member_ids)
+        self._removed: set[NodeId] = set()
+        self._heard: dict[NodeId, _Heard] = {}
+        self._last_of: dict[int, NodeId] = {}
+        self._strangers: dict[int, NodeId] = {}
+        self.formed = False
+
+    def form(self, configuration: Configuration) -> None:
+        """Takes the incarnations from a decided configuration. Those that are no longer in it are removed."""
+        before = {node for node in self._named.values() if node is not None}
+        self._named = {member.member_id: member.incarnation or None for member in configuration.members}
+        self._removed |= before
+        self._removed.update(configuration.removed)
+        self._removed -= configuration.everybody
+        self._strangers = {
+            member_id: node
+            for member_id, node in self._strangers.items()
+            if member_id not in self._named and node not in self._removed
+        }
+        self.formed = True
+        self._last_of = {m: n for m, n in self._last_of.items() if self._stands_for(m, n)}
+        kept = set(self._last_of.values())
+        self._heard = {node: heard for node, heard in self._heard.items() if node in kept}
+
+    def is_member(self, member_id: int) -> bool:
+        """Whether there is such a member, in the configuration or, before there is one, in the initial list."""
+        return member_id in self._named
+
+    def named(self, member_id: int) -> NodeId | None:
+        """Returns the incarnation of a member; None for a pending one and before the cluster has formed."""
+        return self._named.get(member_id)
+
+    def is_pending(self, member_id: int) -> bool:
+        """Whether the member was added and has not joined yet."""
+        return self.formed and member_id in self._named and self._named[member_id] is None
+
+    def is_removed(self, node: NodeId) -> bool:
+        """Whether this incarnation was removed, according to the configuration or our own memory."""
+        return node in self._removed
+
+    def allows(self, node: NodeId) -> bool:
+        """Whether streams with this incarnation may stay open."""
+        return not self.formed or node in self._heard or node in self._named.values()
+
+    def _stands_for(self, member_id: int, node: NodeId) -> bool:
+        if member_id in self._named:
+            return self._named[member_id] in (None, node) and node not in self._removed
+        return self._strangers.get(member_id) == node
+
+    def is_stranger(self, member_id: int) -> bool:
+        """Whether we accept a server with this id that is in no configuration we know."""
+        return member_id in self._strangers
+
+    def takes_stranger(self, hello: Hello) -> bool:
+        """Whether to accept a server that is not in our configuration: it may be in a later one."""
+        return hello.formed and (
+            hello.member.member_id in self._strangers or len(self._strangers) < STRANGERS_MAX
+        )
+
+    def hear(self, hello: Hello) -> None:
+        """Remembers an accepted Hello."""
+        node, member_id = hello.member.incarnation, hello.member.member_id
+        if member_id not in self._named:
+            self._strangers[member_id] = node
+        known = self._heard.get(node)
+        if known is None:
+            # A pending member may still be wiped and start again. Keeps only its latest Hello.
+            self._heard.pop(self._last_of.get(member_id, 0), None)
+            self._last_of[member_id] = node
+            known = self._heard[node] = _Heard(0, 0, NO_BALLOT, 0)
+        known.boot_count, known.process = hello.boot_count, hello.process
+        known.promised = max(known.promised, hello.promised)
+        known.durable_record = max(known.durable_record, hello.durable_record)
+
+    def hear_frame(self, node: NodeId, durable_record: int, messages: Iterable[Message]) -> None:
+        """Remembers what a frame proves about the log of a peer. Call it before the votes in it are counted."""
+        known = self._heard.get(node)
+        if known is None:
+            return
+        if known.durable_record < durable_record:
+            known.durable_record = durable_record
+        for message in messages:
+            if (type(message) is Promise or type(message) is Accepted) and known.promised < message.ballot:
+                known.promised = message.ballot
+
+    def heard_records(self) -> dict[NodeId, int]:
+        """Returns the last durable record that each peer has reported."""
+        return {node: known.durable_record for node, known in self._heard.items()}
+
+    def is_new_process(self, hello: Hello) -> bool:
+        """Whether another process of this incarnation was heard last."""
+        known = self._heard.get(hello.member.incarnation)
+        return known is not None and known.process != hello.process
+
+    def rolled_back(self, hello: Hello) -> str | None:
+        """Returns why this Hello does not continue the process that was heard last, as half a sentence, or None."""
+        if not self.is_new_process(hello):
+            return None
+        known = self._heard[hello.member.incarnation]
+        if hello.boot_count < known.boot_count:
+            return f"its boot count is {hello.boot_count}, and was {known.boot_count} before"
+        if hello.boot_count == known.boot_count:
+            return f"another process has connected with the same boot count, {known.boot_count}"
+        if hello.promised < known.promised:
+            return (
+                f"it has lost a promise: it has promised {hello.promised}, and {known.promised} before that"
+            )
+        # After many starts, or one by an older version, the list does not reach back to the known life.
+        starts_since = hello.boot_count - known.boot_count
+        earlier, later = hello.lives[:-starts_since], hello.lives[-starts_since:]
+        if earlier and earlier[-1].process != known.process:
+            return f"start number {known.boot_count} of this member was on another copy"
+        if later and later[0].began_at < known.durable_record:
+            return _lacks_records(later[0].began_at, known.durable_record)
+        return None
+
+
+def check_hello(mine: Hello, theirs: Hello, known: PeerBook, *, is_connected: bool = False) -> Refusal | None:
+    """Returns why the server ``mine`` refuses ``theirs``, or None if it accepts.
+
+    ``is_connected``: a stream with their incarnation is open.
+    """
+    member = theirs.member
+    who = _who(member)
+    outsider = known.formed and not theirs.formed
+    if theirs.cluster_id != mine.cluster_id:
+        if theirs.restored_from != mine.restored_from:
+            text = (
+                f"{who}, of cluster {theirs.cluster_id:x}, {_began(theirs)}; {mine.member.name!r} at "
+                f"{mine.member.peer_url}, of cluster {mine.cluster_id:x}, {_began(mine)}. Restore all members "
+                "of a cluster from the same backup file (`paxos-rsm snapshot restore`), or none of them"
+            )
+        else:
+            text = (
+                f"{who} belongs to cluster {theirs.cluster_id:x}, but {mine.member.name!r} at "
+                f"{mine.member.peer_url} to cluster {mine.cluster_id:x}: check that both were started with the same "
+                "--initial-cluster and --initial-cluster-token, and that each address is that of the member it names"
+            )
+        if outsider:
+            text += (
+                f". To join the cluster that runs: {how_to_add(member)}. If `paxos-rsm member list` has a member at "
+                "that address whose directory is lost, remove that one first"
+            )
+        return Refusal(RefusalReason.WRONG_CLUSTER, text, outsider)
+    if not set(theirs.versions) & set(mine.versions):
+        return Refusal(
+            RefusalReason.VERSION,
+            f"{who} speaks versions {_listed(theirs.versions)} of the protocol between servers, "
+            f"{mine.member.name!r} speaks {_listed(mine.versions)}: upgrade the older of the two, first to a "
+            "release that speaks both",
+            False,
+        )
+    if theirs.level < mine.level_min:
+        return Refusal(
+            RefusalReason.VERSION,
+            f"{who} runs an earlier release (protocol level {theirs.level}) than the cluster's log needs (level "
+            f"{mine.level_min}), so its state would differ: upgrade paxos-rsm there, and start it again",
+            True,
+        )
+    if member.member_id == mine.member.member_id:
+        return Refusal(
+            RefusalReason.NOT_A_MEMBER,
+            f"{who} has the same member id as the server that it has reached, {mine.member.name!r} at "
+            f"{mine.member.peer_url}: two servers have the same --name, or a server has its own address for a peer",
+            False,
+        )
+    if known.is_removed(member.incarnation):
+        return Refusal(
+            RefusalReason.REMOVED,
+            f"{who} was removed from the cluster and takes no part in it any more. After `paxos-rsm member replace`, "
+            f"just start the server again. Otherwise, to bring it back as a new member: {how_to_add(member)}",
+            True,
+        )
+    if not known.is_member(member.member_id) and not known.takes_stranger(theirs):
+        return Refusal(
+            RefusalReason.NOT_A_MEMBER,
+            f"{who} is not a member of cluster {mine.cluster_id:x}. Add it: {how_to_add(member)}. Or correct its "
+            "--name, --initial-advertise-peer-urls and --initial-cluster",
+            # A member that was just added may connect before we know of it.
+            outsider and not theirs.joining,
+        )
+    named = known.named(member.member_id)
+    if named is not None and named != theirs.member.incarnation:
+        return Refusal(
+            RefusalReason.UNKNOWN_INCARNATION,
+            f"{who} has a data directory that this cluster does not know; it knows this member by incarnation "
+            f"{named:x}. The directory was wiped or replaced, and the votes that were in it are gone, so it cannot "
+            "come back under the old identity. Start it with its own old directory if that still exists. "
+            f"{how_to_replace(member)}",
+            outsider,
+        )
+    how = known.rolled_back(theirs)
+    if how is not None:
+        return _refuse_copy(member, how)
+    if is_connected and known.is_new_process(theirs):
+        return Refusal(
+            RefusalReason.IN_USE,
+            f"{who} is still connected from another process. If that has just ended, this one is accepted within "
+            "seconds. Otherwise two servers run on copies of one data directory: stop the one on the copy",
+            False,
+        )
+    return None
+
+
+def check_own_log(mine: Hello, theirs: Hello) -> Refusal | None:
+    """Returns why the server ``mine`` must stop, if an accepted peer has heard of records that its log lacks."""
+    heard = theirs.heard_records.get(mine.member.incarnation, 0)
+    if heard > mine.durable_record:
+        return _refuse_copy(mine.member, _lacks_records(mine.durable_record, heard))
+    return None
+
+
+def _lacks_records(last: int, reported: int) -> str:
+    return f"its log ended with record {last}, but the member had reported record {reported} as durable"
+
+
+def _refuse_copy(member: Member, how: str) -> Refusal:
+    return Refusal(
+        RefusalReason.ROLLED_BACK,
+        f"{_who(member)} runs on an old copy of its data directory, or a second server runs on a copy of it: {how}. "
+        "This copy may lack acknowledged writes, so it never votes again. If the latest directory still exists, run "
+        f"the member on that. {how_to_replace(member)}",
+        True,
+    )
+
+
+def _who(member: Member) -> str:
+    return f"member {shown(member.name)!r} (id {member.member_id:x}, incarnation {member.incarnation:x})"
+
+
+def how_to_replace(member: Member) -> str:
+    """Returns how to replace a member whose directory is refused, as sentences for its operator."""
+    return (
+        f"To replace the member, run `paxos-rsm member replace {shlex.quote(shown(member.name))}` and start this "
+        "server again. If the cluster has no leader, start the old leader first"
+    )
+
+
+def how_to_add(member: Member) -> str:
+    """Returns how to add a server as a new member, as half a sentence for its operator."""
+    name, url = shown(member.name) or "NAME", shown(member.peer_url) or "URL"
+    return (
+        f"`paxos-rsm member add {name} --peer-urls {url}`, then start it with an empty data directory and "
+        "--initial-cluster-state existing"
+    )
+
+
+def shown(text: str) -> str:
+    """Shortens another server's text for a message."""
+    return text if len(text) <= SHOWN_CHARS_MAX else f"{text[:SHOWN_CHARS_MAX]}..."
+
+
+def _began(hello: Hello) -> str:
+    return (
+        f"was restored from the backup {shown(hello.restored_from)}" if hello.restored_from else "began empty"
+    )
+
+
+def _listed(versions: tuple[int, ...]) -> str:
+    return ", ".join(map(str, versions)) or "none"
+
+
+# ---- protobuf --------------------------------------------------------------------------------------------
+
+
+_SAME = (
+    "cluster_id",
+    "boot_count",
+    "formed",
+    "process",
+    "joining",
+    "restored_from",
+    "level",
+    "durable_record",
+)
+"""Fields of a Hello that are the same in protobuf."""
+
+
+def hello_to_pb(hello: Hello) -> pb.Hello:
+    """Converts a Hello to protobuf."""
+    return pb.Hello(
+        member=member_to_pb(hello.member),
+        promised=ballot_to_pb(hello.promised),
+        versions=hello.versions,
+        machine_versions=hello.machine_versions,
+        machine_forms=hello.machine_forms,
+        lives=lives_to_pb(hello.lives),
+        heard_records=hello.heard_records,
+        **{name: getattr(hello, name) for name in _SAME},
+    )
+
+
+def hello_from_pb(message: pb.Hello) -> Hello:
+    """Converts a Hello from protobuf. Raises MalformedMessage if a part is missing or invalid."""
+    member = message.member
+    for what, number in (
+        ("cluster id", message.cluster_id),
+        ("member id", member.member_id),
+        ("incarnation", member.incarnation),
+        ("boot count", message.boot_count),
+    ):
+        if not 0 < number <= NUMBER_MAX:
+            raise MalformedMessage(f"a Hello has the {what} {number}; it is from 1 to {NUMBER_MAX}")
+    if not message.process:
+        raise MalformedMessage("a Hello does not say which process it is from")
+    lists: list[Sized] = [member.client_urls, message.versions, message.lives, message.heard_records]
+    if max(map(len, [*lists, message.machine_versions, message.machine_forms])) > LIST_ITEMS_MAX:
+        raise MalformedMessage(f"a Hello has a list of more than {LIST_ITEMS_MAX} items")
+    texts = (member.name, member.peer_url, *member.client_urls, message.restored_from)
+    if any(len(text) > TEXT_CHARS_MAX for text in texts):
+        raise MalformedMessage(f"a Hello has a text of more than {TEXT_CHARS_MAX} characters")
+    return Hello(
+        member=member_from_pb(member),
+        promised=read_ballot(message, "promised"),
+        versions=tuple(message.versions),
+        machine_versions=dict(message.machine_versions),
+        machine_forms=dict(message.machine_forms),
+        lives=lives_from_pb(message.lives),
+        heard_records=dict(message.heard_records),
+        **{name: getattr(message, name) for name in _SAME},
+    )
+
+
+def refusal_to_pb(refusal: Refusal) -> pb.Refusal:
+    """Converts a Refusal to protobuf."""
+    reason = pb.Refusal.Reason.ValueType(int(refusal.reason))
+    return pb.Refusal(reason=reason, message=refusal.message, fatal=refusal.fatal)
+
+
+def refusal_from_pb(message: pb.Refusal) -> Refusal:
+    """Converts a Refusal from protobuf. An unknown reason becomes UNSPECIFIED; the message is kept."""
+    try:
+        reason = RefusalReason(message.reason)
+    except ValueError:
+        reason = RefusalReason.UNSPECIFIED
+    return Refusal(reason, message.message[:TEXT_CHARS_MAX], message.fatal)

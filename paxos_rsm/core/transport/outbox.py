@@ -1,0 +1,127 @@
+"""The queue of messages for one peer, in three *lanes*, so that large messages do not delay urgent ones.
+
+1. *urgent*: small messages that a server waits for, such as heartbeats, votes and reads,
+2. *bulk*: messages that carry entries or client frames, and urgent ones too large to pass others,
+3. *background*: parts of snapshots.
+
+A frame holds at most ``frame_bytes_max`` of each lane. Larger messages, and parts of snapshots, are cut into pieces of
+that size, one message at a time. So no lane can starve another. The order within a lane is kept, except that
+side streams take catch-up messages out of it (``side_streams.py``).
+
+If a lane is full, messages are dropped, and the protocol sends again what still matters. The urgent lane drops the
+*oldest*: the next heartbeat or watermark supersedes the last. The others refuse the *newest*: a slow follower needs an
+unbroken run of slots.
+"""
+
+from collections import deque
+from dataclasses import field
+
+from paxos_rsm.core.transport.options import TransportOptions
+from paxos_rsm.core.transport.peer_frames import Cutter, Packed
+from paxos_rsm.util.structs import mutable
+
+OVERHEAD_BYTES = 128
+"""Memory that a queued message takes besides its data."""
+
+
+@mutable
+class _LaneQueue:
+    """The messages of one lane."""
+
+    bytes_max: int
+    messages: deque[Packed] = field(default_factory=deque)
+    size_bytes: int = 0
+
+
+class PeerOutbox:
+    """Invariant: each lane is within its limit, or has one message."""
+
+    def __init__(self, options: TransportOptions) -> None:
+        self._part_bytes_max = options.frame_bytes_max
+        self._urgent = _LaneQueue(options.urgent_bytes_max)
+        self._bulk = _LaneQueue(options.queue_bytes_max)
+        self._background = _LaneQueue(options.background_bytes_max)
+        self._lanes = self._urgent, self._bulk, self._background
+        """In the order of :class:`~paxos_rsm.core.transport.peer_frames.Lane`."""
+        self._cutter: Cutter | None = None
+        self._cut_lane: _LaneQueue | None = None
+        """The lane whose first message ``_cutter`` cuts."""
+        self._piece_id = 0
+        self.waiting_bytes = 0
+        """Memory that the queued messages take; 0 only if nothing is queued."""
+        self.catch_up_bytes = 0
+        """Size of the queued catch-up messages."""
+
+    def put(self, packed: Packed) -> None:
+        """Queues a message, or drops one if its lane is full."""
+        lane, size = self._lanes[packed.lane], len(packed.data)
+        if size > self._part_bytes_max and lane is self._urgent:
+            lane = self._bulk
+        size += OVERHEAD_BYTES
+        while lane.messages and lane.size_bytes + size > lane.bytes_max:
+            if lane is not self._urgent:
+                return
+            self._take(lane)
+        lane.messages.append(packed)
+        lane.size_bytes += size
+        self.waiting_bytes += size
+        if packed.is_catch_up:
+            self.catch_up_bytes += len(packed.data)
+
+    def next_frame(self) -> bytes:
+        """Returns the next frame. At least one message must be queued."""
+        parts: list[bytes] = []
+        for lane in (self._urgent, self._bulk):
+            room = self._part_bytes_max
+            while lane.messages and lane is not self._cut_lane and len(lane.messages[0].data) <= room:
+                parts.append(self._take(lane))
+                room -= len(parts[-1])
+        if self.waiting_bytes:
+            parts.append(self._next_piece())
+        return b"".join(parts)
+
+    def take_catch_up(self) -> Cutter | None:
+        """Removes the oldest catch-up message of which nothing was sent, to be sent in pieces on another stream."""
+        for lane in (self._background, self._bulk) if self.catch_up_bytes else ():
+            for index, packed in enumerate(lane.messages):
+                if packed.is_catch_up and (index or lane is not self._cut_lane):
+                    self._take(lane, index)
+                    return self._cut(packed)
+        return None
+
+    def clear(self) -> None:
+        """Deletes all messages, because they were meant for an earlier incarnation of the peer."""
+        for lane in self._lanes:
+            lane.messages.clear()
+            lane.size_bytes = 0
+        self.waiting_bytes = self.catch_up_bytes = 0
+        self._cutter = self._cut_lane = None
+
+    def _take(self, lane: _LaneQueue, index: int = 0) -> bytes:
+        packed = lane.messages[index]
+        del lane.messages[index]
+        size = len(packed.data)
+        lane.size_bytes -= size + OVERHEAD_BYTES
+        self.waiting_bytes -= size + OVERHEAD_BYTES
+        if packed.is_catch_up:
+            self.catch_up_bytes -= size
+        return packed.data
+
+    def _cut(self, packed: Packed) -> Cutter:
+        self._piece_id += 1
+        return Cutter(packed, self._piece_id, self._part_bytes_max)
+
+    def _next_piece(self) -> bytes:
+        """Returns the next piece of a message that has to be cut. Empty if there is none."""
+        lane, cutter = self._cut_lane, self._cutter
+        if lane is None or cutter is None:
+            is_large = self._bulk.messages and len(self._bulk.messages[0].data) > self._part_bytes_max
+            lane = self._bulk if is_large else self._background
+            if not lane.messages:
+                return b""
+            cutter = self._cut(lane.messages[0])
+        piece = cutter.next_frame()
+        if cutter.done:
+            self._take(lane)
+        self._cut_lane, self._cutter = (None, None) if cutter.done else (lane, cutter)
+        return piece

@@ -1,0 +1,80 @@
+"""Listens for peers."""
+
+import asyncio
+import contextlib
+import logging
+from collections.abc import Mapping, Sequence
+
+from paxos_rsm.core.codec.messages import MalformedMessage
+from paxos_rsm.core.transport.log import RepeatLog
+from paxos_rsm.core.transport.options import TransportOptions, wire_limits
+from paxos_rsm.core.transport.peer_frames import decode_hello
+from paxos_rsm.core.transport.peer_service import SERVICE
+from paxos_rsm.core.transport.peer_tls import PeerTls
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.settings.checks import Port, ports_of
+from paxos_rsm.wire.codes import PEER_PORT, StatusCode
+from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall, ServerCalls
+from paxos_rsm.wire.tls_listener import PortTls
+
+STREAMS_MAX = 1_024
+"""Maximum incoming streams, including those of callers that have not said who they are."""
+
+logger = logging.getLogger(__name__)
+
+
+def peer_server(
+    methods: Mapping[str, RpcMethod],
+    urls: Sequence[str],
+    tls: PeerTls,
+    options: TransportOptions,
+    log: RepeatLog,
+) -> RpcServer:
+    """Returns a server for the peer URLs, not started yet. Raises ConfigError if an address cannot be used."""
+
+    def refused(host: str, why: str) -> None:
+        log.say(logging.WARNING, f"TLS {host} {why}", f"refused a peer's TLS connection from {host}: {why}")
+
+    def tls_of(port: Port) -> PortTls:
+        if tls.incoming is None:
+            raise ConfigError(f"{port.url} needs a certificate for TLS")
+        return PortTls(tls.incoming, port.is_mixed, on_refused=refused)
+
+    server = RpcServer(ServerCalls(methods, STREAMS_MAX, no_method=PEER_PORT), wire_limits(options))
+    for port in ports_of(urls):
+        try:
+            server.add_port(port.address, tls_of(port) if port.is_secure else None)
+        except OSError as error:
+            raise ConfigError(
+                f"cannot listen for peers on {port.url}: {error.strerror}. Stop what listens there, or change "
+                "--listen-peer-urls"
+            ) from None
+    return server
+
+
+async def is_called(cluster_id: int, urls: Sequence[str], tls: PeerTls, timeout_s: float) -> bool:
+    """Listens until a member of the cluster opens a stream, and ends that stream. Returns False after ``timeout_s``.
+
+    Members keep connecting to all peer URLs of their configuration. So a call shows that this server is at one of them.
+    """
+    called = asyncio.Event()
+
+    def begin(call: ServerCall) -> None:
+        def take_hello(data: bytes) -> None:
+            with contextlib.suppress(MalformedMessage):
+                if decode_hello(data).cluster_id == cluster_id:
+                    called.set()
+            call.fail(StatusCode.UNAVAILABLE, "this server is starting")
+
+        call.on_message = take_hello
+
+    methods = {f"/{SERVICE}/Stream": RpcMethod(begin, True, True)}
+    server = peer_server(methods, urls, tls, TransportOptions(), RepeatLog(logger))
+    try:
+        await server.start()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(called.wait(), timeout_s)
+    finally:
+        await server.stop(None)
+    return called.is_set()

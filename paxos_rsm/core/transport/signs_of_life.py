@@ -1,0 +1,98 @@
+"""Signs of life from a server whose event loop is busy.
+
+While a state machine executes a long command, the event loop sends no heartbeats. The peers would elect another leader,
+which would have to execute the same command. So while the loop is late, a thread tells every peer that this server is
+alive, on separate connections. It cannot do so while code in C holds the interpreter lock. A loop that computes
+nothing, or is late for ``BUSY_MAX_S``, counts as hung.
+"""
+
+import asyncio
+import logging
+import threading
+import time
+from collections.abc import Callable, Sequence
+
+from paxos_rsm._proto import paxos_pb2 as pb
+from paxos_rsm.core.codec.messages import parse
+from paxos_rsm.core.paxos.types import NodeId
+from paxos_rsm.core.transport.options import TransportOptions
+from paxos_rsm.wire.channel import Channel
+from paxos_rsm.wire.codes import RpcError
+
+ALIVE_METHOD = "/paxos_rsm.v1.Paxos/Alive"
+
+BUSY_MAX_S = 60.0
+
+log = logging.getLogger(__name__)
+
+
+def decode_alive(request: bytes) -> NodeId:
+    """Returns the incarnation in an AliveRequest. Raises MalformedMessage."""
+    return parse(pb.AliveRequest, request).incarnation
+
+
+class SignsOfLife:
+    """Tells the peers that this server is alive while its event loop is late."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        late_s: Callable[[], float],
+        channels: Callable[[], Sequence[Channel]],
+        options: TransportOptions,
+    ) -> None:
+        """The thread calls ``late_s``, which returns how late the event loop is, and ``channels``, one to each peer."""
+        self._request = pb.AliveRequest(incarnation=node).SerializeToString()
+        self._late_s = late_s
+        self._channels = channels
+        self._interval_s = options.alive_interval_ms / 1000
+        self._stopping = threading.Event()
+        self._clock: int | None = None
+        """The clock of the processor time that the event loop's thread has taken. None: there is none here."""
+        self._computed_s = 0.0
+
+    def start(self) -> None:
+        """Starts the thread. Called on the event loop."""
+        if hasattr(time, "pthread_getcpuclockid"):
+            self._clock = time.pthread_getcpuclockid(threading.get_ident())
+        threading.Thread(target=self._run, name="signs-of-life", daemon=True).start()
+
+    def stop(self) -> None:
+        """Asks the thread to end soon."""
+        self._stopping.set()
+
+    def _run(self) -> None:
+        while not self._stopping.wait(self._interval_s):
+            if not self._is_busy():
+                continue
+            try:
+                asyncio.run(self._tell())
+            except (OSError, RuntimeError) as error:
+                # No file descriptor or thread is left, perhaps only for now.
+                log.warning("cannot tell the peers that this server is busy: %s; trying again", error)
+
+    def _is_busy(self) -> bool:
+        is_late = self._interval_s < self._late_s() < BUSY_MAX_S and not self._stopping.is_set()
+        return is_late and self._has_computed()
+
+    def _has_computed(self) -> bool:
+        if self._clock is None:
+            return True
+        before, self._computed_s = self._computed_s, time.clock_gettime(self._clock)
+        return self._computed_s > before
+
+    async def _tell(self) -> None:
+        channels = self._channels()
+        try:
+            while True:
+                await asyncio.gather(*map(self._tell_one, channels), asyncio.sleep(self._interval_s))
+                if not self._is_busy():
+                    break
+        finally:
+            await asyncio.gather(*(channel.close() for channel in channels))
+
+    async def _tell_one(self, channel: Channel) -> None:
+        try:
+            await channel.unary(ALIVE_METHOD, self._request, timeout_s=self._interval_s)
+        except RpcError as error:
+            log.debug("no sign of life for the peer at %s: %s", channel.target, error)

@@ -1,0 +1,597 @@
+"""The streams between servers, as the replica's loop sees them.
+
+::
+
+                 send(envelopes)                                      on_messages(sender, messages)
+                       |                                                          ^
+     Transport --------+----------------------------------------------------------+---------------------
+                       v                                                          |
+     PeerLink, one per peer: outbox -> stream out ~~~~~~ gRPC ~~~~~~> PeerService: streams in, one per peer
+
+Each server sends on the stream that it opened. A peer is *up* while at least one of the two streams is. No task runs
+for sent or received messages.
+
+Peers are *found* by member id and URL, and *addressed* by incarnation, which each proves in its Hello (``handshake``).
+A message is dropped if its incarnation is not connected, if its queue is full, or if the stream breaks. The protocol
+sends again what still matters.
+
+The links follow the decided configuration (``form``), or before there is one, the first members. A *stranger*, which
+knows a configuration but is not in ours, is connected to as well, so that we can ask it for what we missed.
+"""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import field, replace
+from typing import Any
+
+from paxos_rsm._proto import paxos_pb2 as pb
+from paxos_rsm.core.codec.messages import MalformedMessage, parse
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.messages import Envelope, Message
+from paxos_rsm.core.paxos.types import NodeId
+from paxos_rsm.core.transport.describe import Description, encode_description
+from paxos_rsm.core.transport.handshake import (
+    LEVEL,
+    LEVEL_OF,
+    Hello,
+    PeerBook,
+    Refusal,
+    RefusalReason,
+    check_hello,
+    check_own_log,
+    shown,
+)
+from paxos_rsm.core.transport.log import RepeatLog
+from paxos_rsm.core.transport.options import TransportOptions, wire_limits
+from paxos_rsm.core.transport.peer_frames import Packed, pack
+from paxos_rsm.core.transport.peer_link import PeerLink, PeerTraffic
+from paxos_rsm.core.transport.peer_port import peer_server
+from paxos_rsm.core.transport.peer_service import SERVICE, PeerService
+from paxos_rsm.core.transport.peer_tls import PeerTls, host_of
+from paxos_rsm.core.transport.signs_of_life import SignsOfLife
+from paxos_rsm.core.transport.watchdog import (
+    ALONE_S,
+    finds_nobody,
+    has_not_formed,
+    is_not_called,
+    is_not_reached,
+)
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.util.structs import frozen, mutable
+from paxos_rsm.wire.codes import RpcError, StatusCode
+from paxos_rsm.wire.rpc_server import RpcServer
+
+REMOVED_GRACE_S = 5.0
+"""Seconds until the streams with a removed member are closed."""
+
+REPORT_METHOD = f"/{SERVICE}/Report"
+
+logger = logging.getLogger(__name__)
+
+
+@frozen
+class TurnedAway:
+    """The last server that was refused as a member."""
+
+    reason: RefusalReason
+    boot_count: int
+    at: float
+    """Time of the event loop."""
+
+
+@mutable
+class _Met:
+    """A peer with which at least one stream is open."""
+
+    hello: Hello
+    one_way_since: float = math.inf
+    """Since when every look has found only one of the two streams open."""
+
+
+@mutable
+class Transport:
+    """All streams of one server. The callbacks must not block. Raises ConfigError if a URL is invalid."""
+
+    me: Member
+    """This server."""
+    hello: Callable[[], Hello]
+    """Returns this server's Hello. Its ``promised`` must be durable; ``heard_records`` is filled in here."""
+    durable_record: Callable[[], int]
+    """Returns the ``durable_record`` of that Hello, for each frame."""
+    peers: Iterable[Member]
+    """The first members, of which only ids, names and peer URLs count. This server may be among them."""
+    listen_urls: Sequence[str]
+    on_messages: Callable[[NodeId, list[Message]], None]
+    on_peer_up: Callable[[Member], None]
+    on_peer_alive: Callable[[NodeId], None]
+    on_peer_down: Callable[[NodeId], None]
+    late_s: Callable[[], float] | None
+    """Tells another thread by how many seconds the event loop is late. None: no signs of life."""
+    on_refused: Callable[[Refusal], None]
+    """Gets each new refusal by a peer. If it is fatal, stop this server."""
+    on_failed: Callable[[Exception], None]
+    """Gets the errors that must stop this server: UnknownEntry, and exceptions raised by a callback."""
+    dial: Callable[[Member], str] = lambda member: member.peer_url
+    """Returns the URL at which to connect to a member."""
+    tls: PeerTls = field(default_factory=PeerTls)
+    options: TransportOptions = field(default_factory=TransportOptions)
+    turned_away: dict[int, TurnedAway] = field(init=False, default_factory=dict)
+    """By member id, until a server of that member is accepted or disconnects."""
+    _first_hello: Hello | None = None
+    """For the fields that stay the same in a process. Each command of a server with objects needs some."""
+    _configuration: Configuration | None = None
+    _members: dict[int, Member] = field(init=False)
+    """Those of the configuration or, before there is one, the first ones."""
+    _book: PeerBook = field(init=False)
+    _log: RepeatLog = field(default_factory=lambda: RepeatLog(logger))
+    _met: dict[NodeId, _Met] = field(default_factory=dict)
+    _levels: dict[NodeId, int] = field(default_factory=dict)
+    """The protocol level that each peer had when it was last up."""
+    _met_at: float = 0.0
+    """Time when a peer was last up."""
+    _links: dict[int, PeerLink] = field(default_factory=dict)
+    """By member id."""
+    _by_node: dict[NodeId, PeerLink] = field(default_factory=dict)
+    """The links with an open stream."""
+    _distances_ms: dict[NodeId, int] = field(default_factory=dict)
+    _service: PeerService = field(init=False)
+    _signs_of_life: SignsOfLife | None = None
+    _server: RpcServer | None = None
+    _started: bool = False
+    _closed: bool = False
+    _ending: set[asyncio.Task[None]] = field(default_factory=set)
+    _lookout: asyncio.TimerHandle | None = None
+    _report: Callable[[bytes], bytes] = lambda _request: b""
+
+    def __post_init__(self) -> None:
+        self._members = {member.member_id: member for member in self.peers}
+        self._book = PeerBook({self.me.member_id, *self._members})
+        self._service = PeerService(
+            self.options,
+            own_hello=self._own_hello,
+            describe=self._describe,
+            report=lambda request: pb.ReportResponse(server=self._report(request)).SerializeToString(),
+            check=self._check_caller,
+            refusal=self._why_not_proved,
+            on_frame=self._received,
+            on_alive=self.on_peer_alive,
+            on_up=self._stream_up,
+            on_down=self._stream_down,
+            on_failed=self._failed,
+            log=self._log,
+        )
+        if self.late_s is not None:
+            self._signs_of_life = SignsOfLife(
+                self.me.incarnation,
+                self.late_s,
+                lambda: [link.new_channel() for link in list(self._links.values())],
+                self.options,
+            )
+        self._links = {
+            member_id: self._link(member)
+            for member_id, member in self._members.items()
+            if member_id != self.me.member_id
+        }
+
+    def _link(self, member: Member) -> PeerLink:
+        return PeerLink(
+            member.member_id,
+            self.dial(member),
+            member.peer_url,
+            self.options,
+            self.tls,
+            own_hello=self._own_hello,
+            durable_record=self.durable_record,
+            check=self._check,
+            is_later=self._is_later,
+            on_up=self._link_up,
+            on_down=self._link_down,
+            on_measured=self._measured,
+            on_refused=self._refused,
+            on_failed=self._failed,
+            log=self._log,
+        )
+
+    async def start(self) -> None:
+        """Listens, and begins to connect to the peers. Raises ConfigError if an address cannot be used."""
+        self._server = peer_server(
+            self._service.methods(), self.listen_urls, self.tls, self.options, self._log
+        )
+        await self._server.start()
+        self._started = True
+        for link in self._links.values():
+            link.start()
+        if self._signs_of_life is not None:
+            self._signs_of_life.start()
+        self._met_at = asyncio.get_running_loop().time()
+        self._look_out()
+
+    def send(self, envelopes: Iterable[Envelope]) -> None:
+        """Sends messages to connected peers. Never blocks. Call it once a turn, so that each peer gets one frame."""
+        message = packed = None
+        due: dict[NodeId, list[Packed]] = {}
+        for envelope in envelopes:
+            if envelope.to not in self._by_node:
+                self._count_unsent(envelope.to)
+                continue
+            kind = type(envelope.message)
+            if kind in LEVEL_OF and self._level_of(envelope.to) < LEVEL_OF[kind]:
+                continue
+            if packed is None or envelope.message is not message:  # the envelopes of a broadcast are adjacent
+                message = envelope.message
+                packed = pack(message)
+            if len(packed.data) <= self.options.message_bytes_max:
+                due.setdefault(envelope.to, []).append(packed)
+            else:
+                self._say_too_large(kind.__name__, len(packed.data))
+        for node, messages in due.items():
+            self._by_node[node].send(messages)
+
+    def _count_unsent(self, node: NodeId) -> None:
+        for member in self._members.values():
+            if member.incarnation == node and member.member_id in self._links:
+                self._links[member.member_id].traffic.unsent += 1
+
+    def traffic(self) -> dict[int, PeerTraffic]:
+        """Returns the totals for each peer, by member id."""
+        for member_id, link in self._links.items():
+            link.traffic.received_bytes = self._service.received_bytes[member_id]
+        return {member_id: link.traffic for member_id, link in self._links.items()}
+
+    def distances_ms(self) -> Mapping[NodeId, int]:
+        """Returns the time to allow for a round trip to each connected peer that is not near."""
+        return self._distances_ms
+
+    def set_report(self, report: Callable[[bytes], bytes]) -> None:
+        """Sets the function that answers the encoded ReportRequest of a peer. It must not block."""
+        self._report = report
+
+    async def reports(self, request: bytes, timeout_s: float) -> dict[int, bytes | str]:
+        """Asks each peer for its report by an encoded ReportRequest. Returns it by member id, or why there is none.
+
+        A distant peer has two round trips more than ``timeout_s``, because TCP may need two for a report.
+        """
+
+        async def ask(link: PeerLink) -> bytes | str:
+            allowed_s = timeout_s + 2 * link.traffic.latest.distance_ms / 1000
+            try:
+                return parse(pb.ReportResponse, await link.call(REPORT_METHOD, request, allowed_s)).server
+            except MalformedMessage as error:
+                return str(error)
+            except RpcError as error:
+                is_older = error.code is StatusCode.UNIMPLEMENTED
+                return "it runs a version without this call; upgrade it" if is_older else error.details
+
+        links = dict(self._links)
+        return dict(zip(links, await asyncio.gather(*map(ask, links.values())), strict=True))
+
+    def connected(self) -> set[NodeId]:
+        """Returns the incarnations to which messages can be sent now."""
+        return set(self._by_node)
+
+    def least_level(self) -> int:
+        """Returns the lowest protocol level of the members (``handshake.LEVEL``); 0 while one of them is not up."""
+        if self._configuration is None:
+            return 0
+        others = self._configuration.everybody - {self.me.incarnation}
+        return min(map(self._level_of, others), default=LEVEL)
+
+    def least_level_seen(self) -> int:
+        """Like :meth:`least_level`, but a member that is down counts with the level that it had when it was last up.
+
+        Servers are never downgraded. The level of a member that has been down since this server started is 0.
+        """
+        if self._configuration is None:
+            return 0
+        others = self._configuration.everybody - {self.me.incarnation}
+        return min((self._levels.get(node, 0) for node in others), default=LEVEL)
+
+    def has_seen_below(self, level: int) -> bool:
+        """Whether a member had a lower protocol level when it was last up."""
+        members = self._configuration.everybody if self._configuration is not None else ()
+        return any(self._levels.get(node, level) < level for node in members)
+
+    def all_know(self, message: type) -> bool:
+        """Whether every connected server knows this message."""
+        return all(met.hello.level >= LEVEL_OF[message] for met in self._met.values())
+
+    def _level_of(self, node: NodeId) -> int:
+        return self._met[node].hello.level if node in self._met else 0
+
+    def least_versions(self) -> dict[int, int]:
+        """Returns the lowest versions of the members' state machines, by timer; 0 while one member is not up."""
+        own = self._first_hello or self._remember_hello()
+        if self._configuration is None:
+            return dict.fromkeys(own.machine_versions, 0)
+        others = self._configuration.everybody - {own.member.incarnation}
+        known = [self._met[node].hello.machine_versions if node in self._met else {} for node in others]
+        return {
+            timer: min([version, *(each.get(timer, 0) for each in known)])
+            for timer, version in own.machine_versions.items()
+        }
+
+    def other_forms(self) -> dict[int, set[int | None]]:
+        """Returns the forms of the other members' state machines, by timer: see ``FormedStateMachine``."""
+        own = self._first_hello or self._remember_hello()
+        members = frozenset({0}) if self._configuration is None else self._configuration.everybody
+        met = [self._met.get(node) for node in members - {own.member.incarnation}]
+        return {
+            timer: {None if peer is None else peer.hello.machine_forms.get(timer, 0) for peer in met}
+            for timer in own.machine_forms
+        }
+
+    def _remember_hello(self) -> Hello:
+        self._first_hello = self.hello()
+        return self._first_hello
+
+    def members_below(self, level: int) -> list[str]:
+        """The names of the members that were not seen with a protocol level (:meth:`least_level_seen`)."""
+        members = self._configuration.members if self._configuration is not None else ()
+        me = self.me.incarnation
+        return [
+            member.name or f"{member.member_id:x}"
+            for member in members
+            if member.incarnation != me and self._levels.get(member.incarnation, 0) < level
+        ]
+
+    def form(self, configuration: Configuration) -> None:
+        """Connects to the members of each decided configuration, called in order. Disconnects from removed ones."""
+        self._configuration = configuration
+        self._members = {member.member_id: member for member in configuration.members}
+        self._book.form(configuration)
+        for node in configuration.everybody.intersection(self._met):
+            # A joining server replays older configurations, which make the book forget the later members.
+            self._book.hear(self._met[node].hello)
+        for member in configuration.members:
+            self._look_for(member)
+        self._end_links(even_open=False)
+        if not all(map(self._book.allows, self._met)):
+            # A removed member is needed until the others know of the removal, and learns of it on these streams.
+            asyncio.get_running_loop().call_later(REMOVED_GRACE_S, self._part)
+
+    def _part(self) -> None:
+        if self._closed:
+            return
+        self._end_links(even_open=True)
+        for node in [node for node in self._met if not self._book.allows(node)]:
+            self._service.disconnect(node)
+            if node in self._by_node:
+                self._by_node[node].disconnect()
+
+    def _end_links(self, *, even_open: bool) -> None:
+        """Ends the links to former members, and to those that a connected server has replaced."""
+        for member_id, link in list(self._links.items()):
+            is_member = self._book.is_member(member_id) and not self._is_replaced(member_id, link.peer_url)
+            if is_member or self._book.is_stranger(member_id):
+                continue
+            if link.node is None or even_open:
+                del self._links[member_id]
+                if self._started:
+                    task = asyncio.get_running_loop().create_task(link.close())
+                    self._ending.add(task)
+                    task.add_done_callback(self._ending.discard)
+
+    def arrived(self) -> list[Member]:
+        """Returns connected servers that were added as members and have not joined yet, with their incarnations."""
+        members = [met.hello.member for met in self._met.values()]
+        return [m for m in members if self._book.is_pending(m.member_id) and self._book.allows(m.incarnation)]
+
+    async def close(self) -> None:
+        """Ends every stream and stops listening. No callback is called any more."""
+        self._closed = True
+        if self._lookout is not None:
+            self._lookout.cancel()
+        if self._signs_of_life is not None:
+            self._signs_of_life.stop()
+        await asyncio.gather(*(link.close() for link in self._links.values()), *self._ending)
+        if self._server is not None:
+            await self._server.stop(None)
+            self._server = None
+
+    # ---- links to members ------------------------------------------------------------------------------------
+
+    def _look_for(self, member: Member) -> None:
+        if member.member_id == self.me.member_id or self._closed:
+            return
+        link = self._links.get(member.member_id)
+        if link is None and member.peer_url == self.me.peer_url:
+            return  # we have replaced this member, and its address is now ours
+        if link is None and self._is_replaced(member.member_id, member.peer_url):
+            return
+        try:
+            if link is not None:
+                link.move(self.dial(member), member.peer_url)
+                return
+            link = self._link(member)
+        except ConfigError as error:
+            # The invalid address is in the log. If it stopped this server, it would stop all others, too.
+            self._log.say(
+                logging.ERROR,
+                f"address of {member.member_id}",
+                f"member {member.name!r} (id {member.member_id:x}) has an invalid address: {error}. Correct it with "
+                f"`paxos-rsm member update {member.member_id:x} --peer-urls URL`",
+            )
+            return
+        self._links[member.member_id] = link
+        if self._started:
+            link.start()
+
+    def _is_replaced(self, member_id: int, peer_url: str) -> bool:
+        """Whether a connected server that our configuration does not name yet has the address of this member.
+
+        While we are behind, the log names former members. A stream to such an address would replace the successor's.
+        """
+        peers = (met.hello.member for met in self._met.values())
+        return any(
+            peer.peer_url == peer_url and peer.member_id != member_id and peer.member_id not in self._members
+            for peer in peers
+        )
+
+    def _is_later(self, theirs: Hello) -> bool:
+        return (
+            self._configuration is not None
+            and theirs.formed
+            and not self._book.is_member(theirs.member.member_id)
+        )
+
+    # ---- missing peers ---------------------------------------------------------------------------------------
+
+    def _look_out(self) -> None:
+        loop = asyncio.get_running_loop()
+        self._lookout = loop.call_later(ALONE_S / 2, self._look_out)
+        self._look_for_one_way(loop.time())
+        if loop.time() - self._met_at < ALONE_S or not self._links:
+            return
+        me = self.hello()
+        found = {met.hello.member.member_id for met in self._met.values()}
+        missing = [link for member_id, link in sorted(self._links.items()) if member_id not in found]
+        if self._configuration is None and not me.joining:
+            text = has_not_formed([link.url for link in missing]) if missing else ""
+        else:
+            away = [self._shown(link) for link in missing if not self._book.is_pending(link.member_id)]
+            has_answer = bool(self._met) or any(link.refusal is not None for link in missing)
+            text = finds_nobody(me.member, away) if away and not has_answer else ""
+        if text:
+            self._log.say(logging.WARNING, "lookout", text)
+
+    def _look_for_one_way(self, now: float) -> None:
+        for node, met in self._met.items():
+            is_heard, is_reached = node in self._service.streams, node in self._by_node
+            # A stream may break each time right after it was opened.
+            met.one_way_since = math.inf if is_heard == is_reached else min(met.one_way_since, now)
+            if now - met.one_way_since < ALONE_S or not self._book.allows(node):
+                continue
+            member = met.hello.member
+            link = self._links.get(member.member_id)
+            if not is_heard:
+                text = is_not_called(self.me, member.name)
+            elif link is not None:
+                text = is_not_reached(member.name, link.url)
+            else:
+                continue
+            self._log.say(logging.WARNING, f"one way {member.member_id}", text)
+
+    def _shown(self, link: PeerLink) -> str:
+        member = self._configuration.by_member_id(link.member_id) if self._configuration is not None else None
+        return f"{member.name} ({link.url})" if member is not None and member.name else link.url
+
+    # ---- callbacks of links and service ----------------------------------------------------------------------
+
+    def _own_hello(self) -> Hello:
+        return replace(self.hello(), heard_records=self._book.heard_records())
+
+    def _check(self, theirs: Hello) -> Refusal | None:
+        mine = self.hello()
+        refusal = check_hello(mine, theirs, self._book, is_connected=theirs.member.incarnation in self._met)
+        member_id = theirs.member.member_id
+        if refusal is not None:
+            if self._book.named(member_id) is not None:
+                now = asyncio.get_running_loop().time()
+                self.turned_away[member_id] = TurnedAway(refusal.reason, theirs.boot_count, now)
+            return refusal
+        self.turned_away.pop(member_id, None)
+        own = check_own_log(mine, theirs)
+        if own is not None:
+            self._refused(own)
+            return Refusal(RefusalReason.UNSPECIFIED, own.message, False)  # the peer itself may go on
+        self._book.hear(theirs)
+        return None
+
+    def _check_caller(self, theirs: Hello, certificate: Mapping[str, Any] | None) -> Refusal | None:
+        why = self.tls.refusal(certificate, [self._host_of(theirs.member)])
+        if why:
+            name = shown(theirs.member.name)
+            return Refusal(
+                RefusalReason.UNSPECIFIED, f"it has not proved that it is member {name!r}: {why}", False
+            )
+        return self._check(theirs)
+
+    def _why_not_proved(self, certificate: Mapping[str, Any] | None, node: NodeId) -> str:
+        if certificate is None:
+            return ""
+        speaks_for = [self._met[node].hello.member] if node in self._met else self._members.values()
+        return self.tls.refusal(certificate, [self._host_of(member) for member in speaks_for])
+
+    def _host_of(self, member: Member) -> str:
+        """Returns the host of a member's peer URL, preferably from the configuration, not from the member itself."""
+        return host_of(self._members.get(member.member_id, member).peer_url)
+
+    def _describe(self) -> bytes:
+        return encode_description(Description(self.hello().cluster_id, self._configuration))
+
+    def _say_too_large(self, kind: str, size_bytes: int) -> None:
+        self._log.say(
+            logging.ERROR,
+            f"size of {kind}",
+            f"a message ({kind}) of {size_bytes} bytes was not sent: the limit of the peers is "
+            f"{self.options.message_bytes_max}",
+        )
+
+    def _received(self, node: NodeId, durable_record: int, messages: list[Message]) -> None:
+        if self._closed:
+            return
+        self._book.hear_frame(node, durable_record, messages)
+        self.on_messages(node, messages)
+
+    def _link_up(self, link: PeerLink, theirs: Hello) -> None:
+        self._by_node[theirs.member.incarnation] = link
+        self._stream_up(theirs)
+
+    def _link_down(self, link: PeerLink, node: NodeId) -> None:
+        if self._by_node.get(node) is link:
+            del self._by_node[node]
+            self._distances_ms.pop(node, None)
+        self._stream_down(node)
+
+    def _measured(self, link: PeerLink) -> None:
+        node, distance_ms = link.node or 0, link.traffic.latest.distance_ms
+        if distance_ms:
+            self._distances_ms[node] = distance_ms
+        else:
+            self._distances_ms.pop(node, None)
+        if incoming := self._service.streams.get(node):
+            incoming.call.connection.limits = wire_limits(self.options, distance_ms)
+
+    def _stream_up(self, theirs: Hello) -> None:
+        member = theirs.member
+        is_news = member.incarnation not in self._met
+        self._met.setdefault(member.incarnation, _Met(theirs)).hello = theirs
+        self._levels[member.incarnation] = theirs.level
+        if self._book.is_stranger(member.member_id) and member.member_id not in self._links:
+            self._look_for(member)
+            self._end_links(even_open=False)
+        if is_news and not self._closed:
+            self.on_peer_up(member)
+
+    def _stream_down(self, node: NodeId) -> None:
+        if node not in self._met or node in self._by_node or node in self._service.streams:
+            return
+        # A server that was refused while this one was connected is not the reason why the member is missing now.
+        self.turned_away.pop(self._met.pop(node).hello.member.member_id, None)
+        if not self._met:
+            self._met_at = asyncio.get_running_loop().time()
+        for member in self._members.values():
+            if member.member_id not in self._links:  # it may have the address of the server that is gone
+                self._look_for(member)
+        if not self._closed:
+            self.on_peer_down(node)
+
+    def _refused(self, refusal: Refusal) -> None:
+        if self._closed:
+            return
+        reasons = [link.refusal and link.refusal.reason for link in self._links.values()]
+        # A single peer may not have learned of us yet.
+        if self.hello().joining and all(reason is RefusalReason.NOT_A_MEMBER for reason in reasons):
+            refusal = replace(refusal, fatal=True)
+        # Until most peers say that we were removed, they may still need our vote.
+        if refusal.reason is RefusalReason.REMOVED and 2 * reasons.count(RefusalReason.REMOVED) <= len(
+            reasons
+        ):
+            refusal = replace(refusal, fatal=False)
+        self.on_refused(refusal)
+
+    def _failed(self, error: Exception) -> None:
+        if not self._closed:
+            self.on_failed(error)

@@ -1,0 +1,56 @@
+"""Log messages of a server that reaches no other member, or too few, or that others cannot reach.
+
+The server cannot know the cause, so it logs what it knows and what an operator can do. If it was removed while it was
+away, no server will ever contact it. If only one of the two streams between servers works, both log it: one may listen
+on another address than its member has, or a firewall may block one direction.
+"""
+
+from collections.abc import Sequence
+
+from paxos_rsm.core.paxos.membership import Member
+from paxos_rsm.core.transport.handshake import how_to_add
+
+ALONE_S = 30.0
+"""Seconds after the end of the last stream."""
+
+SHOWN_MAX = 9
+
+
+def finds_nobody(me: Member, others: Sequence[str]) -> str:
+    """Message of a member that reaches none of ``others``, given as names and addresses."""
+    return (
+        f"no other member has been reached for {ALONE_S:g} s: {_listed(others)}. Start them, or check why this "
+        "server cannot reach these addresses. If all of them were replaced while it was down, it may have been "
+        f"removed without learning of it: run `paxos-rsm member list` at a running server. If {me.name!r} (id "
+        f"{me.member_id:x}) is not in it, this directory cannot be used any more: {how_to_add(me)}"
+    )
+
+
+def has_not_formed(missing: Sequence[str]) -> str:
+    """Message of an initial member. The cluster forms when all of --initial-cluster have been up together."""
+    return (
+        f"the cluster has not formed after {ALONE_S:g} s, because not all members of --initial-cluster are connected. "
+        f"Missing: {_listed(missing)}. Start them, or correct their addresses"
+    )
+
+
+def is_not_reached(name: str, url: str) -> str:
+    """Message of a server that a member has connected to but that cannot connect to that member."""
+    return (
+        f"member {name!r} is connected to this server, and has not been reached at {url} for {ALONE_S:g} s: nothing "
+        "can be sent to it. Check that it listens there (--listen-peer-urls), or correct the address: `paxos-rsm "
+        f"member update {name} --peer-urls URL`"
+    )
+
+
+def is_not_called(me: Member, name: str) -> str:
+    """Message of a server that has connected to a member but gets no connection from it."""
+    return (
+        f"member {name!r} has not connected to this server for {ALONE_S:g} s, although this server reaches it. "
+        f"It tries {me.peer_url}: check that this server listens there (--listen-peer-urls), and the firewall"
+    )
+
+
+def _listed(those: Sequence[str]) -> str:
+    more = len(those) - SHOWN_MAX
+    return ", ".join(those[:SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -1,0 +1,97 @@
+"""Automatic compaction, with etcd's two modes.
+
+- *revision* keeps the given number of latest revisions, and checks every five minutes.
+- *periodic* keeps what was written in the given number of latest milliseconds. It notes the revision ten times an hour,
+  or ten times a period if that is shorter. Once an hour, or a period, it compacts at the revision noted a period
+  before. A new leader first compacts after a whole period.
+
+A full store does not wait for these times (``SetRules``). Followers note revisions, too, so a new leader knows at once
+which ones have expired.
+"""
+
+import re
+from collections import deque
+from enum import Enum
+
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.settings.checks import RETENTION
+from paxos_rsm.util.units import parse_duration_ms
+
+HOUR_MS = 3_600_000
+REVISION_INTERVAL_MS = 300_000
+NOTES_A_PERIOD = 10
+
+
+class CompactionMode(Enum):
+    """What to keep. The values are those of etcd's ``--auto-compaction-mode``."""
+
+    PERIODIC = "periodic"
+    REVISION = "revision"
+
+
+def parse_retention(mode: CompactionMode, text: str) -> int:
+    """Reads a retention as in etcd's ``--auto-compaction-retention``. Returns revisions or milliseconds; 0 is off.
+
+    A number means revisions, or hours in periodic mode, which also accepts units: 90s, 1h30m. Raises ConfigError.
+    """
+    is_periodic = mode is CompactionMode.PERIODIC
+    if re.fullmatch(RETENTION, text):
+        if text.isdigit():
+            return int(text) * (HOUR_MS if is_periodic else 1)
+        if is_periodic and (time_ms := parse_duration_ms(text, "h")):
+            return int(time_ms)
+    what = "hours, or with units: 10m, 1h30m" if is_periodic else "revisions: 10000"
+    raise ConfigError(f"an auto-compaction retention of {text[:18]!r} is invalid: give a number of {what}")
+
+
+class AutoCompaction:
+    """Chooses the revisions at which a leader compacts."""
+
+    def __init__(self, mode: CompactionMode, retention: int) -> None:
+        """``retention`` in revisions or milliseconds, at least 1. Raises ConfigError."""
+        if retention < 1:
+            raise ConfigError(f"an auto-compaction retention of {retention} keeps nothing: give 1 or more")
+        self._mode = mode
+        self._retention = retention
+        if mode is CompactionMode.REVISION:
+            self._every_ms = REVISION_INTERVAL_MS
+            self.interval_ms = REVISION_INTERVAL_MS
+        else:
+            self._every_ms = min(retention, HOUR_MS)
+            self.interval_ms = max(1, self._every_ms // NOTES_A_PERIOD)
+        self._notes: deque[tuple[int, int]] = deque()
+        self._next_ms: int | None = None
+
+    interval_ms: int
+    """Milliseconds between calls of :meth:`observe`. More frequent calls do no harm."""
+
+    def forget(self) -> None:
+        """Forgets when the next compaction is due. Call it when this server stops being the leader."""
+        self._next_ms = None
+
+    @property
+    def kept_revisions(self) -> int:
+        """The retention if it is a number of revisions, otherwise 0."""
+        return self._retention if self._mode is CompactionMode.REVISION else 0
+
+    def note(self, now_ms: int, revision: int) -> int:
+        """Notes the revision if that is due. Returns the latest revision noted at least a period ago, or 0."""
+        if self._mode is CompactionMode.REVISION:
+            return 0
+        if not self._notes or now_ms - self._notes[-1][0] >= self.interval_ms:
+            self._notes.append((now_ms, revision))
+        while len(self._notes) > 1 and self._notes[1][0] <= now_ms - self._retention:
+            self._notes.popleft()
+        return self._notes[0][1] if self._notes[0][0] <= now_ms - self._retention else 0
+
+    def observe(self, now_ms: int, revision: int, compacted_revision: int) -> int | None:
+        """Returns the revision at which to compact now, or None. ``now_ms`` is from any monotonic clock."""
+        if self._next_ms is None:
+            wait_ms = self._every_ms if self._mode is CompactionMode.REVISION else self._retention
+            self._next_ms = now_ms + wait_ms
+        noted = self.note(now_ms, revision)
+        if now_ms < self._next_ms:
+            return None
+        self._next_ms = now_ms + self._every_ms
+        at = revision - self._retention if self._mode is CompactionMode.REVISION else noted
+        return at if at > max(compacted_revision, 1) else None

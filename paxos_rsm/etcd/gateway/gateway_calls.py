@@ -1,0 +1,354 @@
+"""The methods of the JSON API, and the conversion between JSON and messages, independently of HTTP.
+
+The JSON is protobuf's mapping in the form of etcd's gateway: original field names, no default values, unknown fields
+ignored. As in etcd, two things are stricter than in protobuf: bytes must be valid base64, so that a key that was not
+encoded is refused, and enumerations must have valid names.
+
+A request with many bytes or parts is *expensive*. It is checked and converted in steps (``screening.py``).
+"""
+
+import binascii
+import json
+import re
+from collections.abc import AsyncIterator, Mapping
+from typing import Any
+
+from google.protobuf import json_format
+from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.message import Message
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.core.api.identity import status_of
+from paxos_rsm.core.codec.services import message_types, method_of
+from paxos_rsm.etcd.screening import Screen
+from paxos_rsm.etcd.services import names_of
+from paxos_rsm.machines.kv.types import TOO_MANY_OPS
+from paxos_rsm.util.structs import frozen
+from paxos_rsm.wire.codes import StatusCode, StatusError
+
+ROUTES = {
+    "kv/range": "KV/Range",
+    "kv/put": "KV/Put",
+    "kv/deleterange": "KV/DeleteRange",
+    "kv/txn": "KV/Txn",
+    "kv/compaction": "KV/Compact",
+    "watch": "Watch/Watch",
+    "lease/grant": "Lease/LeaseGrant",
+    "lease/keepalive": "Lease/LeaseKeepAlive",
+    "lease/revoke": "Lease/LeaseRevoke",
+    "lease/timetolive": "Lease/LeaseTimeToLive",
+    "lease/leases": "Lease/LeaseLeases",
+    # Older paths of etcd for these three.
+    "kv/lease/revoke": "Lease/LeaseRevoke",
+    "kv/lease/timetolive": "Lease/LeaseTimeToLive",
+    "kv/lease/leases": "Lease/LeaseLeases",
+    "cluster/member/add": "Cluster/MemberAdd",
+    "cluster/member/remove": "Cluster/MemberRemove",
+    "cluster/member/update": "Cluster/MemberUpdate",
+    "cluster/member/promote": "Cluster/MemberPromote",
+    "cluster/member/list": "Cluster/MemberList",
+    "maintenance/alarm": "Maintenance/Alarm",
+    "maintenance/status": "Maintenance/Status",
+    "maintenance/defragment": "Maintenance/Defragment",
+    "maintenance/hash": "Maintenance/Hash",
+    "maintenance/hashkv": "Maintenance/HashKV",  # not in etcd 3.4
+    "maintenance/snapshot": "Maintenance/Snapshot",
+    "maintenance/transfer-leadership": "Maintenance/MoveLeader",
+    "maintenance/downgrade": "Maintenance/Downgrade",
+    "auth/enable": "Auth/AuthEnable",
+    "auth/disable": "Auth/AuthDisable",
+    "auth/status": "Auth/AuthStatus",
+    "auth/authenticate": "Auth/Authenticate",
+    "auth/user/add": "Auth/UserAdd",
+    "auth/user/get": "Auth/UserGet",
+    "auth/user/list": "Auth/UserList",
+    "auth/user/delete": "Auth/UserDelete",
+    "auth/user/changepw": "Auth/UserChangePassword",
+    "auth/user/grant": "Auth/UserGrantRole",
+    "auth/user/revoke": "Auth/UserRevokeRole",
+    "auth/role/add": "Auth/RoleAdd",
+    "auth/role/get": "Auth/RoleGet",
+    "auth/role/list": "Auth/RoleList",
+    "auth/role/delete": "Auth/RoleDelete",
+    "auth/role/grant": "Auth/RoleGrantPermission",
+    "auth/role/revoke": "Auth/RoleRevokePermission",
+    "lock/lock": "Lock/Lock",
+    "lock/unlock": "Lock/Unlock",
+    "election/campaign": "Election/Campaign",
+    "election/proclaim": "Election/Proclaim",
+    "election/leader": "Election/Leader",
+    "election/observe": "Election/Observe",
+    "election/resign": "Election/Resign",
+}
+"""Methods by path below ``/v3/``."""
+
+DECODER = json.JSONDecoder()
+SPACE = re.compile(r"[ \t\r\n]*")
+"""White space of JSON (RFC 8259, section 2), which is less than Python's."""
+
+EXPENSIVE_BYTES = 64 * 1024
+"""Size in bytes above which a request is expensive."""
+EXPENSIVE_PARTS = 1_000
+"""A request with more objects, lists and commas is expensive. Only a transaction may have so many."""
+PART_BYTES_MIN = 4
+"""An expensive transaction has at least this number of bytes for each such part. The densest valid one has six."""
+STEP_OBJECTS = 100
+"""Number of requests on a stream in one step."""
+
+MALFORMED = (json_format.ParseError, ValueError, TypeError, AttributeError, RecursionError)
+
+
+# ---- methods -----------------------------------------------------------------------------------------------
+
+
+@frozen
+class GatewayRoute:
+    path: str
+    """The method's path in gRPC."""
+    request_type: type[Message]
+    response_type: type[Message]
+    takes_stream: bool
+    gives_stream: bool
+
+
+def routes() -> dict[str, GatewayRoute]:
+    """Returns the methods by their paths below ``/v3/``."""
+    found = {}
+    for path, name in ROUTES.items():
+        method = method_of(name)
+        streams = method.client_streaming, method.server_streaming
+        service, _, short_name = name.partition("/")
+        found[path] = GatewayRoute(f"/{names_of(service)[1]}/{short_name}", *message_types(name), *streams)
+    return found
+
+
+# ---- conversion --------------------------------------------------------------------------------------------
+
+
+def to_json(message_type: type[Message], data: bytes) -> Any:
+    """Converts a serialized message to Python objects for JSON."""
+    return json_format.MessageToDict(message_type.FromString(data), preserving_proto_field_name=True)
+
+
+async def from_json(message_type: type[Message], body: bytes, screen: Screen) -> bytes:
+    """Converts JSON to a serialized message. An empty body is an empty message. Raises StatusError."""
+    if len(body) <= EXPENSIVE_PARTS or not await _is_expensive(message_type, body, screen):
+        return _from_json(message_type, body)
+    value, message = _object_of(_parsed(body)), message_type()
+    try:
+        await _ExpensiveConversion(screen).fill(message, value, screen.ops_max, 0)
+    except MALFORMED as error:
+        raise _malformed(message_type, error) from None
+    return message.SerializeToString()
+
+
+async def _is_expensive(message_type: type[Message], body: bytes, screen: Screen) -> bool:
+    """Raises StatusError for an expensive request that is refused without parsing it."""
+    if len(body) > EXPENSIVE_BYTES:
+        await screen.step()
+    parts = sum(body.count(mark) for mark in (b"{", b"[", b",") if mark in body)
+    if len(body) <= EXPENSIVE_BYTES and parts <= EXPENSIVE_PARTS:
+        return False
+    await screen.require_caller()
+    if parts > EXPENSIVE_PARTS and message_type is not pb.TxnRequest:
+        words = f"it has {parts} objects, lists and commas, and at most {EXPENSIVE_PARTS} are allowed"
+        raise _malformed(message_type, ValueError(words))
+    if parts > max(EXPENSIVE_PARTS, len(body) // PART_BYTES_MIN):
+        raise status_of(TOO_MANY_OPS)
+    await screen.step()
+    return True
+
+
+def _from_json(message_type: type[Message], body: bytes) -> bytes:
+    return message_of(message_type, _parsed(body))
+
+
+def _parsed(body: bytes) -> Any:
+    try:
+        return json.loads(body) if body.strip() else {}
+    except (ValueError, RecursionError) as error:
+        raise _invalid(f"the request is not JSON: {_cause(error)}") from None
+
+
+def _object_of(value: Any) -> dict[str, Any]:
+    if not isinstance(value, dict):
+        raise _invalid(f"the request is not a JSON object but {type(value).__name__}")
+    return value
+
+
+def message_of(message_type: type[Message], value: Any) -> bytes:
+    """Converts Python objects from JSON to a serialized message. Raises StatusError."""
+    message = message_type()
+    try:
+        _merge(_object_of(value), message)
+        return message.SerializeToString()
+    except MALFORMED as error:
+        raise _malformed(message_type, error) from None
+
+
+def _merge(value: dict[str, Any], message: Message) -> None:
+    _require_exact(value, message.DESCRIPTOR)
+    json_format.ParseDict(value, message, ignore_unknown_fields=True)
+
+
+class _ExpensiveConversion:
+    """Converts one expensive request, message by message. Protobuf converts all but bytes and inner messages."""
+
+    def __init__(self, screen: Screen) -> None:
+        self._screen = screen
+        self._size_bytes = 0
+        """At most the size of the message so far."""
+
+    async def fill(self, message: Any, value: dict[str, Any], ops_max: int, depth: int) -> None:
+        """Raises StatusError, or an error in MALFORMED. ``depth`` is the number of transactions around the message."""
+        if len(value) > EXPENSIVE_PARTS:
+            raise ValueError(f"an object has {len(value)} fields")
+        descriptor = message.DESCRIPTOR
+        fields = {name: field for name in value if (field := _field(descriptor, name)) is not None}
+        if type(message) is pb.TxnRequest:
+            lists = [value[name] for name in fields if isinstance(value[name], list)]
+            ops_max, depth = ops_max - max(map(len, lists), default=0), depth + 1
+            self._screen.require_shape(ops_max, depth)
+            await self._screen.count_part()
+        own = {name: field for name, field in fields.items() if _is_converted_here(field, value[name])}
+        if any(
+            isinstance(value[name], list | dict) and value[name]
+            for name in fields.keys() - own.keys()
+            if depth
+        ):
+            raise ValueError("a list or an object stands in the place of a value")
+        # Protobuf gets empty values for these, so that it still refuses two fields that exclude each other.
+        _merge({name: type(value[name])() if name in own else value[name] for name in fields}, message)
+        for name, field in own.items():
+            inner = value[name]
+            if isinstance(inner, str):
+                breaks = inner.count("\n") + inner.count("\r") if "\n" in inner or "\r" in inner else 0
+                self._count((len(inner) - breaks) * 3 // 4 - 2)
+                setattr(message, field.name, _decoded(name, inner))
+            elif isinstance(inner, dict):
+                await self.fill(getattr(message, field.name), inner, ops_max, depth)
+            else:
+                for each in inner:
+                    self._count(2)
+                    part = getattr(message, field.name).add()
+                    await self.fill(part, _object_of(each), ops_max, depth)
+                    if type(part) is pb.Compare or not part.HasField("request_txn"):
+                        await self._screen.require_part(part)
+
+    def _count(self, size_bytes: int) -> None:
+        self._size_bytes += size_bytes
+        self._screen.require_size(self._size_bytes)
+
+
+def _is_converted_here(field: Any, value: Any) -> bool:
+    if field.is_repeated:  # only transactions have repeated messages
+        return bool(field.message_type) and type(value) is list
+    return (
+        type(value) is dict if field.message_type else type(value) is str and field.type == field.TYPE_BYTES
+    )
+
+
+def _field(descriptor: Any, name: str) -> Any:
+    return descriptor.fields_by_name.get(name) or descriptor.fields_by_camelcase_name.get(name)
+
+
+def _require_exact(value: Mapping[str, Any], descriptor: Any) -> None:
+    """Raises ValueError for invalid base64 and unknown names of enumerations, which protobuf would accept."""
+    for name, inner in value.items():
+        field = descriptor.fields_by_name.get(name) or _field(descriptor, name)
+        if field is None:
+            continue
+        for each in inner if isinstance(inner, list) else (inner,):
+            if isinstance(each, dict):
+                if field.message_type is not None:
+                    _require_exact(each, field.message_type)
+            elif isinstance(each, str):
+                if field.type == FieldDescriptor.TYPE_BYTES:
+                    _decoded(name, each)
+                elif field.enum_type is not None and each not in field.enum_type.values_by_name:
+                    raise ValueError(f"{name} has no value {each[:40]!r}")
+
+
+def _decoded(name: str, value: str) -> bytes:
+    # The command ``base64`` inserts line breaks.
+    text = value.replace("\n", "").replace("\r", "") if "\n" in value or "\r" in value else value
+    try:
+        return binascii.a2b_base64(text, strict_mode=True)
+    except ValueError as error:
+        raise ValueError(f"{name} is not base64 ({error}): {value[:40]!r}") from None
+
+
+async def json_objects(
+    message_type: type[Message], chunks: AsyncIterator[bytes], bytes_max: int, screen: Screen
+) -> AsyncIterator[bytes]:
+    """Yields messages from consecutive JSON objects of at most ``bytes_max`` bytes. Raises StatusError."""
+    waiting = b""
+    async for chunk in chunks:
+        if len(waiting) > EXPENSIVE_PARTS:  # it is parsed again
+            await screen.step()
+        waiting = (waiting + chunk).lstrip(b" \t\r\n")
+        # Only a closing brace can complete an object. After a line, other values must get their error.
+        if b"}" in chunk or chunk.endswith(b"\n"):
+            values, waiting = _whole_values(waiting)
+            for number, (value, text) in enumerate(values, 1):
+                if not number % STEP_OBJECTS:
+                    await screen.step()
+                if len(text) <= EXPENSIVE_PARTS:
+                    yield message_of(message_type, value)
+                else:
+                    yield await from_json(message_type, text.encode(), screen)
+        if waiting and chunk.endswith(b"\n"):
+            _require_completable(waiting)
+        if len(waiting) > bytes_max:
+            raise _invalid(f"the request is not JSON, or an object of it is longer than {bytes_max} bytes")
+    if waiting:
+        yield await from_json(message_type, waiting, screen)
+
+
+def _require_completable(lines: bytes) -> None:
+    """Raises StatusError if no further line can make valid JSON of these. A client may be waiting for an answer."""
+    try:
+        json.loads(lines)
+    except json.JSONDecodeError as error:
+        if error.pos < len(error.doc):
+            raise _invalid(f"the request is not JSON: {_cause(error)}") from None
+    except UnicodeDecodeError as error:
+        raise _invalid(f"the request is not JSON: {_cause(error)}") from None
+    except (ValueError, RecursionError):
+        pass  # reported at the end of the body, or at the limit
+
+
+def _whole_values(data: bytes) -> tuple[list[Any], bytes]:
+    """Returns the complete objects in ``data`` with their texts, and the rest, which is incomplete or invalid."""
+    try:
+        text = data.decode()
+    except UnicodeDecodeError as error:
+        text = data[: error.start].decode()
+    values: list[Any] = []
+    at = 0
+    try:
+        while at < len(text):
+            value, end = DECODER.raw_decode(text, at)
+            values.append((value, text[at:end]))
+            at = end
+            space = SPACE.match(text, at)
+            at = space.end() if space else at
+    except RecursionError:
+        if not values:  # complete objects before it are processed first, however the body is split
+            raise _invalid("the request is not JSON: it is nested too deep") from None
+    except ValueError:
+        pass
+    return values, data[len(text[:at].encode()) :]
+
+
+def _malformed(message_type: type[Message], error: Exception) -> StatusError:
+    return _invalid(f"the request is not a {message_type.DESCRIPTOR.name}: {_cause(error)}")
+
+
+def _cause(error: Exception) -> str:
+    text = " ".join(str(error).split())
+    return "it is nested too deep" if isinstance(error, RecursionError) else text[:200]
+
+
+def _invalid(words: str) -> StatusError:
+    return StatusError(StatusCode.INVALID_ARGUMENT, words)

@@ -1,0 +1,225 @@
+"""Regular work for the key-value store: its rules, automatic compaction, and freeing memory.
+
+The leader proposes ``SetRules`` if the rules in the state differ from its settings, and ``Compact`` when automatic
+compaction is due. Two leaders in turn may propose them without harm. Every server frees memory that compactions and
+large deletions have left, while nothing is applied.
+
+Earlier versions answer ``SetRules`` with an error, so their state would differ. The first one is only proposed while
+every member is connected and supports it (:data:`RULES_LEVEL`). From then on, servers refuse peers of earlier versions.
+So the leader also waits until the rules are needed (:data:`RULES_ROOM_BYTES`). Until then it proposes ``SetQuota``,
+while every member is connected and supports that (:data:`QUOTA_LEVEL`).
+"""
+
+import asyncio
+import logging
+from typing import Any, TypeAlias
+
+from paxos_rsm.core.api.identity import SERVER
+from paxos_rsm.core.api.own_sessions import OwnSessions
+from paxos_rsm.core.codec.kv import encode_command
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.errors import PaxosRsmError
+from paxos_rsm.etcd.autocompaction import AutoCompaction, CompactionMode, parse_retention
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import Compact, KvError, SetQuota, SetRules
+from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
+from paxos_rsm.settings.definitions import Tuning
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 1.0
+UNSET_LOOK_S = 0.05
+"""Seconds between checks while the rules are not set, as in a new cluster. Data written until then is accepted."""
+QUOTA_LEVEL = 1
+"""Protocol level (core/transport/handshake.py) from which servers support SetQuota."""
+RULES_LEVEL = 6
+"""Protocol level from which servers support SetRules."""
+RULES_ROOM_BYTES = 512 * 2**20
+"""Bytes left in the quota below which the rules begin. The margin gives a member that is down time to return."""
+
+RESERVE_PERCENT = 1
+RESERVE_BYTES_MIN = 64 * 1024
+"""Size of the reserve above the quota: a share of the quota, but at least these bytes."""
+
+NO_RULES = SetRules(quota_bytes=0, reserve_bytes=0, txn_ops_max=TXN_OPS_MAX)
+"""What a new store does before the log has set anything."""
+OwnCommand: TypeAlias = SetRules | SetQuota | Compact
+
+TIDY_RECORDS = 1000
+"""Records in one step, which takes about a millisecond."""
+TIDY_S = 0.005
+
+
+class Housekeeping:
+    def __init__(
+        self, replica: ReplicaLoop, machine: KeyValueMachine, own: OwnSessions, tuning: Tuning
+    ) -> None:
+        self._replica = replica
+        self._machine = machine
+        self._own = own
+        self._quota_bytes = tuning.quota_bytes
+        self._txn_ops_max = tuning.max_txn_ops
+        self._request_bytes_max = tuning.request_bytes_max
+        mode = CompactionMode(tuning.auto_compaction_mode)
+        retention = parse_retention(mode, tuning.auto_compaction_retention)
+        self._compaction = AutoCompaction(mode, retention) if retention else None
+        self._loop = asyncio.get_running_loop()
+        self._timer: asyncio.TimerHandle | None = None
+        self._tidying: asyncio.TimerHandle | None = None
+        self._pending: asyncio.Future[Any] | None = None
+        self._installing = False
+        self._applied_slot = -1
+        self._was_full = False
+        self._forced_compaction = machine.forced_compaction
+        """The revision of the latest compaction by a full store that this server has logged."""
+        self._expired_revision = 0
+        """The latest revision that is known to be older than a periodic retention."""
+        replica.watch_install(self._install)
+
+    def start(self) -> None:
+        if 0 < self._quota_bytes < self._request_bytes_max:
+            log.warning(
+                "the quota of the store is only %d bytes, which is less than a single request may have. Write a size "
+                "with its unit: --quota-backend-bytes 8GiB",
+                self._quota_bytes,
+            )
+        self._timer = self._loop.call_later(UNSET_LOOK_S, self._look)
+
+    def stop(self) -> None:
+        """Stops the checks. A command in progress may still be executed."""
+        for timer in (self._timer, self._tidying):
+            if timer is not None:
+                timer.cancel()
+
+    def _install(self, begins: bool) -> None:
+        self._installing = begins
+
+    # ---- checks ----------------------------------------------------------------------------------------------
+
+    def _look(self) -> None:
+        machine = self._machine
+        unset = (machine.quota_bytes, machine.txn_ops_max) != (self._quota_bytes, self._txn_ops_max)
+        self._timer = self._loop.call_later(UNSET_LOOK_S if unset else LOOK_S, self._look)
+        status = self._replica.status()
+        if self._installing:
+            return
+        if status.applied_slot == self._applied_slot:
+            self._tidy()
+        self._applied_slot = status.applied_slot
+        old_bytes = self._machine.old_bytes()  # so that no overview has to count millions of versions at once
+        if self._machine.is_over_quota != self._was_full:
+            self._say_full(old_bytes)
+        if machine.forced_compaction != self._forced_compaction:
+            self._forced_compaction = machine.forced_compaction
+            log.info(
+                "compacted the history beyond the retention, because the store reached its quota",
+                extra={"revision": machine.forced_compaction, "state_bytes": machine.state_bytes},
+            )
+        now_ms = int(self._loop.time() * 1000)
+        if self._compaction is not None:
+            self._expired_revision = self._compaction.note(now_ms, self._machine.revision)
+        if status.role != "leader":
+            if self._compaction is not None:
+                self._compaction.forget()
+            return
+        if self._pending is None or self._pending.done():
+            command = self._due(now_ms)
+            if command is not None:
+                self._propose(command)
+
+    def _say_full(self, old_bytes: int) -> None:
+        machine = self._machine
+        self._was_full = machine.is_over_quota
+        sizes = {
+            "state_bytes": machine.state_bytes,
+            "old_bytes": old_bytes,
+            "quota_bytes": machine.quota_bytes,
+        }
+        if self._was_full:
+            log.warning(
+                "the store has reached its quota, so puts are refused (NOSPACE): delete keys and compact, or restart "
+                "the servers with a larger --quota-backend-bytes. `paxos-rsm doctor` says what helps",
+                extra=sizes,
+            )
+        else:
+            log.info("the store is below its quota again", extra=sizes)
+
+    def _rules(self) -> SetRules:
+        """Returns the rules that follow from this server's settings."""
+        if not self._quota_bytes:
+            return NO_RULES._replace(txn_ops_max=self._txn_ops_max)
+        return SetRules(
+            self._quota_bytes,
+            max(self._quota_bytes * RESERVE_PERCENT // 100, RESERVE_BYTES_MIN),
+            self._txn_ops_max,
+            0 if self._compaction is None else self._compaction.kept_revisions,
+            self._expired_revision,
+        )
+
+    def _needs_rules(self) -> bool:
+        """Whether the rules would soon change a result. The reserve and the retention only concern a full store."""
+        is_near_quota = 0 < self._quota_bytes < self._machine.state_bytes + RULES_ROOM_BYTES
+        return is_near_quota or self._txn_ops_max != TXN_OPS_MAX
+
+    def _due(self, now_ms: int) -> OwnCommand | None:
+        """Returns the most urgent command: changed settings, a compaction, or a revision that has expired."""
+        machine, level, rules = self._machine, self._replica.network.least_level(), self._rules()
+        present = (machine.rules or NO_RULES)._replace(quota_bytes=machine.quota_bytes)
+        # Once there are rules, all members know them, and a member that is down must not keep them from changing.
+        may_set_rules = machine.rules is not None or (level >= RULES_LEVEL and self._needs_rules())
+        if may_set_rules and not _same_settings(present, rules):
+            return rules
+        if machine.quota_bytes != self._quota_bytes and level >= QUOTA_LEVEL:
+            return SetQuota(self._quota_bytes)
+        if self._compaction is not None:
+            revision = self._compaction.observe(now_ms, machine.revision, machine.compacted_revision)
+            if revision is not None:
+                return Compact(revision)
+        expired_revision = max(present.expired_revision, rules.expired_revision)
+        frees_versions = expired_revision > max(machine.compacted_revision, 1)
+        return rules if may_set_rules and frees_versions and present != rules else None
+
+    def _propose(self, command: OwnCommand) -> None:
+        needs_caller = isinstance(command, SetRules) or self._machine.access.is_enabled
+        before = self._machine.rules
+        try:
+            pending = self._pending = self._own.submit(
+                encode_command(command), SERVER if needs_caller else None
+            )
+        except PaxosRsmError as error:
+            log.debug("put off: %s", error)
+            return
+        pending.add_done_callback(lambda done: self._done(command, before, done))
+
+    def _done(self, command: OwnCommand, before: SetRules | None, done: "asyncio.Future[Any]") -> None:
+        error = None if done.cancelled() else done.exception()
+        if done.cancelled() or error is not None:
+            log.info("the outcome of %s is unknown: %s", command, error or "this server stops")
+        elif isinstance(result := done.result(), KvError):
+            log.info("%s failed: %s", command, result.message)
+        elif isinstance(command, SetQuota):
+            log.info("set the quota", extra={"bytes": command.quota_bytes, "state_bytes": result.state_bytes})
+        elif isinstance(command, Compact):
+            log.info("compacted by itself", extra={"revision": command.revision})
+        elif before is None or not _same_settings(before, command):
+            limits = {"bytes": command.quota_bytes, "max_txn_ops": command.txn_ops_max}
+            log.info("set the quota", extra={**limits, "state_bytes": result.state_bytes})
+            if before is None:
+                log.info("the rules of the store have begun, so servers of earlier releases are refused")
+
+    def _tidy(self) -> None:
+        if self._tidying is not None:
+            self._tidying.cancel()
+            self._tidying = None
+        if not self._installing and self._machine.tidy(TIDY_RECORDS):
+            self._tidying = self._loop.call_later(TIDY_S, self._tidy_on)
+
+    def _tidy_on(self) -> None:
+        self._tidying = None
+        if self._replica.status().applied_slot == self._applied_slot:
+            self._tidy()
+
+
+def _same_settings(one: SetRules, other: SetRules) -> bool:
+    """Whether two rules differ at most in the expired revision, which moves on with time."""
+    return one._replace(expired_revision=0) == other._replace(expired_revision=0)

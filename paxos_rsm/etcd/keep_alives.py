@@ -1,0 +1,239 @@
+"""Streams of keep-alives, without a task for each stream or keep-alive.
+
+The leader renews leases in its memory (``core/replica/timer_requests.py``). All keep-alives of a turn, of all streams,
+share a message to the leader and its check for reads. Leases that it cannot renew so are renewed by commands in the
+log.
+
+The check costs ten times as much as a renewal. So if there are many keep-alives, those of some milliseconds share it.
+"""
+
+import asyncio
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
+
+from paxos_rsm._proto import kv_pb2
+from paxos_rsm.core.api.identity import CallOrigin, status_of
+from paxos_rsm.core.api.rpc import parse, status_of_error
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.etcd.lease_clients import LeaseClients
+from paxos_rsm.etcd.service_calls import EtcdCalls
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import LeaseKeepAlive
+from paxos_rsm.wire.server_call import ServerCall
+
+IN_FLIGHT_MAX = 1_024
+"""Maximum number of keep-alives of a stream in progress."""
+
+WINDOW_S = 0.02
+MANY = 16
+"""Number of keep-alives in WINDOW_S seconds after which those of the next WINDOW_S wait for each other."""
+
+LATE_SHARE = 0.5
+"""Share of the lease's time after which a response counts as late, because the lease may have expired since."""
+
+
+class _KeepAlive:
+    __slots__ = ("error", "lease", "response", "stream", "task")
+
+    def __init__(self, lease: int, stream: "_KeepAliveCall") -> None:
+        self.lease = lease
+        self.stream = stream
+        self.response: bytes | None = None
+        self.error: Exception | None = None
+        self.task: asyncio.Task[None] | None = None
+        """Set while a command in the log renews the lease."""
+
+
+class KeepAlives:
+    def __init__(
+        self,
+        replica: ReplicaLoop,
+        machine: KeyValueMachine,
+        calls: EtcdCalls,
+        in_log: Callable[[int, ServerCall], Awaitable[bytes]],
+    ) -> None:
+        """``in_log`` renews a lease by a command in the log, and returns the response."""
+        self._replica = replica
+        self._machine = machine
+        self._calls = calls
+        self._in_log = in_log
+        self.clients = LeaseClients(machine)
+        self._waiting: list[_KeepAlive] = []
+        """Keep-alives of this turn, or of this window."""
+        self._count = 0
+        """Number of keep-alives in this window."""
+        self._ends_at = 0.0
+        """The end of the window."""
+        self._is_busy = False
+        """Whether the last window had many keep-alives."""
+
+    def begin(self, call: ServerCall) -> None:
+        """Serves a stream."""
+        stream = _KeepAliveCall(self, call)
+        call.on_message, call.on_end, call.on_drained = stream.received, stream.all_received, stream.go_on
+
+    def add(self, keep_alive: _KeepAlive) -> None:
+        """Renews a lease with the next turn. Raises StatusError if the server is stopping."""
+        if not self._waiting:
+            self._plan()
+        self._waiting.append(keep_alive)
+
+    def _plan(self) -> None:
+        self._calls.refuse(None)
+        loop = self._calls.loop
+        now = loop.time()
+        if now >= self._ends_at:
+            self._is_busy = self._count >= MANY and now < self._ends_at + WINDOW_S
+            self._count, self._ends_at = 0, now + WINDOW_S
+        if self._is_busy:
+            loop.call_at(self._ends_at, self._replica.before_turn, self._begin_turn)
+        else:
+            self._replica.before_turn(self._begin_turn)
+
+    def _begin_turn(self) -> None:
+        waiting, self._waiting = self._waiting, []
+        self._count += len(waiting)
+        if self._calls.identities.is_on:
+            # The rights must be those of a state that is as new as the call, because the leader does not check them.
+            self._replica.when_readable(partial(self._check, waiting))
+        else:
+            self._renew(waiting, is_checked=False)
+
+    def _check(self, waiting: Sequence[_KeepAlive], applied_slot: int | None) -> None:
+        if applied_slot is None:
+            self._renew_in_log(waiting)
+            return
+        identities, allowed = self._calls.identities, []
+        for each in waiting:
+            try:
+                caller = identities.caller(each.stream.call)
+                refusal = identities.command_refusal(caller, LeaseKeepAlive(each.lease))
+                refusal = refusal or identities.refusal(caller)
+                if refusal is not None:
+                    raise status_of(refusal)
+            except Exception as error:
+                each.error = error
+            else:
+                allowed.append(each)
+        _write(waiting)
+        if allowed:
+            self._renew(allowed, is_checked=True)
+
+    def _renew(self, waiting: Sequence[_KeepAlive], *, is_checked: bool) -> None:
+        leases = [each.lease for each in waiting]
+        answer = partial(self._answer, waiting, is_checked, self._calls.loop.time())
+        self._replica.ask_timers(leases, answer, restarts=True)
+
+    def _answer(
+        self,
+        waiting: Sequence[_KeepAlive],
+        is_checked: bool,
+        asked_at: float,
+        remaining_ms: Sequence[int] | None,
+    ) -> None:
+        if remaining_ms is None or (self._calls.identities.is_on and not is_checked):
+            # If access control was enabled meanwhile, the log refuses those who may not renew the lease.
+            self._renew_in_log(waiting)
+            return
+        waited_s = self._calls.loop.time() - asked_at
+        lease_of, response_of = self._machine.lease, kv_pb2.LeaseKeepAliveResponse
+        header = self._calls.headers.encode(self._machine.revision)
+        left = []
+        for each, left_ms in zip(waiting, remaining_ms, strict=True):
+            lease = lease_of(each.lease)
+            if lease is None:
+                each.response = header + response_of(ID=each.lease).SerializeToString()
+            elif left_ms >= 0 and waited_s < LATE_SHARE * lease.ttl_s:
+                each.response = header + response_of(ID=each.lease, TTL=lease.ttl_s).SerializeToString()
+                if each.stream.client is None:
+                    each.stream.client = self._calls.identities.client_of(each.stream.call)
+                self.clients.used(each.lease, each.stream.client)
+            else:
+                left.append(each)
+        _write(waiting)
+        if left:
+            self._renew_in_log(left)
+
+    def _renew_in_log(self, waiting: Iterable[_KeepAlive]) -> None:
+        for each in waiting:
+            if not each.stream.call.is_over:
+                each.task = self._calls.loop.create_task(self._execute(each))
+
+    async def _execute(self, keep_alive: _KeepAlive) -> None:
+        try:
+            keep_alive.response = await self._in_log(keep_alive.lease, keep_alive.stream.call)
+        except Exception as error:
+            keep_alive.error = error
+        keep_alive.task = None
+        keep_alive.stream.write()
+
+
+def _write(answered: Iterable[_KeepAlive]) -> None:
+    """Writes the responses, all of a stream in one piece."""
+    for stream in dict.fromkeys([each.stream for each in answered]):
+        stream.write()
+
+
+class _KeepAliveCall:
+    """The keep-alives of a stream, which are answered in order."""
+
+    def __init__(self, keep_alives: KeepAlives, call: ServerCall) -> None:
+        self.call = call
+        self.client: CallOrigin | None = None
+        """Set with the first renewal, when this server knows the client's token."""
+        self._keep_alives = keep_alives
+        self._waiting: deque[_KeepAlive] = deque()
+        self._is_complete = False
+        """Whether the client sends no more keep-alives."""
+
+    def received(self, data: bytes) -> None:
+        if self.call.is_over:
+            return
+        try:
+            keep_alive = _KeepAlive(parse(kv_pb2.LeaseKeepAliveRequest, data).ID, self)
+            self._keep_alives.add(keep_alive)
+        except Exception as error:
+            self._fail(error)
+            return
+        self._waiting.append(keep_alive)
+        if len(self._waiting) >= IN_FLIGHT_MAX:
+            self.call.on_message = None
+
+    def write(self) -> None:
+        """Writes the responses for which no earlier one is missing."""
+        waiting, responses = self._waiting, []
+        while waiting and (response := waiting[0].response) is not None:
+            waiting.popleft()
+            responses.append(response)
+        if responses:
+            self.call.send(*responses)
+            if self.call.has_unsent:
+                self.call.on_message = None  # the client must read first
+        if waiting and waiting[0].error is not None:
+            self._fail(waiting[0].error)
+        else:
+            self.go_on()
+
+    def go_on(self) -> None:
+        """Reads on when there is room, and ends the stream after the last response."""
+        call = self.call
+        if call.is_over:
+            return
+        if call.on_message is None and len(self._waiting) < IN_FLIGHT_MAX and not call.has_unsent:
+            call.resume(self.received)
+        if self._is_complete and not self._waiting and call.on_message is not None:
+            call.finish()
+
+    def all_received(self) -> None:
+        self._is_complete = True
+        if not self.call.is_over:
+            self.go_on()
+            return
+        for each in self._waiting:
+            if each.task is not None:
+                each.task.cancel()
+        self._waiting.clear()
+
+    def _fail(self, error: Exception) -> None:
+        self.call.fail(*status_of_error(error))

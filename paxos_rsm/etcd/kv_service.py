@@ -1,0 +1,118 @@
+"""The KV service: etcd's calls on keys, for etcd clients in any language.
+
+Requests take one of two ways::
+
+    Range, Txn that only reads   check -> read index -> query of the local state    (serializable: without read index)
+    Put, DeleteRange, Txn, ...   check -> one of the server's own sessions -> log -> result after the local apply
+
+The checks before the log are the functions that the state machine uses again later, so both give the same errors. A
+write enters the log as the received bytes behind one tag. RangeStream begins like Range (``range_stream.py``).
+"""
+
+from functools import partial
+from typing import cast
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.core.api.rpc import parse, status_of_error
+from paxos_rsm.core.codec.kv import Request, plain_request, request_from_pb
+from paxos_rsm.etcd.range_stream import begin_stream, stream_refusal
+from paxos_rsm.etcd.screening import Screen
+from paxos_rsm.etcd.service_calls import EtcdCalls, Read
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import Command, Operation, Range, Txn
+from paxos_rsm.machines.kv.validation import check, is_read_only
+from paxos_rsm.util.varint import length_delimited
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+
+# Field in KvCommand and request type of each unary method.
+METHODS: dict[str, tuple[int, type[Request]]] = {
+    "Range": (1, pb.RangeRequest),
+    "Put": (2, pb.PutRequest),
+    "DeleteRange": (3, pb.DeleteRangeRequest),
+    "Txn": (4, pb.TxnRequest),
+    "Compact": (5, pb.CompactionRequest),
+}
+
+EXPENSIVE_TXN_BYTES = 8 * 1024
+"""A larger transaction with nested ones is checked in steps first (``screening.py``)."""
+
+
+class KvService:
+    def __init__(self, machine: KeyValueMachine, calls: EtcdCalls) -> None:
+        self._machine = machine
+        self._read = machine.read
+        self._begin_read = machine.begin_read
+        self._begin_stream = partial(begin_stream, machine, calls)
+        self._calls = calls
+
+    def methods(self) -> dict[str, RpcMethod]:
+        """Returns all methods, by name."""
+        unary = {name: RpcMethod(partial(self._begin, *each)) for name, each in METHODS.items()}
+        stream = RpcMethod(partial(self._begin, *METHODS["Range"], is_stream=True), gives_stream=True)
+        return unary | {"RangeStream": stream}
+
+    def _begin(
+        self,
+        field: int,
+        request_type: type[Request],
+        call: ServerCall,
+        *,
+        is_stream: bool = False,
+        is_screened: bool = False,
+    ) -> None:
+        calls, data, refusal = self._calls, call.request, None
+        size_bytes = len(data)
+        try:
+            request: Command | None = plain_request(field, data)
+            if request is None:
+                ops_max, message = self._machine.txn_ops_max, parse(request_type, data)
+                if (
+                    type(message) is pb.TxnRequest
+                    and not is_screened
+                    and size_bytes > EXPENSIVE_TXN_BYTES
+                    and _nests(message, ops_max)
+                ):
+                    call.run(partial(self._screen, message))
+                    return
+                request = request_from_pb(message, ops_max)
+                refusal = check(request, ops_max)
+                if is_stream and refusal is None:
+                    refusal = stream_refusal(cast(Range, request))
+            calls.refuse(refusal, size_bytes)
+        except Exception as error:
+            call.fail(*status_of_error(error))
+            return
+        busiest = calls.busiest
+        busiest.left -= 1
+        if busiest.left <= 0:
+            busiest.take((length_delimited(field, data),), call, is_write=not is_read_only(request))
+        if not is_read_only(request):
+            calls.change(length_delimited(field, data), call)
+            return
+        read = self._read if type(request) is Range and not request.range_end else self._begin_read
+        query: Read = (self._begin_stream if is_stream else read, request, call)
+        if _is_serializable(request):
+            calls.read_stale(query)
+        else:
+            calls.read(query)
+
+    async def _screen(self, txn: pb.TxnRequest, call: ServerCall) -> None:
+        screen = Screen(self._calls, self._machine, call.path, call)
+        screen.require_size(len(call.request))
+        await screen.require_caller()
+        await screen.require_txn(txn, screen.ops_max)
+        self._begin(*METHODS["Txn"], call, is_screened=True)
+
+
+def _nests(txn: pb.TxnRequest, ops_max: int) -> bool:
+    return any(
+        each.HasField("request_txn") for each in (*txn.success[: ops_max + 1], *txn.failure[: ops_max + 1])
+    )
+
+
+def _is_serializable(request: Command | Operation) -> bool:
+    """Whether stale state is allowed. As in etcd, all operations of a transaction must allow it."""
+    if type(request) is Txn:
+        inner = [*request.success, *request.failure]
+        return bool(inner) and all(map(_is_serializable, inner))
+    return type(request) is Range and request.serializable

@@ -1,0 +1,117 @@
+"""The Lease service, as in etcd: keys that are deleted when their lease expires.
+
+Grants and revocations go through the log. The leader renews leases in its memory, if it can (``keep_alives.py``,
+docs/adr/0018). Otherwise a keep-alive is a command in the log. A server that was cut off
+may apply it late, when the lease has expired at the others. So before a late response, it waits for a read index and
+looks for the lease.
+
+Only the leader knows the remaining time.
+"""
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from functools import partial
+from typing import Any
+
+from paxos_rsm._proto import kv_pb2, lease_pb2
+from paxos_rsm.core.codec.kv import command_from_request
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.etcd.keep_alives import LATE_SHARE, KeepAlives
+from paxos_rsm.etcd.service_calls import EtcdCalls
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.util.locking.lease_ids import new_lease_id
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+
+AGAIN_S = 0.05
+"""Seconds before the leader is asked again for the remaining time of a lease."""
+
+
+class LeaseService:
+    def __init__(self, replica: ReplicaLoop, machine: KeyValueMachine, calls: EtcdCalls) -> None:
+        self._replica = replica
+        self._machine = machine
+        self._calls = calls
+        self._keep_alives = KeepAlives(replica, machine, calls, self._renew)
+        self.clients = self._keep_alives.clients
+
+    def streams(self) -> dict[str, RpcMethod]:
+        """Returns the methods without a task, by name."""
+        return {"LeaseKeepAlive": RpcMethod(self._keep_alives.begin, takes_stream=True, gives_stream=True)}
+
+    async def _change(self, request: Any, call: ServerCall) -> Any:
+        self._calls.refuse(None, request.ByteSize())
+        return self._calls.response(await self._calls.submit(command_from_request(request), call))
+
+    LeaseRevoke = _change
+
+    async def LeaseGrant(self, request: kv_pb2.LeaseGrantRequest, call: ServerCall) -> Any:
+        if not request.ID:
+            # Drawn here, because the log must determine the state.
+            request.ID = new_lease_id(lambda number: self._machine.lease(number) is not None)
+        response = await self._change(request, call)
+        self.clients.used(request.ID, self._calls.identities.client_of(call))
+        return response
+
+    async def _renew(self, lease: int, call: ServerCall) -> bytes:
+        """Renews a lease by a command in the log."""
+        loop = asyncio.get_running_loop()
+        came_at = loop.time()
+        self._calls.refuse(self._calls.identities.refusal(await self._calls.caller(call)))
+        response = await self._change(kv_pb2.LeaseKeepAliveRequest(ID=lease), call)
+        if response.TTL and loop.time() - came_at >= LATE_SHARE * response.TTL:
+            await self._calls.read_index(call)
+            if self._machine.lease(lease) is None:
+                response.TTL = 0
+                self._calls.headers.fill(response.header)
+        if response.TTL:
+            self.clients.used(lease, self._calls.identities.client_of(call))
+        answer: bytes = response.SerializeToString()
+        return answer
+
+    async def LeaseTimeToLive(
+        self, request: lease_pb2.LeaseTimeToLiveRequest, call: ServerCall
+    ) -> lease_pb2.LeaseTimeToLiveResponse:
+        remaining_ms = await self._remaining_ms(request.ID, call)
+        self._require(call, [request.ID] if request.keys else [])
+        lease = self._machine.lease(request.ID)
+        response = lease_pb2.LeaseTimeToLiveResponse(header=self._calls.headers.make(), ID=request.ID, TTL=-1)
+        if lease is not None:
+            response.TTL = min(remaining_ms // 1000, lease.ttl_s)
+            response.grantedTTL = lease.ttl_s
+            if request.keys:
+                response.keys.extend(lease.keys)
+        return response
+
+    async def _remaining_ms(self, lease: int, call: ServerCall) -> int:
+        """Returns the remaining time of a lease, once the local state is as new as the call."""
+        async with self._calls.in_etcds_words():
+            while self._replica.can_ask_timers:
+                await self._calls.need_leader(call)
+                told: asyncio.Future[Sequence[int] | None] = asyncio.get_running_loop().create_future()
+                self._replica.ask_timers([lease], partial(_settle, told))
+                remaining_ms = await told
+                if remaining_ms is not None:
+                    return remaining_ms[0]
+                await asyncio.sleep(AGAIN_S)
+        # All renewals are in the log while a member runs an older version.
+        await self._calls.read_index(call)
+        return self._replica.timer_remaining_ms(lease)
+
+    async def LeaseLeases(
+        self, _request: lease_pb2.LeaseLeasesRequest, call: ServerCall
+    ) -> lease_pb2.LeaseLeasesResponse:
+        await self._calls.read_index(call)
+        self._require(call, self._machine.lease_ids())
+        leases = [lease_pb2.LeaseStatus(ID=lease) for lease in self._machine.lease_ids()]
+        return lease_pb2.LeaseLeasesResponse(header=self._calls.headers.make(), leases=leases)
+
+    def _require(self, call: ServerCall, leases: Iterable[int]) -> None:
+        caller = self._calls.identities.caller(call)
+        if caller is not None:
+            for lease in (0, *leases):
+                self._calls.refuse(self._machine.lease_refusal(caller, lease))
+
+
+def _settle(told: "asyncio.Future[Sequence[int] | None]", remaining_ms: Sequence[int] | None) -> None:
+    if not told.done():  # the caller may have left
+        told.set_result(remaining_ms)

@@ -1,0 +1,27 @@
+"""The Lock service, which waits for a lock on the server's side, as in etcd.
+
+A lock is a queue of keys (``locking``). Lock returns the caller's key when it is first, and the lock is held while
+the key exists. Its create revision is the fencing token. Unlock deletes the key; any client that knows it may do so.
+"""
+
+from paxos_rsm._proto import kv_pb2
+from paxos_rsm._proto import lock_pb2 as pb
+from paxos_rsm.etcd.locks.local_kv import LocalKv
+from paxos_rsm.etcd.locks.queue_callers import QueueCallers
+from paxos_rsm.wire.server_call import ServerCall
+
+SESSION_EXPIRED = "mutex: session is expired"
+
+
+class LockService:
+    def __init__(self, kv: LocalKv, callers: QueueCallers) -> None:
+        self._kv = kv
+        self._callers = callers
+
+    async def Lock(self, request: pb.LockRequest, call: ServerCall) -> pb.LockResponse:
+        place, header = await self._callers.acquire(request.name, request.lease, b"", SESSION_EXPIRED, call)
+        return pb.LockResponse(header=header if place.is_first else self._kv.headers.make(), key=place.key)
+
+    async def Unlock(self, request: pb.UnlockRequest, call: ServerCall) -> pb.UnlockResponse:
+        response = await self._kv.execute(kv_pb2.DeleteRangeRequest(key=request.key), call)
+        return pb.UnlockResponse(header=response.header)

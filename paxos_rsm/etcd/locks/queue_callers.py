@@ -1,0 +1,179 @@
+"""Callers that wait on this server in the queue of a lock or an election. ``locking`` has the recipe.
+
+The queue is read from the local state, which may be outdated. That cannot hide an older key, but it can hide the
+deletion of the caller's own key. So a read index confirms a place that has become first.
+
+**Repeated calls.** A caller that has lost a response repeats its call, at any server. Its lease keeps its place, but
+the call writes the key again and so *takes it over* from the earlier call.
+
+**Leaving.** If a waiting caller is cancelled, fails or reaches its deadline, its key is deleted in the background, but
+only if this call was the last to write it. A late deletion must not remove a key that was created again or taken over.
+If the deletion fails, the key disappears with its lease.
+"""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Coroutine, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from typing import Any
+from weakref import WeakValueDictionary
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.core.api.identity import Login
+from paxos_rsm.errors import LeaseLost, PaxosRsmError
+from paxos_rsm.etcd.locks.local_kv import LocalKv
+from paxos_rsm.machines.kv.types import Put, Range, Txn
+from paxos_rsm.util.locking.lease_ids import new_lease_id
+from paxos_rsm.util.locking.lock_queue import LockQueue
+from paxos_rsm.util.locking.places import QueuePlace, entered, entry, withdrawal
+from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.wire.server_call import ServerCall
+
+SESSION_TTL_S = 60
+"""Time of the lease for callers without one, as in etcd. It is not kept alive."""
+
+CHANGES_MAX = 32
+"""Maximum number of callers that enter or leave a queue at the same time. If thousands do so at once, the server
+answers other requests in between."""
+CHANGE_S = 0.1
+"""Seconds after which a change no longer counts for :data:`CHANGES_MAX`. Without a leader, all callers fail in time."""
+
+LEAVE_RETRIES_S = (0.2, 1.0, 5.0)
+"""Pauses before the deletion of a key is repeated."""
+LEAVE_S = 1.0
+"""Seconds that a stopping server waits for the deletion of its callers' keys."""
+
+log = logging.getLogger(__name__)
+
+
+class QueueCallers:
+    def __init__(self, kv: LocalKv) -> None:
+        self._kv = kv
+        self._changes: WeakValueDictionary[bytes, asyncio.Semaphore] = WeakValueDictionary()
+        """Limits the changes of each queue, by its name."""
+        self._busy: set[asyncio.Future[None]] = set()
+        """A future for each call and deletion in progress, which is set at its end."""
+
+    # ---- entering and waiting --------------------------------------------------------------------------------
+
+    async def acquire(
+        self, name: bytes, lease: int, value: bytes, lost: str, call: ServerCall
+    ) -> tuple[QueuePlace, pb.ResponseHeader]:
+        """Queues with ``lease`` (0: a new one) and waits until it is first. Also returns the header of the entry.
+
+        Raises StatusError, with the message ``lost`` if the key is gone. Leaves the queue if it fails.
+        """
+        async with self._change(name):
+            place, header, login = await self._enter(name, lease, value, call)
+        if place.is_first:
+            return place, header
+        queue = LockQueue(self._kv, name)
+        with self._counted():
+            try:
+                await queue.wait(place)
+                await self._kv.read_index(call)
+                await queue.wait(place)  # returns at once, unless the lease has expired
+                self._kv.require_still(login, Txn(success=(Range(place.key), Put(place.key))))
+            except BaseException as error:
+                self._spawn(self._withdraw(name, place, login))
+                if isinstance(error, LeaseLost):
+                    raise StatusError(StatusCode.UNKNOWN, lost) from None
+                raise
+        return place, header
+
+    async def _enter(
+        self, name: bytes, lease: int, value: bytes, call: ServerCall
+    ) -> tuple[QueuePlace, pb.ResponseHeader, Login]:
+        is_granted_here = not lease
+        if is_granted_here:
+            lease = new_lease_id(self._kv.has_lease)
+        data = self._kv.encode(entry(name, lease, value))
+        if is_granted_here:
+            # After the encoding, because a refused call must not leave a lease behind.
+            await self._kv.execute(pb.LeaseGrantRequest(TTL=SESSION_TTL_S, ID=lease), call)
+        login = await self._kv.login(call)
+        future = await self._kv.submit(data, call)
+        with self._counted():
+            try:
+                response: pb.TxnResponse = await self._kv.answer(future)
+            except BaseException:
+                self._spawn(self._undo(name, lease, future, login, is_granted_here))
+                raise
+        return entered(name, lease, response), response.header, login
+
+    @asynccontextmanager
+    async def _change(self, name: bytes) -> AsyncIterator[None]:
+        """Waits until few others change the queue, first come, first served."""
+        changes = self._changes.setdefault(name, asyncio.Semaphore(CHANGES_MAX))
+        await changes.acquire()
+        loop = asyncio.get_running_loop()
+        end = loop.create_future()
+        end.add_done_callback(lambda _: changes.release())
+        late = loop.call_later(CHANGE_S, end.cancel)
+        try:
+            yield
+        finally:
+            late.cancel()
+            end.cancel()
+
+    # ---- leaving, in the background --------------------------------------------------------------------------
+
+    async def _undo(
+        self, name: bytes, lease: int, future: "asyncio.Future[Any]", login: Login, is_granted_here: bool
+    ) -> None:
+        """Deletes the key of a caller that was refused or has left before the answer, and a lease granted for it."""
+        # If the entry was not executed there is no key. If that is unknown, the key disappears with its lease.
+        with suppress(PaxosRsmError, StatusError):
+            await future
+            place = entered(name, lease, await self._kv.answer(future))
+            # An earlier call may hold the lock with this key. This call must not delete it then.
+            if not (place.may_be_held and await LockQueue(self._kv, name).is_first(place)):
+                await self._withdraw(name, place, login)
+        if is_granted_here:
+            with suppress(StatusError):  # then the lease expires
+                data = self._kv.encode(pb.LeaseRevokeRequest(ID=lease))
+                await self._kv.answer(await self._kv.submit(data, caller=login.caller))
+
+    async def _withdraw(self, name: bytes, place: QueuePlace, login: Login) -> None:
+        for pause_s in (*LEAVE_RETRIES_S, None):
+            try:
+                async with self._change(name):
+                    data = self._kv.encode(withdrawal(place))
+                    await self._kv.answer(await self._kv.submit(data, caller=login.caller))
+                return
+            except StatusError as error:
+                if pause_s is None or self._kv.is_stopping:
+                    log.warning(
+                        "a key stays until its lease ends", extra={"key": place.key, "error": error.details}
+                    )
+                    return
+                await asyncio.sleep(pause_s)
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(work)
+        self._busy.add(task)
+        task.add_done_callback(self._busy.discard)
+
+    # ---- stop ------------------------------------------------------------------------------------------------
+
+    @contextmanager
+    def _counted(self) -> Iterator[None]:
+        end = asyncio.get_running_loop().create_future()
+        self._busy.add(end)
+        try:
+            yield
+        finally:
+            self._busy.discard(end)
+            end.cancel()
+
+    async def drain(self, grace_s: float) -> None:
+        """Fails all waiting callers and deletes their keys. Must run while commands are still accepted."""
+        self._kv.stop()
+        try:
+            async with asyncio.timeout(min(grace_s, LEAVE_S)):
+                while self._busy:
+                    await asyncio.wait(self._busy)
+        except TimeoutError:
+            log.warning("stopping while callers leave their queues", extra={"callers": len(self._busy)})
+        for end in self._busy:
+            end.cancel()

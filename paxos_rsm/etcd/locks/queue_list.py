@@ -1,0 +1,81 @@
+"""Finds the locks and elections of the store, and who waits for them.
+
+Their keys are NAME/LEASE, with the lease that holds the key (``locking``). So it is enough to look at the keys of
+leases, however many keys the store has. This happens in short steps, ends after :data:`KEYS_MAX` keys, and takes at
+most a twentieth of the time.
+"""
+
+import asyncio
+from collections.abc import Callable
+from heapq import nlargest
+from itertools import islice
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import KeyVersion, KvRangeResult, Range
+from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.util.locking.places import place_key
+
+FRESH_S = 2.0
+"""Minimum seconds between two searches."""
+REST = 20
+"""Minimum time between two searches, as a multiple of the duration of the last one."""
+KEYS_MAX = 200_000
+STEP_LEASES = 1_000
+KEYS_OF_LEASE_MAX = 100
+"""Maximum number of keys of a lease to look at. Each contender usually has a lease for a single key."""
+QUEUES_KEPT = 1_000
+QUEUES_MAX = 50
+PLACES_MAX = 10
+PLACES_SORTED_MAX = 1_000
+"""In a longer queue, the first places may be missing."""
+VALUE_BYTES_MAX = 64
+
+
+class QueueList:
+    def __init__(self, store: KeyValueMachine) -> None:
+        self._store = store
+        self._found: list[tuple[bytes, list[bytes]]] = []
+        """Names with their keys, those with most keys first."""
+        self._fresh_until = float("-inf")
+        self._finding = asyncio.Lock()
+
+    async def read(self, may_read: Callable[[bytes, bytes], bool]) -> tuple[list[pb.Queue], int]:
+        """Returns the longest queues in ranges that ``may_read`` allows, and how many others there are."""
+        loop = asyncio.get_running_loop()
+        async with self._finding:
+            began_at = loop.time()
+            if began_at >= self._fresh_until:
+                self._found = await self._find()
+                self._fresh_until = loop.time() + max(FRESH_S, REST * (loop.time() - began_at))
+        allowed = [each for each in self._found if may_read(each[0] + b"/", prefix_end(each[0] + b"/"))]
+        shown = [queue for queue in (self._queue(*each) for each in allowed[:QUEUES_MAX]) if queue.places]
+        return shown, len(allowed) - min(len(allowed), QUEUES_MAX)
+
+    async def _find(self) -> list[tuple[bytes, list[bytes]]]:
+        queues: dict[bytes, list[bytes]] = {}
+        leases, seen = self._store.leases(), 0
+        for start in range(0, len(leases), STEP_LEASES):
+            for lease in leases[start : start + STEP_LEASES]:
+                end = place_key(b"", lease.id)
+                for key in islice(lease.attached, KEYS_OF_LEASE_MAX):
+                    seen += 1
+                    if key.endswith(end) and len(key) > len(end):
+                        queues.setdefault(key[: -len(end)], []).append(key)
+            if seen > KEYS_MAX:
+                break
+            await asyncio.sleep(0)
+        return nlargest(QUEUES_KEPT, queues.items(), key=lambda queue: len(queue[1]))
+
+    def _queue(self, name: bytes, keys: list[bytes]) -> pb.Queue:
+        found = [kv for key in keys[:PLACES_SORTED_MAX] if (kv := self._get(key)) is not None]
+        found.sort(key=lambda kv: kv.create_revision)
+        places = [
+            pb.Place(lease=kv.lease, revision=kv.create_revision, value=kv.value[:VALUE_BYTES_MAX])
+            for kv in found[:PLACES_MAX]
+        ]
+        return pb.Queue(name=name, places=places, waiting=max(0, len(keys) - 1))
+
+    def _get(self, key: bytes) -> KeyVersion | None:
+        result = self._store.read(Range(key))
+        return result.kvs[0] if isinstance(result, KvRangeResult) and result.kvs else None

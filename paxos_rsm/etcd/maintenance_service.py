@@ -1,0 +1,339 @@
+"""The Maintenance service: status, alarms, hashes, backups and changes of the leader, as in etcd.
+
+- *Status* answers from local knowledge, even without a leader. ``dbSizeInUse`` is the size that the quota counts.
+  ``dbSize`` is the size of the log on disk, but not less than that, because etcdctl shows the difference as unused.
+- *Alarm* lists the present alarms. NOSPACE: the store has reached its quota and refuses puts, on all members. CORRUPT:
+  the state of a member differs from that of a majority (core/replica/comparison.py). These end with their cause. An
+  alarm that a person sets has the same effect as in etcd, until a person ends it.
+- *Defragment* does nothing: the state is in memory, and our files have no holes.
+- *Downgrade* accepts no target version, because earlier versions may not read our files.
+- *Hash* covers the whole state of this server, *HashKV* the store up to a revision (``kv_hash.py``).
+- *MoveLeader* must be sent to the leader. It returns when the other member leads.
+- *Snapshot* streams a backup. Under etcd's name of the service it is etcd's database file
+  (``etcd/files/etcd_database.py``), which etcd's tools restore. Under ours, which ``paxos-rsm`` uses, it is in our
+  format (``core/datadir/backup_format.py``).
+"""
+
+import asyncio
+import hashlib
+import re
+import time
+from collections.abc import AsyncIterator, Iterable, Iterator
+from contextlib import closing
+from itertools import chain
+
+from paxos_rsm._proto import maintenance_pb2 as pb
+from paxos_rsm._proto.kv_pb2 import ResponseHeader
+from paxos_rsm._version import __version__
+from paxos_rsm.core.api.admin_service import is_learner, leader_of
+from paxos_rsm.core.api.identity import SERVER, status_of
+from paxos_rsm.core.codec.kv import encode_command
+from paxos_rsm.core.datadir.backup_format import (
+    END,
+    SLICE_HEAD,
+    STORE_WITH_OBJECTS,
+    BackupHead,
+    encode_head,
+    padding,
+)
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.errors import PaxosRsmError, ResourceExhausted
+from paxos_rsm.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
+from paxos_rsm.etcd.service_calls import NO_LEADER, EtcdCalls
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import SetAlarm
+from paxos_rsm.machines.slices import cut
+from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.wire.server_call import ServerCall
+
+ETCD_VERSION = "3.7.1"
+"""Version of etcd's API, from which tools choose their requests. Admin.Status has our own version."""
+
+MINOR_VERSION = "3.7.0"
+"""Version of the cluster and of the storage, as etcd reports them: without the patch level."""
+
+MIXED_VERSION = "3.5.0"
+"""Version of the cluster while a member is below API_LEVEL."""
+
+API_LEVEL = 6
+"""Protocol level (core/transport/handshake.py) from which servers have the API of ETCD_VERSION."""
+
+TARGET_VERSION = re.compile(r"[0-9]+\.[0-9]+(\.[0-9]+([-+][0-9A-Za-z.+-]*)?)?")
+"""Target of a downgrade: a semantic version, or its first two numbers."""
+
+DISK_FULL = "no space left on this member's disk: it neither votes nor leads until you free some"
+"""One of the errors in a member's status."""
+
+SNAPSHOT_VERSION = f"paxos_rsm {__version__}"
+"""Version in our backups, which etcdctl 3.6 would print. It shows that etcd cannot restore them."""
+
+ALARM_LEVEL = 4
+"""Protocol level (core/transport/handshake.py) from which servers support alarms that people set."""
+
+BLOB_BYTES = 64 * 1024
+
+SLICE_BYTES_MAX = 1 << 31
+
+SNAPSHOTS_MAX = 4
+"""Maximum number of snapshots that are read at once. Each keeps overwritten data in memory."""
+
+
+class MaintenanceService:
+    """The methods of the service. All but HashKV support any state machine."""
+
+    def __init__(self, replica: ReplicaLoop, machine: StateMachine, calls: EtcdCalls) -> None:
+        self._replica = replica
+        self._machine = machine
+        self._store = machine if isinstance(machine, KeyValueMachine) else None
+        self._calls = calls
+        self._headers = calls.headers
+        self.member_id = calls.headers.member_id
+        self.read_index = calls.read_index
+        self.catch_up = calls.catch_up
+        self._hashing = asyncio.Lock()
+        """One hash at a time, because each holds a view of the state."""
+        self._snapshots = 0
+        self.backup_at = 0.0
+        """When a client last received a whole backup from this server; 0 if none has."""
+
+    # ---- status and alarms ---------------------------------------------------------------------------------
+
+    async def Alarm(self, request: pb.AlarmRequest, call: ServerCall) -> pb.AlarmResponse:
+        if self._store is not None:
+            await self.read_index(call)
+        if request.action == pb.AlarmRequest.GET:
+            alarms = [each for each in self.alarms() if request.alarm in (pb.NONE, each.alarm)]
+        else:
+            alarms = await self._set_alarm(request, call)
+        return pb.AlarmResponse(header=self._headers.make(), alarms=alarms)
+
+    async def _set_alarm(self, request: pb.AlarmRequest, call: ServerCall) -> list[pb.AlarmMember]:
+        """Sets or ends an alarm. Returns it, unless nothing has changed."""
+        store, is_set = self._store, request.action == pb.AlarmRequest.ACTIVATE
+        alarm = request.memberID, request.alarm
+        if store is None or request.alarm not in (pb.NOSPACE, pb.CORRUPT):
+            return []
+        if not is_set and alarm not in store.alarms:
+            return []
+        # While there is such an alarm, all members know them, and a member that is down must not keep it from ending.
+        if not store.alarms:
+            self._calls.require_level(ALARM_LEVEL, "setting an alarm")
+        caller = self._calls.identities.caller(call) or SERVER
+        self._calls.response(await self._calls.submit_as(caller, encode_command(SetAlarm(*alarm, is_set))))
+        member = pb.AlarmMember(memberID=request.memberID, alarm=request.alarm)
+        return [member] if is_set or member not in self.alarms() else []
+
+    def alarms(self) -> list[pb.AlarmMember]:
+        """Returns the present alarms by kind and member, according to this server."""
+        status = self._replica.status()
+        members = status.configuration.members if status.configuration is not None else ()
+        full = {member.member_id for member in members} or {self.member_id}
+        corrupt = [member.member_id for member in members if member.incarnation in status.divergent]
+        found = {(int(pb.CORRUPT), member_id) for member_id in corrupt}
+        if self._store is not None:
+            found |= {(alarm, member_id) for member_id, alarm in self._store.alarms}
+            if self._store.is_over_quota:
+                found |= {(int(pb.NOSPACE), member_id) for member_id in full}
+        return [
+            pb.AlarmMember(memberID=member_id, alarm=pb.AlarmType.ValueType(alarm))
+            for alarm, member_id in sorted(found)
+        ]
+
+    async def Status(
+        self, _request: pb.EndpointStatusRequest, _call: ServerCall
+    ) -> pb.EndpointStatusResponse:
+        return self.status()
+
+    def status(self) -> pb.EndpointStatusResponse:
+        status, store = self._replica.status(), self._store
+        leader = leader_of(status)
+        errors = [] if status.leader else [NO_LEADER.message]
+        if status.disk_full:
+            errors.append(DISK_FULL)
+        errors += [
+            f"memberID:{each.memberID} alarm:{pb.AlarmType.Name(each.alarm)} " for each in self.alarms()
+        ]
+        used_bytes = store.state_bytes if store is not None else status.log_bytes
+        return pb.EndpointStatusResponse(
+            header=self._headers.make(),
+            version=ETCD_VERSION,
+            dbSize=max(status.log_bytes, used_bytes),
+            dbSizeInUse=used_bytes,
+            dbSizeQuota=store.quota_bytes if store is not None else 0,
+            leader=leader.member_id if leader is not None else 0,
+            raftIndex=status.decided_slot,
+            raftTerm=status.ballot.round,
+            raftAppliedIndex=status.applied_slot,
+            isLearner=is_learner(status, self.member_id),
+            storageVersion=MINOR_VERSION,
+            downgradeInfo=pb.DowngradeInfo(),
+            errors=errors,
+        )
+
+    @property
+    def farthest_ms(self) -> int:
+        """The round trip to the farthest member. 0 if all are near."""
+        return self._replica.farthest_ms
+
+    @property
+    def cluster_version(self) -> str:
+        """The version of the API that all members have, as far as this server knows."""
+        return MIXED_VERSION if self._replica.network.has_seen_below(API_LEVEL) else MINOR_VERSION
+
+    async def Defragment(self, _request: pb.DefragmentRequest, _call: ServerCall) -> pb.DefragmentResponse:
+        return pb.DefragmentResponse(header=self._headers.make())
+
+    async def MoveLeader(self, request: pb.MoveLeaderRequest, _call: ServerCall) -> pb.MoveLeaderResponse:
+        status = self._replica.status()
+        if status.role != "leader" or status.configuration is None:
+            raise StatusError(StatusCode.FAILED_PRECONDITION, "etcdserver: not leader")
+        member = status.configuration.by_member_id(request.targetID)
+        if member is None or member.learner:
+            raise StatusError(StatusCode.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
+        heir = member.incarnation
+        if heir != status.leader and await self._replica.hand_over(heir) != heir:
+            raise StatusError(
+                StatusCode.UNAVAILABLE, "etcdserver: request timed out, leader transfer took too long"
+            )
+        return pb.MoveLeaderResponse(header=self._headers.make())
+
+    async def Downgrade(self, request: pb.DowngradeRequest, call: ServerCall) -> pb.DowngradeResponse:
+        """Refuses every target version. As in etcd, cancelling succeeds although nothing is in progress."""
+        is_cancel = request.action == pb.DowngradeRequest.CANCEL
+        if not is_cancel and TARGET_VERSION.fullmatch(request.version) is None:
+            raise StatusError(
+                StatusCode.INVALID_ARGUMENT, "etcdserver: wrong downgrade target version format"
+            )
+        await self.read_index(call)
+        if is_cancel:
+            return pb.DowngradeResponse(
+                header=self._headers.make(), version=self.cluster_version.removesuffix(".0")
+            )
+        raise StatusError(StatusCode.INVALID_ARGUMENT, "etcdserver: invalid downgrade target version")
+
+    # ---- hashes --------------------------------------------------------------------------------------------
+
+    async def Hash(self, _request: pb.HashRequest, _call: ServerCall) -> pb.HashResponse:
+        async with self._hashing:
+            header = self._headers.make()
+            return pb.HashResponse(header=header, hash=await hash_of(snapshot_of(self._machine)))
+
+    async def HashKV(self, request: pb.HashKVRequest, _call: ServerCall) -> pb.HashKVResponse:
+        store = self._store
+        if store is None:
+            raise StatusError(
+                StatusCode.UNIMPLEMENTED,
+                f"this server runs the state machine {name_of(self._machine)}, which has no revisions; "
+                "compare the servers by Hash, or by the digest of Admin.Status",
+            )
+        async with self._hashing:
+            error = revision_error(store, request.revision)
+            if error is not None:
+                raise status_of(error)
+            header, compacted = self._headers.make(), store.compacted_revision
+            checksum = await hash_at(store, request.revision)
+        return pb.HashKVResponse(
+            header=header,
+            hash=checksum,
+            compact_revision=compacted,
+            hash_revision=request.revision if request.revision > 0 else header.revision,
+        )
+
+    # ---- snapshots -----------------------------------------------------------------------------------------
+
+    async def Snapshot(self, _request: pb.SnapshotRequest, call: ServerCall) -> None:
+        if self._snapshots >= SNAPSHOTS_MAX:
+            raise ResourceExhausted(
+                f"{self._snapshots} snapshots are already being read from this server; retry later"
+            )
+        self._snapshots += 1
+        try:
+            await self._calls.require(call, is_root=True)
+            if self._store is not None and call.path.startswith("/etcdserverpb."):
+                await self._send_database(call, self._store)
+            else:
+                await self._send_backup(call)
+        finally:
+            self._snapshots -= 1
+
+    async def _send_backup(self, call: ServerCall) -> None:
+        # Two views of the same state: the size must be known before the first byte is sent, and keeping the encoded
+        # data would need the memory of the store a second time.
+        machine = self._machine
+        header, measured, state = self._headers.make(), snapshot_of(machine), snapshot_of(machine)
+        keys = len(self._store) if self._store is not None else None
+        applied_slot = self._replica.status().applied_slot
+        state_bytes = len(END)
+        for piece in measured:
+            state_bytes += SLICE_HEAD.size + len(piece) if piece else 0
+            await asyncio.sleep(0)
+        head = encode_head(
+            BackupHead(
+                state_bytes,
+                self._headers.cluster_id,
+                self.member_id,
+                applied_slot,
+                header.revision,
+                name_of(machine),
+                keys,
+            )
+        )
+        end = END + padding(state_bytes)
+        size = len(head) + state_bytes + len(end) - len(END)
+        await self._send(call, header, SNAPSHOT_VERSION, size, chain((head,), _framed(state), (end,)))
+
+    async def _send_database(self, call: ServerCall, store: KeyValueMachine) -> None:
+        from paxos_rsm.etcd.files.etcd_database import DatabaseWriter  # few servers need it
+
+        status, header = self._replica.status(), self._headers.make()
+        with closing(store.view()) as view:
+            database = DatabaseWriter(store, view, status.applied_slot, status.ballot.round)
+            for _ in database.plan():
+                await asyncio.sleep(0)
+            pages = cut(database.pages(), BLOB_BYTES)
+            await self._send(call, header, MINOR_VERSION, database.size, pages)
+
+    async def _send(
+        self, call: ServerCall, header: ResponseHeader, version: str, size: int, pieces: Iterable[bytes]
+    ) -> None:
+        """Streams a file of ``size`` bytes, and its SHA-256."""
+        hashed, remaining = hashlib.sha256(), size
+        async for blob in _blobs(pieces):
+            hashed.update(blob)
+            remaining -= len(blob)
+            response = pb.SnapshotResponse(
+                header=header, remaining_bytes=max(0, remaining), blob=blob, version=version
+            )
+            await call.write(response.SerializeToString())
+        if remaining:
+            raise PaxosRsmError(
+                f"the state machine {name_of(self._machine)} returned two snapshots of one state whose sizes differ by "
+                f"{-remaining} bytes; do not use what was sent"
+            )
+        response = pb.SnapshotResponse(header=header, blob=hashed.digest(), version=version)
+        await call.write(response.SerializeToString())
+        self.backup_at = time.time()
+
+
+def _framed(slices: Iterable[bytes]) -> Iterator[bytes]:
+    """Yields the slices, each after its length. Yields an empty piece to let other tasks run."""
+    for each in slices:
+        if len(each) >= SLICE_BYTES_MAX:
+            raise PaxosRsmError(f"a slice has {len(each)} bytes: return slices of at most a few megabytes")
+        yield SLICE_HEAD.pack(len(each)) + each if each else each
+
+
+async def _blobs(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
+    """Joins pieces and cuts them into blobs of at most BLOB_BYTES. Lets other tasks run in between."""
+    for piece in pieces:
+        for start in range(0, len(piece), BLOB_BYTES):
+            yield piece[start : start + BLOB_BYTES]
+        await asyncio.sleep(0)
+
+
+def name_of(machine: StateMachine) -> str:
+    """Returns the name of a machine's class, as in ``--machine`` and in backups."""
+    if isinstance(machine, KeyValueMachine) and type(machine).__name__ == "StoreWithObjects":
+        return STORE_WITH_OBJECTS
+    return f"{type(machine).__module__}:{type(machine).__qualname__}"

@@ -1,0 +1,398 @@
+"""Executes calls of the etcd-compatible services: changes through the log, reads from the local state.
+
+A change goes through one of the server's own sessions, so it is executed at most once. A read waits for a read index.
+
+Errors have etcd's codes and messages, which clients compare. If the outcome of a change is unknown, the call ends with
+UNAVAILABLE "request timed out", or with DEADLINE_EXCEEDED if the client's deadline came first.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import Any, NamedTuple, TypeAlias, cast
+
+from paxos_rsm.core.api.deadlines import Deadlines
+from paxos_rsm.core.api.identity import Login, claim_of, status_of
+from paxos_rsm.core.api.large_answers import Reading, Recipient
+from paxos_rsm.core.api.leadership import Leadership, requires_leader
+from paxos_rsm.core.api.observers import RequestSampler
+from paxos_rsm.core.api.own_sessions import OwnSessions
+from paxos_rsm.core.api.queries import Queries
+from paxos_rsm.core.api.rpc import status_code_of, status_of_error
+from paxos_rsm.core.codec.kv import Response, encode_large, encode_response, result_to_pb
+from paxos_rsm.errors import (
+    InvalidArgument,
+    PaxosRsmError,
+    ResourceExhausted,
+    SessionExpired,
+    Unavailable,
+    UnknownOutcome,
+)
+from paxos_rsm.etcd.response_headers import Headers
+from paxos_rsm.machines.base import Caller
+from paxos_rsm.machines.kv.large_range import Large, is_large
+from paxos_rsm.machines.kv.types import REQUEST_TOO_LARGE, KvError, KvPutResult, KvRangeResult
+from paxos_rsm.settings.definitions import Tuning
+from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.wire.server_call import ServerCall
+
+# etcd's messages for errors that do not come from the store.
+NO_LEADER = KvError(StatusCode.UNAVAILABLE, "etcdserver: no leader")
+STOPPED = KvError(StatusCode.UNAVAILABLE, "etcdserver: server stopped")
+# Not etcd's message: its Go client would end a watch.
+NOT_CAUGHT_UP = KvError(
+    StatusCode.UNAVAILABLE,
+    "paxos_rsm: this server has found no leader since its start; use another one, or wait",
+)
+TIMED_OUT = KvError(StatusCode.UNAVAILABLE, "etcdserver: request timed out")
+LEADER_FAILED = KvError(
+    StatusCode.UNAVAILABLE,
+    "etcdserver: request timed out, possibly due to previous leader failure",
+)
+TOO_MANY_REQUESTS = KvError(StatusCode.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
+
+DEADLINE_SHARE = 0.8
+"""Share of the deadline that a call waits for a leader, so that the client gets a reason and not a time-out."""
+
+Read: TypeAlias = tuple[Callable[[Any], Any], Any, ServerCall]
+"""A query, its request, and the call to answer."""
+
+
+class Streamed(NamedTuple):
+    """The result of a query that answers with a stream."""
+
+    send: Callable[[ServerCall], Awaitable[None]]
+    """Writes the responses and ends the call."""
+
+
+class _Change:
+    """A call that waits for the result of its command. Implements Waiter and Expiring."""
+
+    __slots__ = ("_call", "_calls", "_has_left")
+
+    def __init__(self, call: ServerCall, calls: "EtcdCalls") -> None:
+        self._call = call
+        self._calls = calls
+        self._has_left = False
+
+    def done(self) -> bool:
+        return self._has_left
+
+    def set_result(self, result: Any) -> None:
+        self._calls.deadlines.discard(self)
+        self._calls.answer(self._call, result)
+
+    def set_exception(self, error: BaseException) -> None:
+        self._calls.deadlines.discard(self)
+        self._calls.fail(self._call, error)
+
+    def expire(self) -> None:
+        if self._calls.is_held_up:  # another attempt would wait as long
+            self._calls.deadlines.add(self)
+            return
+        self._has_left = True
+        self._calls.fail(self._call, TimeoutError())
+
+
+class _Reads:
+    """Calls of one turn that wait for the same read index. Implements Expiring."""
+
+    __slots__ = ("_calls", "waiting")
+
+    def __init__(self, calls: "EtcdCalls") -> None:
+        self._calls = calls
+        self.waiting: list[Read] = []
+
+    def granted(self, applied_slot: int | None) -> None:
+        if not self._calls.deadlines.discard(self):
+            return
+        if applied_slot is None:
+            self._calls.refuse_reads(self.waiting, Unavailable("there is no leader to confirm a read"))
+        else:
+            self._calls.query(self.waiting)
+
+    def expire(self) -> None:
+        self._calls.refuse_reads(self.waiting, TimeoutError())
+
+
+class EtcdCalls:
+    """Executes calls for all services of a server. Without ``own_sessions`` only reads are possible."""
+
+    def __init__(
+        self,
+        queries: Queries,
+        own_sessions: OwnSessions | None,
+        headers: Headers,
+        tuning: Tuning,
+        busiest: RequestSampler,
+    ) -> None:
+        self._queries = queries
+        self.identities = queries.identities
+        self.busiest = busiest
+        replica = self._replica = queries.replica
+        self._own = cast(OwnSessions, own_sessions)
+        self._leadership = Leadership(replica, tuning)
+        self.headers = headers
+        self.large = queries.large
+        self.request_bytes_max = tuning.request_bytes_max
+        self._timeout_s = tuning.request_timeout_ms / 1000
+        self.loop = asyncio.get_running_loop()
+        self.deadlines = Deadlines(self._timeout_s)
+        self._leaderless: set[asyncio.Task[None]] = set()
+        self._reads: _Reads | None = None
+        self.stopping = False
+
+    def refuse(self, error: KvError | None, size_bytes: int = 0) -> None:
+        """Raises StatusError for ``error``, for a request that is too large, and if the server is stopping."""
+        if error is None and size_bytes > self.request_bytes_max:
+            error = REQUEST_TOO_LARGE
+        if error is None and self.stopping:
+            error = STOPPED
+        if error is not None:
+            raise status_of(error)
+
+    @property
+    def is_held_up(self) -> bool:
+        """Whether slow disks of a majority hold up all changes."""
+        return self._replica.replica.node.is_held_up
+
+    # ---- unary calls without tasks: these methods do not raise -------------------------------------------------
+
+    def change(self, command: bytes, call: ServerCall, *, has_waited: bool = False) -> None:
+        """Sends a KvCommand through the log and answers ``call``. ``has_waited``: for its token, which was unknown."""
+        if not self._leadership.has_leader:
+            self._once_led(call, partial(self.change, command, call))
+            return
+        has_callers = self.identities.is_on
+        if has_callers and not has_waited and self.identities.is_unknown(claim_of(call)):
+            self._replica.when_readable(lambda _: self.change(command, call, has_waited=True))
+            return
+        waiter = _Change(call, self)
+        try:
+            self._own.send(command, waiter, self.identities.caller(call) if has_callers else None)
+        except (PaxosRsmError, StatusError) as error:
+            self.fail(call, error)
+        else:
+            self.deadlines.add(waiter)
+
+    def read(self, read: Read) -> None:
+        """Answers a call from the local state after a read index."""
+        if not self._leadership.has_leader:
+            self._once_led(read[2], partial(self.read, read))
+            return
+        if self._reads is None:
+            self._reads = _Reads(self)
+            self.deadlines.add(self._reads)
+            self._replica.before_turn(self._ask_for_reads)
+        self._reads.waiting.append(read)
+
+    def read_stale(self, read: Read) -> None:
+        """Answers a call from the local state.
+
+        Decisions that arrived before the call take effect first. If its token is unknown here, or if this server has
+        not caught up since its start, the call waits for a read index.
+        """
+        if not self._replica.has_caught_up or (
+            self.identities.is_on and self.identities.is_unknown(claim_of(read[2]))
+        ):
+            self.read(read)
+        else:
+            self._replica.after_turn(partial(self.query, (read,)))
+
+    def _ask_for_reads(self) -> None:
+        reads, self._reads = self._reads, None
+        if reads is not None:
+            self._replica.when_readable(reads.granted)
+
+    def query(self, reads: Iterable[Read]) -> None:
+        """Answers calls from the local state at once."""
+        is_led, is_guarded = self._leadership.has_leader, self.identities.is_on
+        for read in reads:
+            query, request, call = read
+            if call.connection.unsent_bytes and call.waits_for_client(partial(self.query, (read,))):
+                continue
+            if not is_led and requires_leader(call):
+                self.fail(call, status_of(NO_LEADER))
+                continue
+            try:
+                caller = self.identities.caller(call) if is_guarded else None
+                result = self._queries.execute(query, request, caller)
+            except Exception as error:
+                self.fail(call, error)
+            else:
+                self.answer(call, result, read)
+
+    def refuse_reads(self, reads: Iterable[Read], error: Exception) -> None:
+        for _, _, call in reads:
+            self.fail(call, error)
+
+    def answer(self, call: ServerCall, result: Any, read: Read | None = None) -> None:
+        """Ends ``call`` with a result, which may be an error. ``read`` has found it, unless it comes from the log."""
+        try:
+            if type(result) is KvPutResult and result.prev_kv is None:
+                call.answer(self.headers.encode(result.revision))
+            elif is_large(result):
+                self._answer_in_steps(call, result, read)
+            elif type(result) is KvRangeResult:
+                call.answer(encode_response(result, self.headers.encode(result.revision)))
+            elif type(result) is Streamed:
+                if not call.is_over:
+                    call.run(result.send)
+            else:
+                call.answer(self.response(result).SerializeToString())
+        except Exception as error:
+            self.fail(call, error)
+
+    def _answer_in_steps(self, call: ServerCall, result: Large, read: Read | None) -> None:
+        call.ready_at = self.loop.time()
+        header = self.headers.encode(result.revision)
+        self.large.encode(
+            encode_large(result),
+            Recipient(call, lambda parts: call.answer_in_parts([header, *parts]), partial(self.fail, call)),
+            None if read is None else Reading(read[1], result.revision, partial(self.query, (read,))),
+        )
+
+    def fail(self, call: ServerCall, error: BaseException) -> None:
+        call.fail(*status_of_error(self._translated(error)))
+
+    def _once_led(self, call: ServerCall, go_on: Callable[[], None]) -> None:
+        """Calls ``go_on`` when there is a leader. Only this case needs a task."""
+
+        async def wait() -> None:
+            try:
+                await self.need_leader(call)
+                go_on()
+            except Exception as error:
+                self.fail(call, error)
+
+        def cancel() -> None:
+            task.cancel()
+
+        task = self.loop.create_task(wait())
+        self._leaderless.add(task)
+        task.add_done_callback(self._leaderless.discard)
+        call.on_cancelled = cancel
+
+    # ---- coroutines --------------------------------------------------------------------------------------------
+
+    async def submit(self, command: bytes, call: ServerCall) -> Any:
+        """Sends a KvCommand of the caller through the log and returns its result. Raises StatusError."""
+        await self.need_leader(call)
+        return await self.submit_as(await self.caller(call), command)
+
+    async def caller(self, call: ServerCall) -> Caller | None:
+        """Returns the caller. None if access control is off. Raises StatusError for a bad token."""
+        return (await self.login(call)).caller
+
+    async def login(self, call: ServerCall) -> Login:
+        """Like :meth:`caller`, for a call that lasts."""
+        if self.identities.is_on and self.identities.is_unknown(claim_of(call)):
+            await self.read_index(call)
+        return self.identities.login(call)
+
+    async def require(self, call: ServerCall, *, is_root: bool = False) -> None:
+        """Raises StatusError unless the caller is a user, or has the role ``root``, in a state as new as this call.
+
+        ``rights.py`` has only checked the local state, which may be from before access control was enabled.
+        """
+        await self.read_index(call)
+        error = self.identities.refusal(self.identities.caller(call), is_root=is_root)
+        if error is not None:
+            raise status_of(error)
+
+    async def submit_as(self, caller: Caller | None, command: bytes) -> Any:
+        """Like :meth:`submit`, for this caller and without waiting for a leader."""
+        async with self.in_etcds_words():
+            return await self._own.submit(command, caller)
+
+    async def catch_up(self, call: ServerCall) -> None:
+        """Waits until this server has caught up with the others since its start. Raises StatusError."""
+        if self._replica.has_caught_up:
+            return
+        try:
+            await self.need_leader(call, waits=True)
+            await self.read_index(call)
+        except StatusError:
+            raise status_of(NOT_CAUGHT_UP) from None
+
+    async def read_index(self, call: ServerCall) -> None:
+        """Waits until the local state has everything that was acknowledged before. Raises StatusError."""
+        await self.need_leader(call)
+        async with self.in_etcds_words():
+            await asyncio.shield(self._replica.read())  # other calls may wait for the same one
+
+    async def refresh(self) -> None:
+        """Like :meth:`read_index`, but does nothing without a leader."""
+        if self._leadership.has_leader:
+            async with self.in_etcds_words():
+                await asyncio.shield(self._replica.read())
+
+    # ---- shared parts ------------------------------------------------------------------------------------------
+
+    def require_level(self, level: int, what: str) -> None:
+        """Raises StatusError unless all members were seen with this protocol level, which ``what`` needs."""
+        network = self._replica.network
+        if network.least_level_seen() < level:
+            names = ", ".join(network.members_below(level))
+            raise StatusError(
+                StatusCode.FAILED_PRECONDITION,
+                f"paxos_rsm: {what} needs a version that knows it on every member; upgrade or start: {names}",
+            )
+
+    def require_state(self) -> None:
+        """Raises StatusError while the local state must not be read."""
+        try:
+            self._replica.require_state()
+        except PaxosRsmError as error:
+            raise self._translated(error) from error
+
+    def response(self, result: Any) -> Response:
+        """Converts a result to a response with its header. Raises StatusError if it is an error."""
+        response: Response | KvError = result_to_pb(result)
+        if isinstance(response, KvError):
+            raise status_of(response)
+        self.headers.fill(response.header)
+        return response
+
+    @asynccontextmanager
+    async def in_etcds_words(self) -> AsyncIterator[None]:
+        """Converts time-outs and our own errors to StatusError with etcd's messages."""
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                yield
+        except (PaxosRsmError, TimeoutError) as error:
+            raise self._translated(error) from error
+
+    async def need_leader(self, call: ServerCall, *, waits: bool = False) -> None:
+        """Waits for a leader, at most the time of an election. Raises StatusError.
+
+        Clients that require a leader do not wait, unless ``waits``.
+        """
+        if self._leadership.has_leader:
+            return
+        if requires_leader(call) and not waits:
+            raise status_of(NO_LEADER)
+        patience_s = min(self._leadership.patience_ms / 1000, self._timeout_s)
+        remaining_s: float | None = call.time_remaining()
+        if remaining_s is not None:
+            patience_s = min(patience_s, remaining_s * DEADLINE_SHARE)
+        if not await self._leadership.wait(patience_s):
+            raise status_of(NO_LEADER)
+
+    def _translated(self, error: BaseException) -> BaseException:
+        if isinstance(error, TimeoutError):
+            return status_of(TIMED_OUT)
+        if not isinstance(error, PaxosRsmError):
+            return error
+        if isinstance(error, UnknownOutcome | SessionExpired):
+            return status_of(LEADER_FAILED)
+        if isinstance(error, ResourceExhausted):
+            return status_of(TOO_MANY_REQUESTS)
+        if isinstance(error, InvalidArgument):
+            return status_of(REQUEST_TOO_LARGE)  # the only limit that is checked on the way to the log
+        if isinstance(error, Unavailable):
+            if self.stopping:
+                return status_of(STOPPED)
+            return status_of(TIMED_OUT if self._leadership.has_leader else NO_LEADER)
+        return StatusError(status_code_of(error), f"paxos_rsm: {error}")

@@ -1,0 +1,80 @@
+"""Finds the watches of a key without checking each of them.
+
+There are three kinds of ranges::
+
+    one key        dictionary by key                                one look-up for a written key
+    a prefix       dictionary by prefix, for each watched length    one look-up for each length
+    other ranges   list of ranges                                   two comparisons for each range
+
+The whole key space is the empty prefix. Watches of equal ranges form a *group*, which costs one look-up.
+"""
+
+from collections.abc import Hashable, Iterator, Mapping
+from typing import Any, Generic, TypeAlias, TypeVar
+
+from paxos_rsm.util.key_ranges import ALL_FROM, prefix_of
+
+W = TypeVar("W", bound=Hashable)
+
+Group: TypeAlias = dict[W, None]
+"""Watches of one range, in the order of their creation."""
+
+
+class WatchIndex(Generic[W]):
+    """Watches by range."""
+
+    __slots__ = ("_exact", "_prefixes", "_ranges", "_size")
+
+    def __init__(self) -> None:
+        self._exact: dict[bytes, Group[W]] = {}
+        self._prefixes: dict[int, dict[bytes, Group[W]]] = {}
+        self._ranges: dict[tuple[bytes, bytes], Group[W]] = {}
+        self._size = 0
+
+    def __len__(self) -> int:
+        return self._size
+
+    def __iter__(self) -> Iterator[W]:
+        """Iterates over all watches. The index must not change meanwhile."""
+        kinds: list[Mapping[Any, Group[W]]] = [self._exact, *self._prefixes.values(), self._ranges]
+        for groups in kinds:
+            for group in groups.values():
+                yield from group
+
+    def _place(self, key: bytes, range_end: bytes) -> tuple[dict[Any, Group[W]], object]:
+        """Returns the dictionary in which a range has its group, and its key there."""
+        if not range_end:
+            return self._exact, key
+        prefix = prefix_of(key, range_end)
+        if prefix is not None:
+            return self._prefixes.setdefault(len(prefix), {}), prefix
+        return self._ranges, (key, range_end)
+
+    def add(self, watch: W, key: bytes, range_end: bytes) -> None:
+        """Adds a watch, which must not be in the index."""
+        groups, place = self._place(key, range_end)
+        groups.setdefault(place, {})[watch] = None
+        self._size += 1
+
+    def discard(self, watch: W, key: bytes, range_end: bytes) -> None:
+        """Removes a watch with the range it was added with. Raises KeyError if it is not in the index."""
+        groups, place = self._place(key, range_end)
+        group = groups[place]
+        del group[watch]
+        if not group:
+            del groups[place]
+            self._prefixes = {length: each for length, each in self._prefixes.items() if each}
+        self._size -= 1
+
+    def groups(self, key: bytes) -> list[Group[W]]:
+        """Returns the groups whose ranges contain ``key``. They change with the index; copy before iterating."""
+        exact = self._exact.get(key)
+        found = [] if exact is None else [exact]
+        for length, by_prefix in self._prefixes.items():
+            group = by_prefix.get(key[:length])
+            if group is not None:
+                found.append(group)
+        for (start, end), group in self._ranges.items():
+            if start <= key and (key < end or end == ALL_FROM):
+                found.append(group)
+        return found

@@ -1,0 +1,112 @@
+"""Encodes WatchResponses from parts that are shared between watches.
+
+An event is the same for all watches of its key; only the watch id differs. So events are encoded once, each with its
+tag, and a response joins a header, the id and the events::
+
+    [1: header][2: watch_id][7: fragment][11: event][11: event]...
+
+The hub passes the same object to all watches with the same range and options, and the first one encodes it. Most
+streams have one watch, whose id is 0, so that their responses are equal, too. Large responses are not joined, and
+large values not copied, unless a watch wants fragments.
+"""
+
+from collections.abc import Iterable, Sequence
+from itertools import groupby
+from typing import Any
+
+from paxos_rsm._proto import watch_pb2
+from paxos_rsm.core.codec.kv import SHARED_VALUE_BYTES, fill_kv, kv_parts
+from paxos_rsm.etcd.response_headers import Headers
+from paxos_rsm.etcd.watch.watch_hub import KeyEvent, RevisionEvents
+from paxos_rsm.machines.kv.records import VALUE, VERSION
+from paxos_rsm.util.varint import length_delimited, length_prefix, varint
+
+EVENTS_FIELD = 11
+KV_FIELD, PREV_KV_FIELD = 2, 3
+WATCH_ID_TAG = b"\x10"
+FRAGMENT = b"\x38\x01"
+
+DELETE = watch_pb2.Event.EventType.DELETE
+PUT = watch_pb2.Event.EventType.PUT
+
+
+def encoded(events: RevisionEvents, *, may_split: bool = False) -> tuple[list[bytes], int]:
+    """Returns the encoded events of one revision, and their size. ``may_split``: each event is one part."""
+    if events.encoded is None:
+        events.encoded = {}
+    if may_split not in events.encoded:
+        parts: list[bytes] = []
+        for event in events:
+            parts += _encode_event(event, may_split)
+        size = sum(map(len, parts))
+        events.encoded[may_split] = (
+            parts if may_split or size <= SHARED_VALUE_BYTES else _bundled(parts),
+            size,
+        )
+    found: tuple[list[bytes], int] = events.encoded[may_split]
+    return found
+
+
+class WatchResponses:
+    def __init__(self, headers: Headers) -> None:
+        self._headers = headers
+        self._event = self._response = b""
+        self._about = 0, 0
+
+    def with_events(self, watch_id: int, revision: int, parts: Sequence[bytes]) -> bytes:
+        """Encodes a response with these events."""
+        if len(parts) != 1:
+            return b"".join((self._head(watch_id, revision), *parts))
+        about = watch_id, revision
+        if parts[0] is not self._event or about != self._about:
+            self._event, self._about = parts[0], about
+            self._response = self._head(watch_id, revision) + parts[0]
+        return self._response
+
+    def in_parts(self, watch_id: int, revision: int, parts: Sequence[bytes]) -> list[bytes]:
+        """Like :meth:`with_events`, for a large response. Joins only small parts."""
+        return _bundled((self._head(watch_id, revision), *parts))
+
+    def fragment(
+        self, watch_id: int, revision: int, parts: Sequence[bytes], at: int, bytes_max: int
+    ) -> tuple[bytes, int]:
+        """Encodes the events from ``at`` on that fit, at least one. Also returns where the rest begins."""
+        head = self._head(watch_id, revision)
+        size, end = len(head) + len(FRAGMENT) + len(parts[at]), at + 1
+        while end < len(parts) and size + len(parts[end]) < bytes_max:
+            size += len(parts[end])
+            end += 1
+        more = FRAGMENT if end < len(parts) else b""
+        return b"".join((head, more, *parts[at:end])), end
+
+    def _head(self, watch_id: int, revision: int) -> bytes:
+        # A watch id of 0 is omitted, and a negative one takes 64 bits.
+        return self._headers.encode(revision) + (WATCH_ID_TAG + varint(watch_id) if watch_id else b"")
+
+    def without_events(self, watch_id: int, *, revision: int | None = None, **fields: Any) -> bytes:
+        """Encodes a response about the watch itself. ``revision`` defaults to the store's newest."""
+        header = self._headers.make(revision)
+        return watch_pb2.WatchResponse(header=header, watch_id=watch_id, **fields).SerializeToString()
+
+
+def _encode_event(event: KeyEvent, is_whole: bool) -> list[bytes]:
+    record, previous = event
+    message = watch_pb2.Event(type=PUT if record[VERSION] else DELETE)
+    if is_whole or len(record[VALUE]) + (len(previous[VALUE]) if previous else 0) <= SHARED_VALUE_BYTES:
+        fill_kv(message.kv, record)
+        if previous is not None:
+            fill_kv(message.prev_kv, previous)
+        return [length_delimited(EVENTS_FIELD, message.SerializeToString())]
+    parts = [message.SerializeToString(), *kv_parts(KV_FIELD, record)]
+    if previous is not None:
+        parts += kv_parts(PREV_KV_FIELD, previous)
+    return [length_prefix(EVENTS_FIELD, sum(map(len, parts))), *parts]
+
+
+def _bundled(parts: Iterable[bytes]) -> list[bytes]:
+    """Joins each run of small parts."""
+    bundles: list[bytes] = []
+    for is_small, run in groupby(parts, lambda part: len(part) <= SHARED_VALUE_BYTES):
+        found = list(run)
+        bundles += [b"".join(found)] if is_small else found
+    return bundles

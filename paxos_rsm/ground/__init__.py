@@ -1,1 +1,0 @@
-"""Small modules that all other packages may use. They import only each other and ``errors``."""

@@ -1,0 +1,126 @@
+"""Polls the status of every server several times a second, and records changes of roles and of the leader.
+
+A deposed leader may still report that it leads. Of several leaders, the one with the highest ballot counts. The verdict
+does not depend on the observer.
+"""
+
+import asyncio
+from collections.abc import Mapping
+
+from paxos_rsm._proto import admin_pb2
+from paxos_rsm.lab.chaos.recorder import RunRecorder
+from paxos_rsm.wire.channel import Channel
+from paxos_rsm.wire.codes import RpcError
+
+POLL_S = 0.08
+ANSWER_S = 0.4
+"""Seconds to wait for a status. A server that takes longer is shown as down."""
+DIGEST_S = 20.0
+AGREED_S = 60.0
+AGREEMENT_POLL_S = 0.2
+STALL_TICK_S = 0.005
+STALL_NOTED_MS = 20.0
+DOWN = "down"
+
+STATUS = "/paxos_rsm.v1.Admin/Status"
+
+
+class Observer:
+    """Polls the servers between ``start`` and ``close``. Belongs to one event loop."""
+
+    def __init__(self, endpoints: Mapping[str, str], recorder: RunRecorder) -> None:
+        self._recorder = recorder
+        self._tasks: list[asyncio.Task[None]] = []
+        self._channels = {name: Channel(endpoint) for name, endpoint in endpoints.items()}
+        self._rounds: dict[str, int] = {}
+        """Round of the ballot of each server that reports to lead."""
+        self.roles: dict[str, str] = dict.fromkeys(endpoints, DOWN)
+        self.leader: str | None = None
+        self.leader_changes: list[float] = []
+        """Times at which another leader than before was seen, in ms."""
+        self.stalls: list[tuple[float, float]] = []
+        """Times and durations for which this event loop was blocked, in ms. They may explain slow answers."""
+        self._last_leader: str | None = None
+
+    def start(self) -> None:
+        work = [*map(self._watch, self._channels), self._feel_stalls()]
+        self._tasks = [asyncio.create_task(each) for each in work]
+
+    async def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        for channel in self._channels.values():
+            await channel.close()
+
+    async def ask(self, name: str, *, digest: bool = False) -> admin_pb2.StatusResponse | None:
+        """Returns the status of a server, or None if it does not answer in time."""
+        timeout_s = DIGEST_S if digest else ANSWER_S
+        request = admin_pb2.StatusRequest(digest=digest).SerializeToString()
+        try:
+            answer = await self._channels[name].unary(STATUS, request, timeout_s=timeout_s)
+        except RpcError:
+            return None
+        return admin_pb2.StatusResponse.FromString(answer)
+
+    async def states(self) -> dict[str, tuple[int, str] | None]:
+        """Returns applied slot and digest of every server, or None for a server that does not answer."""
+        answers = await asyncio.gather(*(self.ask(name, digest=True) for name in self._channels))
+        return {
+            name: None if answer is None else (answer.applied_slot, answer.digest.hex())
+            for name, answer in zip(self._channels, answers, strict=True)
+        }
+
+    async def agreed_states(self) -> dict[str, tuple[int, str] | None]:
+        """Returns the states of all servers once they are the same, or after a time-out."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + AGREED_S
+        while True:
+            states = await self.states()
+            if len(set(states.values())) == 1 and None not in states.values():
+                return states
+            told = [state for state in states.values() if state is not None]
+            # Different states at the same slot: waiting does not help.
+            diverged = len(set(told)) > len({slot for slot, _ in told})
+            if diverged or loop.time() > deadline:
+                return states
+            await asyncio.sleep(AGREEMENT_POLL_S)
+
+    def longest_stall_ms(self, begin_ms: float, end_ms: float) -> float:
+        return max((ms for at, ms in self.stalls if begin_ms <= at <= end_ms), default=0.0)
+
+    def changes_within(self, begin_ms: float, end_ms: float) -> int:
+        return sum(1 for at in self.leader_changes if begin_ms <= at <= end_ms)
+
+    async def _watch(self, name: str) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            asked = loop.time()
+            answer = await self.ask(name)
+            self._take(name, answer)
+            await asyncio.sleep(max(POLL_S / 4, asked + POLL_S - loop.time()))
+
+    def _take(self, name: str, answer: admin_pb2.StatusResponse | None) -> None:
+        role = DOWN if answer is None else answer.role
+        self._rounds.pop(name, None)
+        if answer is not None and role == "leader":
+            self._rounds[name] = answer.ballot.round
+        if role != self.roles[name]:
+            self.roles[name] = role
+            ballot = 0 if answer is None else answer.ballot.round
+            self._recorder.event("role", server=name, role=role, round=ballot)
+        self.leader = max(self._rounds, key=self._rounds.__getitem__, default=None)
+        if self.leader is not None and self.leader != self._last_leader:
+            at = self._recorder.event("leader", server=self.leader, round=self._rounds[self.leader])
+            if self._last_leader is not None:
+                self.leader_changes.append(at)
+            self._last_leader = self.leader
+
+    async def _feel_stalls(self) -> None:
+        loop = asyncio.get_running_loop()
+        while True:
+            slept = loop.time()
+            await asyncio.sleep(STALL_TICK_S)
+            late_ms = (loop.time() - slept - STALL_TICK_S) * 1e3
+            if late_ms >= STALL_NOTED_MS:
+                self.stalls.append((self._recorder.now_ms(), late_ms))

@@ -1,0 +1,260 @@
+"""A whole run: cluster, clients, nemesis and verdict. ``paxos-rsm chaos`` calls :func:`run_chaos`."""
+
+import asyncio
+import json
+import shutil
+import tempfile
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from paxos_rsm._version import __version__
+from paxos_rsm.errors import ClientError
+from paxos_rsm.lab.chaos.attribution import attribute
+from paxos_rsm.lab.chaos.gaps import Occurrence, calm_gap_ms, figures, longest_gap, percentile
+from paxos_rsm.lab.chaos.nemesis import Nemesis
+from paxos_rsm.lab.chaos.observer import Observer
+from paxos_rsm.lab.chaos.outcome import Check, RunResult
+from paxos_rsm.lab.chaos.plan import FIRST_AT_S, RECOVERY_S, ChaosPlan
+from paxos_rsm.lab.chaos.recorder import RunRecorder
+from paxos_rsm.lab.chaos.verdict import Evidence, Final, judge, read_everything
+from paxos_rsm.lab.chaos.workload import ChaosLoad, Rates
+from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.lab.local.disks import SmallDisk
+from paxos_rsm.lab.local.errors import FaultUnavailable
+from paxos_rsm.lab.local.shim import preload_library
+
+START_S = 60.0
+DISK_BYTES = 256 << 20
+DISK_BYTES_PER_S = 400_000
+"""Additional disk space per second of a run, several times what clients write. Only a fault may fill a disk."""
+SEGMENT_BYTES = 64 << 10
+"""Size of the segments of the log. Small, so that a full disk affects the log within seconds."""
+PROGRESS_S = 0.2
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    phase: str
+    done_s: float
+    total_s: float
+    doing: str = ""
+    acknowledged: int = 0
+    leader: str | None = None
+    problems: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class ChaosSettings:
+    plan: ChaosPlan
+    out: Path
+    repeat: str
+    """The command that draws the same plan."""
+    rates: Rates = field(default_factory=Rates)
+    allow_missing: bool = False
+    check_timeout_s: float = 300.0
+    missing: tuple[str, ...] = ()
+    """See :func:`missing_needs`."""
+
+
+def missing_needs() -> tuple[str, ...]:
+    """Returns the needs of faults (kinds.py) that this machine does not meet."""
+    found = []
+    with tempfile.TemporaryDirectory(prefix="paxos-rsm-") as directory:
+        disk = SmallDisk(Path(directory) / "disk", 1 << 20)
+        try:
+            disk.mount()
+        except FaultUnavailable:
+            found.append("disk")
+        finally:
+            disk.unmount()
+    try:
+        preload_library()
+    except FaultUnavailable:
+        found.append("shim")
+    return tuple(found)
+
+
+def new_cluster(settings: ChaosSettings, directory: Path) -> LocalCluster:
+    """Returns the cluster for a plan, with the fault support that this machine has. Does not start it."""
+    missing = settings.missing
+    disk_bytes = DISK_BYTES + round(settings.plan.seconds * DISK_BYTES_PER_S)
+    return LocalCluster(
+        settings.plan.servers,
+        directory=directory,
+        proxied="links" not in missing,
+        shim="shim" not in missing,
+        disk_bytes=None if "disk" in missing else disk_bytes,
+        options={"log-segment-bytes": SEGMENT_BYTES},
+    )
+
+
+def run_chaos(settings: ChaosSettings, tell: Callable[[Progress], None] = lambda _: None) -> RunResult:
+    """Runs the plan and checks the history. Writes result.json and the servers' logs beside the history.
+
+    Raises LocalClusterError if the cluster does not start. Whatever happens, no server, proxy or mounted disk remains.
+    """
+    settings.out.mkdir(parents=True, exist_ok=True)
+    scratch = Path(tempfile.mkdtemp(prefix="paxos-rsm-chaos-"))
+    hands = ThreadPoolExecutor(1, thread_name_prefix="nemesis")
+    cluster: LocalCluster | None = None
+    try:
+        tell(Progress("starting the servers", 0, 0))
+        cluster = new_cluster(settings, scratch)
+        cluster.start(timeout_s=START_S)
+        with RunRecorder(settings.out) as recorder:
+            run = _ChaosRun(settings, cluster, recorder, hands, tell)
+            evidence = asyncio.run(run.run())
+    finally:
+        hands.shutdown(wait=True, cancel_futures=True)
+        if cluster is not None:
+            cluster.close()
+        for log in scratch.glob("*.log"):
+            shutil.copy(log, settings.out / log.name)
+        shutil.rmtree(scratch, ignore_errors=True)
+    # The servers have ended, so the checker has the whole processor.
+    tell(Progress("checking the history", 0, 0))
+    result = run.result(judge(evidence, timeout_s=settings.check_timeout_s))
+    result.directory = str(settings.out)
+    (settings.out / "result.json").write_text(json.dumps(result.to_json(), indent=1) + "\n", encoding="utf-8")
+    return result
+
+
+class _ChaosRun:
+    """The part of a run that needs an event loop."""
+
+    def __init__(
+        self,
+        settings: ChaosSettings,
+        cluster: LocalCluster,
+        recorder: RunRecorder,
+        hands: ThreadPoolExecutor,
+        tell: Callable[[Progress], None],
+    ) -> None:
+        self._settings = settings
+        self._cluster = cluster
+        self._recorder = recorder
+        self._tell = tell
+        self._phase = "executing the plan"
+        self._over_ms = 0.0
+        self._began = time.strftime("%Y-%m-%d %H:%M:%S")
+        endpoints = {server.name: server.endpoint for server in cluster}
+        self._endpoints = endpoints
+        self._observer = Observer({server.name: server.direct_endpoint for server in cluster}, recorder)
+        self._load = ChaosLoad(endpoints, recorder, seed=settings.plan.seed, rates=settings.rates)
+        self._nemesis = Nemesis(
+            settings.plan, cluster, self._observer, recorder, hands, missing=settings.missing
+        )
+
+    async def run(self) -> Evidence:
+        reporter = asyncio.create_task(self._report_progress())
+        try:
+            self._observer.start()
+            self._load.start()
+            await self._nemesis.run()
+            self._over_ms = self._recorder.now_ms()
+            self._phase = "waiting for the last answers"
+            (failure,) = await asyncio.gather(self._load.finish(), return_exceptions=True)
+            self._phase = "waiting for all servers to agree"
+            states = await self._observer.agreed_states()
+            self._phase = "reading the store"
+            return await self._gather(failure, states)
+        finally:
+            await self._nemesis.mend()
+            await self._load.close()
+            await self._observer.close()
+            reporter.cancel()
+            await asyncio.gather(reporter, return_exceptions=True)
+
+    async def _gather(
+        self, failure: BaseException | None, states: dict[str, tuple[int, str] | None]
+    ) -> Evidence:
+        found: Final | None = None
+        try:
+            found = await read_everything(self._endpoints, self._recorder)
+            endpoints = list(self._endpoints.values())
+            await attribute(endpoints, self._load.revisions, found.revision, self._recorder)
+        except ClientError as error:
+            # No fault is active any more, so a store that does not answer has failed.
+            self._nemesis.problems.append(f"after the end of all faults, a read failed: {error}")
+        self._recorder.flush()
+        return Evidence(
+            history=self._recorder.history_path,
+            states=states,
+            final=found,
+            once_acknowledged=self._load.once_acknowledged,
+            problems=list(self._nemesis.problems),
+            client_failure=failure,
+        )
+
+    async def _report_progress(self) -> None:
+        while True:
+            self._tell(
+                Progress(
+                    self._phase,
+                    self._recorder.now_ms() / 1e3,
+                    self._settings.plan.seconds + self._nemesis.behind_s,
+                    self._nemesis.doing,
+                    self._recorder.statuses["ok"],
+                    self._observer.leader,
+                    len(self._nemesis.problems),
+                )
+            )
+            await asyncio.sleep(PROGRESS_S)
+
+    def result(self, checks: Sequence[Check]) -> RunResult:
+        recorder, nemesis, observer, over_ms = self._recorder, self._nemesis, self._observer, self._over_ms
+        occurrences = measured(nemesis.occurrences, recorder, observer, over_ms)
+        windows = [(each.begin_ms, each.window_end_ms) for each in occurrences]
+        latencies = {
+            op: {
+                "count": len(found),
+                **{f"p{percent}_ms": percentile(found, percent) for percent in (50, 90, 99)},
+                "max_ms": found[-1],
+            }
+            for op, found in sorted((op, sorted(each)) for op, each in recorder.latencies_ms.items())
+        }
+        return RunResult(
+            plan=self._settings.plan,
+            version=__version__,
+            repeat=self._settings.repeat,
+            began=self._began,
+            ran_s=over_ms / 1e3,
+            checks=list(checks),
+            occurrences=occurrences,
+            skipped=dict(nemesis.skipped),
+            missing=self._settings.missing,
+            allow_missing=self._settings.allow_missing,
+            figures=figures(occurrences),
+            calm_gap_ms=calm_gap_ms(recorder.acknowledged_ms, [(0, FIRST_AT_S * 500), *windows], over_ms),
+            behind_s=nemesis.behind_s,
+            leader_changes=len(observer.leader_changes),
+            latencies=latencies,
+            statuses=dict(recorder.statuses),
+            errors=dict(recorder.errors),
+        )
+
+
+def measured(
+    occurrences: Sequence[Occurrence], recorder: RunRecorder, observer: Observer, over_ms: float
+) -> list[Occurrence]:
+    """Returns the faults in order, with their windows and costs."""
+    ordered = sorted(occurrences, key=lambda each: each.begin_ms)
+    times_ms = recorder.acknowledged_ms
+    found = []
+    for index, each in enumerate(ordered):
+        later = [other.begin_ms for other in ordered[index + 1 :] if other.begin_ms > each.end_ms]
+        until_ms = min([each.end_ms + RECOVERY_S * 1e3, over_ms, *later])
+        found.append(
+            replace(
+                each,
+                window_end_ms=until_ms,
+                gap_ms=longest_gap(times_ms, each.begin_ms, until_ms, over_ms),
+                held_gap_ms=longest_gap(times_ms, each.begin_ms, min(each.end_ms, until_ms), over_ms),
+                leader_changes=observer.changes_within(each.begin_ms, until_ms),
+                stall_ms=observer.longest_stall_ms(each.begin_ms, until_ms),
+            )
+        )
+    return found

@@ -1,0 +1,285 @@
+"""Checks sessions and state machines: each command is executed once, in order, with the same result on all servers.
+
+:class:`_Sessions` is a second, naive implementation of the rules of sessions. A server must pass exactly the resulting
+commands and time-outs to its state machine (rules 7 and 11).
+"""
+
+import inspect
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from paxos_rsm.core.codec.frames import decode_frame
+from paxos_rsm.core.paxos.types import Batch, Entry, NodeId, Slot, split_frames
+from paxos_rsm.lab.checks.marks import Marks
+from paxos_rsm.lab.checks.workload import KvWorkload, Workload
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.machines.base import (
+    BatchStateMachine,
+    Caller,
+    CheckedStateMachine,
+    FormedStateMachine,
+    GuardedStateMachine,
+    Position,
+    StateMachine,
+    StrictStateMachine,
+    TimedStateMachine,
+    Timeout,
+)
+from paxos_rsm.machines.frames import BadFrame
+
+
+class _Batch(NamedTuple):
+    session: int
+    first_seq: int
+    position: int
+    """Position of the first command in its slot."""
+    commands: list[bytes]
+    timeouts: tuple[Timeout, ...] = ()
+    caller: Caller | None = None
+
+
+class _Sessions:
+    """The next sequence number of each session, which decides what is executed."""
+
+    def __init__(self) -> None:
+        self.next_seq: dict[int, int] = {}
+        self.ended: set[int] = set()
+
+    def runs(self, slot: Slot, entry: Entry) -> list[_Batch]:
+        runs: list[_Batch] = []
+        index = 0
+        frames = split_frames(entry.data) if type(entry) is Batch else ()
+        for at, data in enumerate(frames):
+            frame = decode_frame(data)
+            if isinstance(frame, BadFrame):
+                continue
+            if frame.register is not None:
+                self.next_seq[slot << 16 | at] = 1
+            elif frame.expire is not None:
+                if self.next_seq.get(frame.expire.session) == frame.expire.last_seq + 1:
+                    del self.next_seq[frame.expire.session]
+                    self.ended.add(frame.expire.session)
+            elif frame.timeouts:
+                runs.append(_Batch(0, 0, index, [], tuple(frame.timeouts)))
+            else:
+                expected = self.next_seq.get(frame.session)
+                count = len(frame.commands)
+                if expected is not None and frame.first_seq <= expected < frame.first_seq + count:
+                    known = expected - frame.first_seq
+                    commands = list(frame.commands[known:])
+                    runs.append(_Batch(frame.session, expected, index + known, commands, caller=frame.caller))
+                    self.next_seq[frame.session] = frame.first_seq + count
+                index += count
+        return runs
+
+
+class Executions:
+    """The commands that each slot must execute, and their results."""
+
+    def __init__(self, workload: Workload) -> None:
+        self.workload = workload
+        self._timed_out: Callable[[Sequence[Timeout]], None] | None = getattr(workload, "timed_out", None)
+        self._encoder: Watched | None = None
+        self._sessions = _Sessions()
+        self._runs: list[list[_Batch]] = [[]]
+        self._results: list[list[list[Any]]] = [[]]
+        """Results of the runs of each slot on the first server that executed them."""
+        self._answers: dict[tuple[int, int], tuple[bytes, Any]] = {}
+        self._places: defaultdict[bytes, list[tuple[int, int]]] = defaultdict(list)
+        """Session and sequence number of each execution, by command."""
+
+    def applies(self, slot: Slot, entry: Entry) -> list[_Batch]:
+        """Returns what a server must execute in ``slot``."""
+        if slot == len(self._runs):
+            self._runs.append(self._sessions.runs(slot, entry))
+            self._results.append([])
+        return self._runs[slot]
+
+    def executes(
+        self,
+        host: NodeId,
+        at: Position,
+        nth: int,
+        commands: Sequence[bytes],
+        results: list[Any],
+        caller: Caller | None = None,
+    ) -> None:
+        """Checks that a server has correctly executed the ``nth`` run of a slot."""
+        slot = at.slot
+        runs = self._runs[slot]
+        if nth >= len(runs) or runs[nth].position != at.index or runs[nth].commands != list(commands):
+            expected = (
+                "nothing more" if nth >= len(runs) else f"{runs[nth].commands!r} at {runs[nth].position}"
+            )
+            raise Broken(
+                "11", f"{host:x} executes {list(commands)!r} at {at.index} in slot {slot}, not {expected}"
+            )
+        if runs[nth].caller != caller:
+            raise Broken("permissions", f"{host:x} executes commands of {runs[nth].caller} for {caller}")
+        known = self._results[slot]
+        if nth < len(known):
+            if known[nth] != results:
+                raise Broken("7", f"{host:x} got {results!r} in slot {slot}, others got {known[nth]!r}")
+            return
+        known.append(list(results))
+        run = runs[nth]
+        for offset, result in enumerate(results):
+            place = run.session, run.first_seq + offset
+            self._answers[place] = run.commands[offset], result
+            self._places[run.commands[offset]].append(place)
+            if caller is None:
+                self.workload.executed(run.commands[offset], result)
+            elif isinstance(self.workload, KvWorkload):
+                self.workload.executed(run.commands[offset], result, caller)
+
+    def times_out(self, host: NodeId, at: Position, nth: int, timeouts: Sequence[Timeout]) -> None:
+        """Checks that a server has correctly executed the ``nth`` run of a slot, which has time-outs."""
+        runs = self._runs[at.slot]
+        if nth >= len(runs) or runs[nth].timeouts != tuple(timeouts) or runs[nth].position != at.index:
+            raise Broken("11", f"{host:x} executes {list(timeouts)!r} in slot {at.slot}, which has {runs!r}")
+        known = self._results[at.slot]
+        if nth == len(known):
+            known.append([])
+            if self._timed_out is not None:
+                self._timed_out(timeouts)
+
+    def applied(self, host: NodeId, slot: Slot, ran: int) -> None:
+        """Checks that a server has executed all runs of ``slot``."""
+        if ran != len(self._runs[slot]):
+            raise Broken(
+                "7", f"{host:x} executed {ran} of {len(self._runs[slot])} runs of commands in slot {slot}"
+            )
+
+    def expired(self, session: int) -> None:
+        """Checks that a session has ended, because a client was told so."""
+        if session not in self._sessions.ended:
+            raise Broken(
+                "11", f"a client was told that session {session:x} has ended, but the log has not ended it"
+            )
+
+    def outcome(self, session: int, seq: int) -> tuple[bytes, Any] | None:
+        """Returns a command and its result, or None if it was never executed."""
+        return self._answers.get((session, seq))
+
+    def place(self, command: bytes) -> tuple[int, int] | None:
+        """Returns the session and number of a command that was made once, or None if it was never executed.
+
+        Raises Broken if it was executed twice.
+        """
+        places = self._places.get(command, ())
+        if len(places) > 1:
+            raise Broken("11", f"{command!r} was made once, but executed {len(places)} times, as {places}")
+        return places[0] if places else None
+
+    def answered(self, session: int, seq: int, command: bytes, result: Any) -> Any:
+        """Checks a result that a client has received. Returns it as the machine gave it, not encoded by a snapshot."""
+        known = self._answers.get((session, seq))
+        if known is None:
+            raise Broken("11", f"command {seq} of session {session:x} was answered but never executed")
+        if known[0] != command:
+            raise Broken(
+                "11", f"{known[0]!r} was executed as command {seq} of session {session:x}, not {command!r}"
+            )
+        if known[1] != result and not (type(result) is bytes and self._encoded(known[1]) == result):
+            raise Broken(
+                "11", f"command {seq} of session {session:x} was answered {result!r}, not {known[1]!r}"
+            )
+        return known[1]
+
+    def _encoded(self, result: Any) -> bytes:
+        if self._encoder is None:
+            self._encoder = Watched(0, self.workload.machine(), self)
+        return self._encoder.encode_result(result)
+
+
+class Watched:
+    """A state machine whose executions are checked. It has the optional methods that the given one has."""
+
+    def __init__(
+        self, host: NodeId, machine: StateMachine, executions: Executions, marks: Marks | None = None
+    ) -> None:
+        self._host = host
+        self.machine = machine
+        self._executions = executions
+        self._batch = machine if isinstance(machine, BatchStateMachine) else None
+        self.marks = marks
+        """None if this scenario needs no marks."""
+        if isinstance(machine, CheckedStateMachine):
+            self._digest_of_machine = machine.running_digest
+            self.running_digest = machine.running_digest if marks is None else self._marked_digest
+        if isinstance(machine, GuardedStateMachine):
+            self._guarded = machine
+            self.apply_as = self._apply_as
+        if isinstance(machine, TimedStateMachine):
+            self._timed = machine
+            self.take_timers, self.is_armed, self.time_out = (
+                machine.take_timers,
+                machine.is_armed,
+                self._time_out,
+            )
+        self.versions: Mapping[int, int] = getattr(machine, "versions", {})
+        self.formed = getattr(machine, "formed", machine if isinstance(machine, FormedStateMachine) else None)
+        if self.formed is not None:
+            self.forms, self.announcements = self.formed.forms, self.formed.announcements
+        if isinstance(self.formed, StrictStateMachine):
+            self.strict_notices = self.formed.strict_notices
+        self.ran = 0
+        """Number of runs executed in the present slot."""
+
+    @property
+    def time_ms(self) -> int:
+        return getattr(self.formed, "time_ms", 0)
+
+    def has_read_time(self) -> bool:
+        return False
+
+    def apply(self, command: bytes, at: Position) -> bytes:
+        return self.encode_result(self.apply_batch((command,), at)[0])
+
+    def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[Any]:
+        if self._batch is not None:
+            results = self._batch.apply_batch(commands, at)
+        else:
+            apply = self.machine.apply
+            results = [apply(c, Position(at.slot, at.index + i)) for i, c in enumerate(commands)]
+        self._executions.executes(self._host, at, self.ran, commands, results)
+        self.ran += 1
+        return results
+
+    def _apply_as(self, caller: Caller, commands: Sequence[bytes], at: Position) -> list[Any]:
+        results = self._guarded.apply_as(caller, commands, at)
+        self._executions.executes(self._host, at, self.ran, commands, results, caller)
+        self.ran += 1
+        return results
+
+    def _time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
+        self._timed.time_out(timeouts, at)
+        self._executions.times_out(self._host, at, self.ran, timeouts)
+        self.ran += 1
+
+    def encode_result(self, result: Any) -> bytes:
+        if self._batch is not None and type(result) is not bytes:
+            return self._batch.encode_result(result)
+        return bytes(result)
+
+    def query(self, request: bytes) -> bytes:
+        return self.machine.query(request)
+
+    def snapshot(self) -> Iterable[bytes]:
+        slices = self.machine.snapshot()
+        if inspect.isgeneratorfunction(self.machine.snapshot):
+            slices = list(slices)  # SessionMachine would do this, but does not see the generator function
+        return slices if self.marks is None else self.marks.before(slices)
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        self.machine.restore(chunks if self.marks is None else self.marks.out_of(chunks))
+
+    def digest(self) -> bytes:
+        """Returns a digest without the flaw (marks.py), which changes no answer."""
+        digest = self.machine.digest()
+        return digest if self.marks is None else digest + bytes([self.marks.beginning])
+
+    def _marked_digest(self) -> bytes:
+        digest = self._digest_of_machine()
+        return digest if self.marks is None else digest + self.marks.packed()

@@ -1,0 +1,72 @@
+"""Checks a running server whose files were deleted (deletions.py), until it has written them anew."""
+
+from collections.abc import Sequence
+from random import Random
+
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.identity import read_identity
+from paxos_rsm.core.datadir.initial import INITIAL_NAME
+from paxos_rsm.core.datadir.snapshot_files import SNAPSHOTS_NAME, SnapshotStore
+from paxos_rsm.core.paxos.ready import Write, WriteAccepted, WritePromise
+from paxos_rsm.core.replica.snapshot_keeper import sound_snapshot
+from paxos_rsm.core.wal.recovery import LOG_NAME, read_log
+from paxos_rsm.errors import StorageError
+from paxos_rsm.lab.checks.oracle import DiskModel
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles
+
+
+class Exposure:
+    """The time from a deletion until the server has noticed it. Created right before the deletion."""
+
+    def __init__(self, files: MemoryFiles, directory: DataDirectory, model: DiskModel) -> None:
+        self._files = files
+        self._directory = directory
+        self._model = model
+        self.stops_votes = False
+        """Whether the open segment is deleted, which the server must notice before its next vote."""
+        self.needs_state = True
+        """Whether the server has a state to save, and space for it."""
+        self._first_vote = 0
+        """The first batch with a vote or a promise since the deletion; 0: none."""
+        self._next_record = self._after_power_failure()[1]
+
+    def written(self, batch: int, writes: Sequence[Write]) -> None:
+        """The server gives a batch to its log."""
+        if not self._first_vote and any(type(write) in (WriteAccepted, WritePromise) for write in writes):
+            self._first_vote = batch
+
+    def released(self, batch: int) -> None:
+        """The server sends the messages that waited for ``batch``."""
+        if self.stops_votes and 0 < self._first_vote <= batch:
+            self.stops_votes = False
+            self.expect_whole("votes")
+
+    def expect_whole(self, doing: str) -> None:
+        """Checks that a power failure now would lose nothing that the server has ever synced."""
+        lacks, next_record = self._after_power_failure()
+        if not lacks and next_record < self._next_record:
+            lacks = f"its records end at {next_record}, and before they ended at {self._next_record}"
+        if lacks:
+            name = self._directory.identity.name
+            raise Broken("4", f"{name} {doing} after its files were deleted, but on its disk {lacks}")
+
+    def _after_power_failure(self) -> tuple[str, int]:
+        """Returns what the disk would lack, if anything, and the number of the next record."""
+        disk, path, identity = self._files.clone(), self._directory.path, self._directory.identity
+        disk.crash(Random(0), CrashMode.DROP)
+        try:
+            found = read_log(disk, f"{path}/{LOG_NAME}", identity.incarnation, repair=True)
+            if found is None or read_identity(disk, path) != identity:
+                return "the log or the identity is missing", 0
+        except StorageError as error:
+            return str(error), 0
+        recovered, tail = found
+        if not self._model.may_be(recovered):
+            return "the log lacks promises or votes", tail.next_number
+        snapshot = sound_snapshot(
+            SnapshotStore.open(disk, f"{path}/{SNAPSHOTS_NAME}"), recovered.compacted_through
+        )
+        has_beginning = not identity.restored_from or INITIAL_NAME in disk.names(path)
+        has_state = snapshot is not None or (has_beginning and not recovered.compacted_through)
+        return "" if has_state or not self.needs_state else "the state is missing", tail.next_number

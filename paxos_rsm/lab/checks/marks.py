@@ -1,0 +1,82 @@
+"""Marks in the simulated state: where it started, and whether it was corrupted.
+
+They are in snapshots and digests, so the servers cannot distinguish them from the rest of the state. A server that got
+the log of a cluster founded on a backup, but not the state before it, has another *beginning*. A *flaw* is a flipped
+bit in a server's memory, which snapshots spread. The rest of the state stays right, so answers can still be checked.
+"""
+
+from collections.abc import Collection, Iterable, Iterator
+from itertools import chain
+from struct import Struct
+
+from paxos_rsm.core.paxos.types import NodeId
+from paxos_rsm.core.replica.comparison import Difference, StateVerdict
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.machines.slices import Slices
+
+_PACKED = Struct(">II")
+
+
+class Marks:
+    """The marks of a server's state. Both are 0 if it started empty and was never corrupted."""
+
+    def __init__(self, beginning: int = 0) -> None:
+        self.beginning = beginning
+        self.flaw = 0
+
+    def packed(self) -> bytes:
+        """Returns both marks as bytes."""
+        return _PACKED.pack(self.beginning, self.flaw)
+
+    def before(self, slices: Iterable[bytes]) -> Slices:
+        """Returns a snapshot that starts with the present marks."""
+        close = getattr(slices, "close", None)
+        return Slices(chain([self.packed()], slices), close or (lambda: None))
+
+    def out_of(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        """Takes the marks from a snapshot. Returns the rest."""
+        left = iter(chunks)
+        head = b""
+        while len(head) < _PACKED.size:
+            head += next(left)
+        self.beginning, self.flaw = _PACKED.unpack_from(head)
+        rest = head[_PACKED.size :]
+        # The machine must get the same slices that it returned.
+        return chain([rest], left) if rest else left
+
+
+class Flaws:
+    """Knows which servers have or had a corrupted state, and so which verdicts on states are right."""
+
+    def __init__(self) -> None:
+        self.now: dict[NodeId, int] = {}
+        self._had: dict[int, set[NodeId]] = {}
+        """All servers that ever had each flaw."""
+
+    def note(self, node: NodeId, flaw: int) -> None:
+        """Records the flaw of a server's state, or 0 for none."""
+        if flaw:
+            self.now[node] = flaw
+            self._had.setdefault(flaw, set()).add(node)
+        else:
+            self.now.pop(node, None)
+
+    @property
+    def ever(self) -> set[NodeId]:
+        """Servers whose state ever had a flaw."""
+        return set().union(*self._had.values())
+
+    def have_spread(self, voters: Collection[NodeId]) -> bool:
+        """Whether snapshots have spread a flaw so far that the majority may be wrong."""
+        return any(2 * len(had.intersection(voters)) >= len(voters) for had in self._had.values())
+
+    def judged(self, me: NodeId, found: Difference, voters: Collection[NodeId]) -> None:
+        """Checks the verdict of a server that has compared its state with others. Raises Broken if it is wrong."""
+        if found.verdict is StateVerdict.EQUAL or self.have_spread(voters):
+            return
+        if not self.ever:
+            raise Broken("7", f"{me:x} finds different states, but none was ever corrupted: {found}")
+        if found.verdict is StateVerdict.MINORITY and me not in self.now:
+            raise Broken("7", f"{me:x} considers its state wrong, but it is right: {found}")
+        if found.verdict is StateVerdict.MAJORITY and not self.ever.issuperset(found.others):
+            raise Broken("7", f"{me:x} considers states wrong that are right: {found}")

@@ -1,0 +1,209 @@
+"""The commands and queries of the clients in a simulation."""
+
+from collections.abc import Callable, Sequence
+from random import Random
+from typing import Any, NamedTuple, Protocol
+
+from paxos_rsm.core.codec.kv import KvCodec, decode_command, encode_command, encode_result
+from paxos_rsm.lab.checks.access_reference import AccessReference
+from paxos_rsm.lab.checks.kv_reference import EndedLease, KvReference
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.machines.base import Caller, StateMachine, Timeout
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
+from paxos_rsm.machines.kv.types import (
+    Compact,
+    CompareTarget,
+    DeleteRange,
+    KvCompare,
+    KvError,
+    LeaseGrant,
+    LeaseKeepAlive,
+    LeaseRevoke,
+    Put,
+    Range,
+    SetRules,
+    Txn,
+)
+from paxos_rsm.util.key_ranges import ALL_FROM
+
+KEYS = 8
+LEASES = 4
+"""Number of lease ids, which all clients share."""
+
+
+class Asked(NamedTuple):
+    """An operation of the history. If its outcome is unknown, ``result`` and ``returned_at`` are None."""
+
+    client: int
+    is_read: bool
+    request: bytes
+    result: Any
+    called_at: int
+    returned_at: int | None
+    session: int = 0
+    """Session of a command. ``seq`` is its sequence number."""
+    seq: int = 0
+
+
+class Workload(Protocol):
+    """A state machine with the commands and queries of its clients.
+
+    The optional method ``timed_out(timeouts)`` is called once for every frame of time-outs, in the order of the log.
+    """
+
+    def machine(self) -> StateMachine:
+        """Returns a new machine for a server."""
+
+    def command(self, rnd: Random, client: int, number: int) -> bytes:
+        """Returns the ``number``-th command of a client. Must draw everything from ``rnd``."""
+
+    def query(self, rnd: Random) -> bytes:
+        """Returns a query. Must draw everything from ``rnd``."""
+
+    def executed(self, command: bytes, result: Any) -> None:
+        """Gets every command of the log once, with the result of ``apply_batch``. Raises Broken if that is wrong."""
+
+    def queried(self, request: bytes, result: bytes) -> None:
+        """A query was answered from the newest state. May raise Broken if the result is wrong."""
+
+
+class KvWorkload:
+    """Puts, deletes, transactions, ranges, compactions and leases on a few keys of the key-value store."""
+
+    def __init__(self) -> None:
+        self._revision = 1
+        self._reference = KvReference()
+        self.access = AccessReference(self._reference)
+        self.has_users = False
+        """Whether commands have users, who change permissions."""
+        self.has_rules = False
+        """Whether servers set rules, so that the store gets full and some transactions are too large."""
+        self._armed: dict[int, tuple[int, int, int]] = {}
+        """By lease: its time, its last arming, and when the first server executed that."""
+        self.clock: Callable[[], int] = lambda: 0
+        """Returns the time in units of the simulation."""
+        self.units_per_s = 0.0
+        """Units per second of the fastest clock of all servers."""
+        self.ended: list[tuple[EndedLease, int]] = []
+        """All ended leases, with the times at which the first server knew."""
+        self._over: dict[tuple[int, int], tuple[int, int]] = {}
+        """By lease and arming: the last time at which a renewal may have been sent, and when the lease ended."""
+
+    @property
+    def leases(self) -> int:
+        return len(self._reference.leases)
+
+    def machine(self) -> StateMachine:
+        return KeyValueMachine(KvCodec())
+
+    def command(self, rnd: Random, client: int, number: int) -> bytes:
+        """Draws a command. More than half of them are puts, and all values are unique."""
+        key, value = self._key(rnd), b"%d/%d" % (client, number)
+        draw = rnd.random()
+        if self.has_rules and rnd.random() < 0.1:
+            large = Txn(success=(Range(key), Range(key), Range(key), Put(key, value)))
+            return encode_command(large if draw < 0.5 else Put(COMPACTOR_KEY, value))
+        if draw < 0.55:
+            lease = rnd.randint(1, LEASES) if draw < 0.15 else 0
+            return encode_command(Put(key, value, lease, prev_kv=draw < 0.1))
+        if draw < 0.65:
+            return encode_command(self._of_a_lease(rnd, draw))
+        if draw < 0.75:
+            return encode_command(DeleteRange(key, ALL_FROM if draw < 0.66 else b"", prev_kv=True))
+        if draw < 0.95:
+            compare = KvCompare(key, CompareTarget.VERSION, operand=rnd.randint(0, 3))
+            return encode_command(
+                Txn(
+                    (compare,),
+                    (Put(key, value), Put(b"twin of " + key, value)),
+                    (Range(key), Put(self._key(rnd), value)),
+                )
+            )
+        if draw < 0.98:
+            return encode_command(Range(key, ALL_FROM))
+        return encode_command(Compact(max(1, self._revision - rnd.randint(0, 20))))
+
+    def rules(self, rnd: Random, client: int, number: int) -> bytes:
+        """Draws rules, which no others equal. A quota takes some dozens of versions, and a reserve a few more."""
+        quota_bytes = rnd.choice((5_000, 10_000, 20_000, 1_000_000)) + client
+        retention = rnd.choice(
+            ((0, 0), (rnd.randint(1, 40), 0), (0, max(0, self._revision - rnd.randint(0, 20))))
+        )
+        return encode_command(SetRules(quota_bytes, 6_000 + number, rnd.choice((1, 3, 4, 128)), *retention))
+
+    def _of_a_lease(self, rnd: Random, draw: float) -> LeaseGrant | LeaseKeepAlive | LeaseRevoke:
+        lease = rnd.randint(1, LEASES)
+        if draw < 0.6:
+            return LeaseGrant(rnd.randint(1, 3), lease)
+        return LeaseKeepAlive(lease) if draw < 0.64 else LeaseRevoke(lease)
+
+    def query(self, rnd: Random) -> bytes:
+        """Draws a query for one key or for all keys."""
+        return encode_command(Range(self._key(rnd), ALL_FROM if rnd.random() < 0.2 else b""))
+
+    def executed(self, command: bytes, result: Any, caller: Caller | None = None) -> None:
+        self._revision = result.revision if hasattr(result, "revision") else self._revision
+        self._compare(command, result, caller)
+        self._look_at_leases()
+
+    def timed_out(self, timeouts: Sequence[Timeout]) -> None:
+        """Checks that no time-out is too early.
+
+        The leader starts its timer when it has executed the arming, so never before the first server has executed it.
+        Since then, the time of the lease must have passed on the fastest clock.
+        """
+        self._reference.time_out(timeouts)
+        now = self.clock()
+        for ended in self._reference.ended[len(self.ended) :]:
+            ttl_s, armed, since = self._armed[ended.lease]
+            self._over[ended.lease, armed] = now - int(ttl_s * self.units_per_s), now
+            if now - since < ttl_s * self.units_per_s:
+                raise Broken(
+                    "lease",
+                    f"lease {ended.lease} of {ttl_s} s, arming {armed} at {since}, expired at {now}: that is "
+                    f"{(now - since) / self.units_per_s:.2f} s by the fastest clock",
+                )
+        self._look_at_leases()
+
+    def renewed(self, lease: int, armed: int, sent_at: int) -> None:
+        """A renewal without the log was acknowledged, for this arming. Checks that it was not in vain.
+
+        It gives the lease its whole time from the moment when it was sent, whichever server leads then.
+        """
+        latest, ended_at = self._over.get((lease, armed), (sent_at, 0))
+        if sent_at > latest:
+            raise Broken(
+                "lease",
+                f"a renewal of lease {lease}, arming {armed}, that was sent at {sent_at}, was acknowledged at "
+                f"{self.clock()}, but the lease has ended at {ended_at}",
+            )
+        ttl_s, latest_armed, since = self._armed[lease]
+        if armed == latest_armed:
+            self._armed[lease] = ttl_s, armed, max(since, sent_at)
+
+    def _look_at_leases(self) -> None:
+        now = self.clock()
+        for ended in self._reference.ended[len(self.ended) :]:
+            # A client may have ended it, at any time before now.
+            self._over.setdefault((ended.lease, self._armed[ended.lease][1]), (now, now))
+        self.ended += [(ended, now) for ended in self._reference.ended[len(self.ended) :]]
+        for lease, (ttl_s, armed) in self._reference.leases.items():
+            if self._armed.get(lease, (0, 0, 0))[1] != armed:
+                self._armed[lease] = ttl_s, armed, now
+
+    def queried(self, request: bytes, result: bytes) -> None:
+        self._compare(request, result)
+
+    def _compare(self, request: bytes, result: Any, caller: Caller | None = None) -> None:
+        command = decode_command(request)
+        if isinstance(command, KvError):
+            return
+        expected: Any = self.access.execute(caller, command)
+        if type(result) is bytes:
+            expected = encode_result(expected)
+        if expected != result:
+            raise Broken("11", f"{command} of {caller} was answered {result!r}; it should be {expected!r}")
+
+    def _key(self, rnd: Random) -> bytes:
+        return b"k%d" % rnd.randrange(KEYS)

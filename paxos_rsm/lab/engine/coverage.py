@@ -1,0 +1,100 @@
+"""The faults and the branches of the protocol that a campaign must reach.
+
+The simulator proves nothing about a situation that never occurs. So a campaign fails if a fault or a branch was never
+reached, even if all seeds pass.
+"""
+
+from collections.abc import Mapping
+
+from paxos_rsm.lab.engine.faults import MEMBER_FAULTS
+
+MODULES = (
+    "paxos_rsm.core.paxos.acceptor",
+    "paxos_rsm.core.paxos.chunk_requests",
+    "paxos_rsm.core.paxos.core",
+    "paxos_rsm.core.paxos.election",
+    "paxos_rsm.core.paxos.decisions",
+    "paxos_rsm.core.paxos.distances",
+    "paxos_rsm.core.paxos.read_leases",
+    "paxos_rsm.core.paxos.log",
+    "paxos_rsm.core.paxos.membership",
+    "paxos_rsm.core.paxos.fetch_window",
+    "paxos_rsm.core.paxos.node",
+    "paxos_rsm.core.paxos.leading",
+    "paxos_rsm.core.paxos.preparing",
+    "paxos_rsm.core.paxos.proposer",
+    "paxos_rsm.core.paxos.quorum",
+    "paxos_rsm.core.paxos.quorum_reads",
+    "paxos_rsm.core.paxos.reads",
+    "paxos_rsm.core.paxos.reconfiguration",
+    "paxos_rsm.core.paxos.succession",
+    "paxos_rsm.core.replica.member_requests",
+    "paxos_rsm.core.replica.comparison",
+    "paxos_rsm.core.replica.expiry",
+    "paxos_rsm.core.replica.forming",
+    "paxos_rsm.core.replica.local_sessions",
+    "paxos_rsm.core.api.own_sessions",
+    "paxos_rsm.core.replica.replica",
+    "paxos_rsm.core.replica.snapshot_keeper",
+    "paxos_rsm.core.replica.timers",
+    "paxos_rsm.core.replica.transfer",
+    "paxos_rsm.core.replica.turns",
+    "paxos_rsm.core.wal.base",
+)
+"""Modules whose branches must all be reached, unless they are marked (`branches.py`)."""
+
+REQUIRED = (
+    *MEMBER_FAULTS,
+    "a peer asks for a snapshot that is gone",
+    "added again",
+    "cannot start now",
+    "change refused",
+    *(f"changed: {change}Member" for change in ("Add", "Remove", "Replace", "Promote", "Update")),
+    *(f"clone refused: {reason}" for reason in ("IN_USE", "ROLLED_BACK")),
+    "cut",
+    "damage found",
+    "distance",
+    "duplicate",
+    "encoded",
+    "founded on a backup",
+    "impatience",
+    "installed a snapshot",
+    "kept from an older version",
+    "late",
+    "lease ended",
+    "loss",
+    "lost files noticed",
+    "move",
+    "new code of the state machine",
+    "no space for a snapshot",
+    "old copy put back",
+    "old copy of a running server put back",
+    "permission denied",
+    *(f"power loss: {mode}" for mode in ("drop", "keep", "tear", "scatter", "mixed")),
+    "power failure after lost files",
+    "read refused",
+    "rebuilt",
+    "refused",
+    "removed and stopped",
+    "renewed a lease without the log",
+    "reorder",
+    "resuming the fetch of a snapshot",
+    "session expired",
+    "siege",
+    "slow disks at a majority",
+    "stale",
+    *(f"states found {verdict}" for verdict in ("equal", "majority", "minority")),
+    "state missing",
+    "stopped by its disk",
+    "took a snapshot",
+    "too many unary calls",
+    "unknown entry",
+    "unsynced writes lost",
+)
+"""All faults, and consequences that some of them must have."""
+
+
+def unreached(fired: Mapping[str, int], branches: Mapping[str, int]) -> list[str]:
+    """Returns everything that must be reached but was not: faults first, then branches."""
+    faults = [f"fault: {name}" for name in REQUIRED if not fired.get(name)]
+    return faults + [f"branch: {name}" for name, hits in branches.items() if not hits]

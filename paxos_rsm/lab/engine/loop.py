@@ -1,0 +1,343 @@
+"""The simulated event loop and its processes. The seed decides the order and time of everything.
+
+A process is everything that was started in its context: tasks, callbacks and connections. None of the callbacks of a
+killed process runs again, so it cannot clean up.
+
+Time advances only when no callback is ready. Each process sees the clock of its machine, so timers are converted to
+true time.
+
+Within a process, callbacks run in the order in which they were scheduled, as asyncio guarantees. The order of the
+processes is random. Some libraries wake tasks in the order of a set, which differs between runs. So tasks that are
+woken by the same callback run in the order of their creation.
+"""
+
+import asyncio
+import heapq
+import itertools
+from asyncio import base_events
+from collections import defaultdict, deque
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
+from contextvars import Context, ContextVar, copy_context
+from functools import partial
+from inspect import CORO_CREATED, getcoroutinestate
+from random import Random
+from types import BuiltinMethodType
+from typing import Any, Protocol
+
+from paxos_rsm.lab.engine.machine import Machine
+
+CURRENT: ContextVar["Process | None"] = ContextVar("process", default=None)
+"""The process whose code runs. None for the world itself."""
+
+START_S = 1_000.0
+"""True time at which a loop starts."""
+ROUND_S = 2e-6
+"""Seconds that pass in each round of callbacks, so that a program which polls does not stop the clock."""
+JOB_S = 1e-4
+"""Seconds until a thread has done its job."""
+
+
+def here() -> "Process":
+    process = CURRENT.get()
+    if process is None:
+        raise RuntimeError("this code does not run in a process of the simulated world")
+    return process
+
+
+class Connected(Protocol):
+    def process_died(self, silently: bool) -> None:
+        """Closes the socket. ``silently``: the machine has lost its power, so peers are not notified."""
+
+
+class Process:
+    def __init__(self, loop: "SimulatedLoop", name: str, machine: Machine) -> None:
+        self.loop = loop
+        self.name = name
+        self.machine = machine
+        self.is_alive = True
+        self.is_frozen = False
+        self.held: list[asyncio.Handle] = []
+        """Callbacks that wait until the process is thawed. Those of a killed process stay here."""
+        self.jobs: deque[tuple[Callable[[], Any], asyncio.Future[Any]]] = deque()
+        """Work for threads, with the futures of the results. One job is done after the other."""
+        self.draw_job_s: Callable[[], float] = lambda: JOB_S
+        self._job_timer: asyncio.TimerHandle
+        self.sockets: dict[Connected, None] = {}
+        self._tasks: list[asyncio.Task[Any]] = []
+        """References to the tasks. Otherwise Python could free them."""
+        self.context = Context()
+        self.context.run(CURRENT.set, self)
+
+    def run(self, main: Coroutine[Any, Any, Any]) -> "asyncio.Task[Any]":
+        task = self.context.copy().run(self.loop.create_task, main)
+        self._tasks.append(task)
+        return task
+
+    def call(self, callback: Callable[..., Any], *arguments: Any) -> None:
+        self.loop.call_soon(callback, *arguments, context=self.context.run(copy_context))
+
+    def call_now(self, callback: Callable[..., Any], *arguments: Any) -> None:
+        """Runs a callback in this process at once, then all that become ready in it. Call it from outside."""
+        self.context.copy().run(callback, *arguments)
+        self.loop.settle(self)
+
+    # ---- threads -------------------------------------------------------------------------------------------
+
+    def add_job(self, work: Callable[[], Any]) -> "asyncio.Future[Any]":
+        future = self.loop.create_future()
+        self.jobs.append((work, future))
+        if len(self.jobs) == 1:
+            self._plan_job()
+        return future
+
+    def finish_jobs(self) -> None:
+        """Does all jobs at once, also those that follow from them. Call it from outside."""
+        self.loop.settle(self)
+        while self.jobs and self.is_alive:
+            self._job_timer.cancel()
+            self.call_now(self._do_job)
+
+    def _plan_job(self) -> None:
+        self._job_timer = self.loop.call_later(self.draw_job_s(), self._do_job)
+
+    def _do_job(self) -> None:
+        work, future = self.jobs.popleft()
+        if self.jobs:
+            self._plan_job()
+        if future.cancelled():
+            return
+        try:
+            future.set_result(work())
+        except Exception as error:
+            future.set_exception(error)
+
+    # ---- faults --------------------------------------------------------------------------------------------
+
+    def kill(self, *, silently: bool = False) -> None:
+        """``silently``: the machine has lost its power, so peers are not notified."""
+        if not self.is_alive:
+            return
+        self.is_alive = False
+        self.loop.on_killed(self)
+        for socket in list(self.sockets):
+            socket.process_died(silently)
+        self.sockets.clear()
+        self.machine.files.kill()
+
+    def freeze(self) -> None:
+        self.is_frozen = True
+
+    def thaw(self) -> None:
+        if self.is_frozen:
+            self.is_frozen = False
+            held, self.held = self.held, []
+            self.loop.resume(self, held)
+
+
+class _Handle(asyncio.Handle):
+    """A callback with the number of the callback that has scheduled it."""
+
+    __slots__ = ("asked_by",)
+
+    asked_by: int
+
+
+class SimulatedLoop(base_events.BaseEventLoop):
+    def __init__(self, random: Random) -> None:
+        self.now = START_S
+        """True time in seconds."""
+        super().__init__()
+        self.random = random
+        self.rounds = 0
+        self.callbacks = 0
+        """Number of callbacks that have run."""
+        self._runnable: defaultdict[Process | None, list[asyncio.Handle]] = defaultdict(list)
+        """The callbacks that are ready, by process."""
+        self._timers: list[tuple[float, int, asyncio.Handle]] = []
+        self._serial = itertools.count()
+        self._outside = Context()
+        """The context of callbacks that belong to no process."""
+        self.set_task_factory(self._make_task)  # type: ignore[arg-type]
+
+    # ---- time ----------------------------------------------------------------------------------------------
+
+    def time(self) -> float:
+        """Returns the steady clock of the machine whose code runs."""
+        process = CURRENT.get()
+        return self.now if process is None else process.machine.monotonic(self.now)
+
+    def after(self, delay_s: float, callback: Callable[..., Any], *arguments: Any) -> None:
+        """Schedules a callback in true time, outside all processes."""
+        self.at(self.now + delay_s, callback, *arguments)
+
+    def at(self, true_s: float, callback: Callable[..., Any], *arguments: Any) -> None:
+        """Like :meth:`after`. Callbacks for the same time run in the order in which they were scheduled."""
+        self._push(true_s, asyncio.Handle(callback, arguments, self, self._outside))
+
+    def set_clock_rate(self, machine: Machine, rate: float) -> None:
+        """Changes the speed of a machine's clocks, and of its timers."""
+        machine.set_clock_rate(rate, self.now)
+        self._timers = [
+            (_due(handle) if isinstance(handle, asyncio.TimerHandle) else when, serial, handle)
+            for when, serial, handle in self._timers
+        ]
+        heapq.heapify(self._timers)
+
+    def timers(self) -> list[asyncio.Handle]:
+        return [handle for _, _, handle in self._timers if not handle.cancelled()]
+
+    # ---- asyncio -------------------------------------------------------------------------------------------
+
+    def call_soon(  # type: ignore[override]
+        self, callback: Callable[..., Any], *args: Any, context: Context | None = None
+    ) -> asyncio.Handle:
+        self._check_closed()  # type: ignore[attr-defined]
+        handle = _Handle(callback, args, self, context)
+        handle.asked_by = self.callbacks
+        self._runnable[handle._context.get(CURRENT)].append(handle)  # type: ignore[attr-defined]
+        return handle
+
+    call_soon_threadsafe = call_soon  # type: ignore[assignment]
+
+    def call_later(  # type: ignore[override]
+        self, delay: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
+    ) -> asyncio.TimerHandle:
+        return self.call_at(self.time() + delay, callback, *args, context=context)
+
+    def call_at(  # type: ignore[override]
+        self, when: float, callback: Callable[..., Any], *args: Any, context: Context | None = None
+    ) -> asyncio.TimerHandle:
+        timer = asyncio.TimerHandle(when, callback, args, self, context)
+        self._push(_due(timer), timer)
+        return timer
+
+    def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> Any:  # type: ignore[override]
+        return here().add_job(partial(func, *args))
+
+    async def shutdown_default_executor(self, timeout: float | None = None) -> None:
+        """See asyncio."""
+
+    def add_signal_handler(self, sig: int, callback: Any, *args: Any) -> None:  # type: ignore[override]
+        """Does nothing: there are no signals, and processes are killed."""
+
+    def remove_signal_handler(self, sig: int) -> bool:
+        return True
+
+    def on_killed(self, process: Process) -> None:
+        """Closes the coroutines that the process has not started, or Python would warn when it frees them."""
+        for task in asyncio.all_tasks(self):
+            main: Any = task.get_coro()
+            if getattr(task, "process", None) is process and getcoroutinestate(main) == CORO_CREATED:
+                main.close()
+
+    # ---- scheduling ----------------------------------------------------------------------------------------
+
+    def resume(self, process: Process, handles: list[asyncio.Handle]) -> None:
+        """Makes callbacks ready, before the others of their process."""
+        self._runnable[process][:0] = handles
+
+    def settle(self, process: Process) -> None:
+        """Runs the callbacks of one process until none is ready. No time passes."""
+        while process in self._runnable:
+            self._run_ready(process)
+
+    @contextmanager
+    def as_running(self) -> Iterator[None]:
+        """Makes this the running loop for a caller that runs the rounds itself, even in a task of another loop."""
+        outer = asyncio._get_running_loop()
+        task = asyncio.current_task() if outer is not None else None
+        if task is not None:
+            asyncio._leave_task(task.get_loop(), task)
+        asyncio._set_running_loop(self)
+        try:
+            yield
+        finally:
+            asyncio._set_running_loop(outer)
+            if task is not None:
+                asyncio._enter_task(task.get_loop(), task)
+
+    def _run_once(self) -> None:
+        self.advance()
+        self.run_round()
+
+    def advance(self) -> None:
+        """Makes the timers ready that are due. If no callback is ready, time passes until the next timer."""
+        timers, runnable = self._timers, self._runnable
+        if not runnable:
+            while timers and timers[0][2].cancelled():
+                heapq.heappop(timers)
+            if not timers:
+                raise RuntimeError("everything waits, but nothing is scheduled any more")
+            self.now = max(self.now, timers[0][0])
+        while timers and timers[0][0] <= self.now:
+            handle = heapq.heappop(timers)[2]
+            runnable[handle._context.get(CURRENT)].append(handle)  # type: ignore[attr-defined]
+
+    def run_round(self) -> None:
+        """Runs all callbacks that are ready, process by process."""
+        order = list(self._runnable)
+        if len(order) > 1:
+            self.random.shuffle(order)
+        for process in order:
+            self._run_ready(process)
+        self.rounds += 1
+        self.now += ROUND_S
+
+    def _run_ready(self, process: Process | None) -> None:
+        handles = self._runnable.pop(process, [])
+        for handle in _in_order(handles) if len(handles) > 1 else handles:
+            if process is not None and (process.is_frozen or not process.is_alive):
+                process.held.append(handle)
+            elif not handle.cancelled():
+                self.callbacks += 1
+                handle._run()
+
+    def _push(self, when: float, handle: asyncio.Handle) -> None:
+        heapq.heappush(self._timers, (when, next(self._serial), handle))
+
+    def _make_task(
+        self, loop: asyncio.AbstractEventLoop, coroutine: Coroutine[Any, Any, Any], **options: Any
+    ) -> "asyncio.Task[Any]":
+        task = asyncio.Task(coroutine, loop=loop, **options)
+        task.serial = next(self._serial)  # type: ignore[attr-defined]
+        task.process = CURRENT.get()  # type: ignore[attr-defined]
+        return task
+
+    def __del__(self, *_: object) -> None:
+        """Does not warn: a simulated loop has nothing to close."""
+
+    def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
+        """See asyncio."""
+
+
+def _due(timer: asyncio.TimerHandle) -> float:
+    """Returns the true time at which the clock of the timer's machine reaches the timer's time."""
+    process = timer._context.get(CURRENT)  # type: ignore[attr-defined]
+    return timer.when() if process is None else process.machine.true_time(timer.when())
+
+
+def _in_order(handles: list[asyncio.Handle]) -> list[asyncio.Handle]:
+    """Sorts tasks that were woken by the same callback by their creation."""
+    ordered: list[asyncio.Handle] = []
+    for _, group in itertools.groupby((each for each in handles if not each.cancelled()), _woken_by):
+        woken = list(group)
+        if len(woken) > 1:
+            woken.sort(key=_serial)
+        ordered += woken
+    return ordered
+
+
+def _serial(handle: asyncio.Handle) -> int:
+    number: int = getattr(handle._callback.__self__, "serial", 0)  # type: ignore[attr-defined]
+    return number
+
+
+def _woken_by(handle: asyncio.Handle) -> object:
+    """Returns the number of the callback that has woken a task, or a unique object for other callbacks."""
+    callback = handle._callback  # type: ignore[attr-defined]
+    # The first step of a task, and a step after `sleep(0)`, are other kinds of callbacks than a wake-up by a future.
+    is_woken = isinstance(getattr(callback, "__self__", None), asyncio.Task) and isinstance(
+        callback, BuiltinMethodType
+    )
+    return handle.asked_by if is_woken and isinstance(handle, _Handle) else handle

@@ -1,0 +1,82 @@
+"""Commits in groups like ``core/wal/writer.py``, on the simulated event loop instead of a thread."""
+
+from collections.abc import Callable, Sequence
+
+from paxos_rsm.core.paxos.ready import Write
+from paxos_rsm.core.wal.base import WriteBatch, as_group
+from paxos_rsm.core.wal.segments import SegmentLog
+from paxos_rsm.core.wal.writer import SPACE_LOOK_S, SYNC_SECONDS
+from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.util.histogram import Histogram
+
+
+class PlayedWriter:
+    """A :class:`paxos_rsm.core.wal.base.LogWriter` with the callbacks of the storage thread.
+
+    It appends a group at once, and syncs it after the time that the disk takes. A power failure in between finds data
+    that is not synced. Meanwhile the next group accumulates.
+    """
+
+    def __init__(
+        self,
+        log: SegmentLog,
+        on_durable: Callable[[int], None],
+        on_failure: Callable[[Exception], None],
+        on_full: Callable[[bool], None],
+    ) -> None:
+        self.syncs, self.syncing_s = Histogram(SYNC_SECONDS), 0.0
+        self._process = here()
+        self._disk = self._process.machine.disk
+        self._log = log
+        self._on_durable = on_durable
+        self._on_failure = on_failure
+        self._on_full = on_full
+        self._queue: list[WriteBatch] = []
+        self._is_busy = self._is_closed = self._is_full = False
+
+    def submit(self, batch_number: int, writes: Sequence[Write], sync: bool = True) -> None:
+        self._queue.append((batch_number, writes, sync))
+        if not self._is_busy:
+            self.run(self._begin_group)
+
+    def run(self, work: Callable[[], None]) -> None:
+        if not self._is_closed:
+            try:
+                work()
+            except Exception as error:
+                self._is_closed = True
+                self._on_failure(error)
+
+    def close(self) -> None:
+        self.run(self._close)
+
+    def _close(self) -> None:
+        if self._queue:
+            self._log.append(as_group(self._queue)[1])
+        self._log.sync()
+        self._log.close()
+        self._is_closed = True
+
+    def _begin_group(self) -> None:
+        self._is_busy = bool(self._queue)
+        if not self._queue:
+            return
+        if self._disk.blocks_log is not self._is_full:
+            self._is_full = not self._is_full
+            self._on_full(self._is_full)
+        if self._is_full:
+            self._later(SPACE_LOOK_S, self._begin_group)
+            return
+        last_number, writes, must_sync = as_group(self._queue)
+        self._queue = []
+        self._log.append(writes)
+        self._later(self._disk.draw_delay_s(), lambda: self._finish_group(last_number, must_sync))
+
+    def _finish_group(self, last_number: int, must_sync: bool) -> None:
+        if must_sync:
+            self._log.sync()
+        self._on_durable(last_number)
+        self._begin_group()
+
+    def _later(self, delay_s: float, work: Callable[[], None]) -> None:
+        self._process.loop.call_later(delay_s, self.run, work)

@@ -1,0 +1,133 @@
+"""A process that has imported the server and forks new servers, because most of a server's start is importing.
+
+::
+
+    this process                       fork server                                  server
+    start(...)  -- flags, files -->    fork  ------------------------------------>  runs `paxos-rsm server`
+                <-- process id --
+    poll()      <-- exit status, through a separate pipe --  SIGCHLD  <-----------  ends
+
+A server that has ended stays a zombie until this process has read its exit status. So its process id is not reused
+while this process may still send it a signal.
+
+An interpreter reads PYTHONPATH, LD_PRELOAD and others only at its start. So there is a separate fork server for each
+environment, not counting ``PAXOS_RSM_*`` and ``PYTEST_*`` (pytest puts the name of each test there).
+``cli/lab/forked_server.py`` is the fork server's side.
+"""
+
+import json
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping, Sequence
+from typing import IO
+
+from paxos_rsm.util.interpreter import module_command
+
+CAN_FORK = sys.platform == "linux"
+"""Only on Linux: system libraries of other systems may not work after a fork."""
+
+PREFIXES = ("PAXOS_RSM_", "PYTEST_")
+"""Prefixes of the variables that a forked server can be given."""
+KILLED_BY_FORK_SERVER = -signal.SIGKILL
+
+
+class ForkedProcess:
+    """A process that the fork server has started. It has the methods of ``subprocess.Popen`` that callers need."""
+
+    def __init__(self, pid: int, stdin: IO[bytes], status: int) -> None:
+        self.pid = pid
+        self.stdin = stdin
+        """A pipe, open until the exit status is known."""
+        self.returncode: int | None = None
+        self._status = status
+        """The pipe that delivers the exit status."""
+
+    def poll(self) -> int | None:
+        """Returns the exit code, or minus the signal that killed the process. None while it runs."""
+        return self._read_status(0)
+
+    def wait(self, timeout: float | None = None) -> int:
+        """Waits until the process has ended, and returns its exit code. Raises subprocess.TimeoutExpired."""
+        code = self._read_status(timeout)
+        if code is None:
+            raise subprocess.TimeoutExpired("paxos-rsm server", timeout or 0)
+        return code
+
+    def send_signal(self, number: int) -> None:
+        """Sends a signal, unless the process has ended."""
+        if self.poll() is None:
+            os.kill(self.pid, number)
+
+    def terminate(self) -> None:
+        self.send_signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+    def _read_status(self, timeout_s: float | None) -> int | None:
+        if self.returncode is not None:
+            return self.returncode
+        poll = select.poll()  # `select.select` takes no descriptor above 1,023
+        poll.register(self._status, select.POLLIN)
+        if poll.poll(None if timeout_s is None else timeout_s * 1000):
+            said = os.read(self._status, 16)
+            os.close(self._status)
+            # Empty if the fork server was killed. That also closes the server's standard input, which stops it.
+            self.returncode = int(said) if said else KILLED_BY_FORK_SERVER
+            self.stdin.close()
+        return self.returncode
+
+
+class _ForkServer:
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        command = module_command("paxos_rsm.cli.lab.forked_server")
+        self.owner = os.getpid()
+        self._lock = threading.Lock()
+        self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with theirs:
+            self._process = subprocess.Popen(
+                [*command, str(theirs.fileno())],
+                stdin=subprocess.DEVNULL,
+                env=dict(environment),
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
+            )
+
+    @property
+    def is_usable(self) -> bool:
+        """Whether it runs and belongs to this process, not to the parent of this process."""
+        return self.owner == os.getpid() and self._process.poll() is None
+
+    def fork(self, arguments: Sequence[str], settings: Mapping[str, str], output: int) -> ForkedProcess:
+        stdin, our_stdin = os.pipe()
+        our_status, status = os.pipe()
+        request = json.dumps([list(arguments), dict(settings), os.getcwd()]).encode()
+        try:
+            with self._lock:
+                socket.send_fds(self._control, [request], [stdin, output, status])
+                pid = int(self._control.recv(16))
+        finally:
+            os.close(stdin)
+            os.close(status)
+        return ForkedProcess(pid, open(our_stdin, "wb", buffering=0), our_status)
+
+
+_servers: dict[frozenset[tuple[str, str]], _ForkServer] = {}
+_starting = threading.Lock()
+
+
+def fork_process(arguments: Sequence[str], environment: Mapping[str, str], output: int) -> ForkedProcess:
+    """Starts ``paxos-rsm`` with these arguments, in a new session. Its output goes to the file ``output``."""
+    settings = {name: value for name, value in environment.items() if name.startswith(PREFIXES)}
+    others = {name: value for name, value in environment.items() if name not in settings}
+    key = frozenset(others.items())
+    with _starting:
+        server = _servers.get(key)
+        if server is None or not server.is_usable:
+            server = _servers[key] = _ForkServer(others)
+    return server.fork(arguments, settings, output)

@@ -1,0 +1,220 @@
+"""A cluster inside a test: several servers in this process, in the event loop of the caller.
+
+::
+
+    async with InProcessCluster(3, machine=Counter) as cluster:
+        async with cluster.client() as client:
+            await client.submit(b"5")
+        assert cluster["n1"].machine.total == 5      # the state of a server can be inspected
+
+The servers are complete, with their own ports, peers and data directories. Breakpoints, ``print`` and coverage work
+in the state machine. Use ``LocalCluster`` for SIGKILL, SIGSTOP and broken links.
+
+If a server stops because of an error, for example in the machine, the ``async with`` raises that error.
+"""
+
+import asyncio
+import contextlib
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Self, TypeAlias
+
+from paxos_rsm.client.async_client import AsyncClient
+from paxos_rsm.config import ServerConfig, Tuning
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.lab.local.errors import LocalClusterError
+from paxos_rsm.lab.local.leaders import wait_for_leader
+from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.server.app import Server
+from paxos_rsm.server.bootstrap.machine_loading import load_machine, load_store
+
+if TYPE_CHECKING:
+    from paxos_rsm.objects import Replicated
+
+Maker: TypeAlias = "Callable[[], StateMachine | Replicated]"
+
+HOST = "127.0.0.1"
+
+
+class InProcessServer:
+    """A server that can be stopped and started again with the same data."""
+
+    def __init__(self, config: ServerConfig, client_port: int, make: Maker) -> None:
+        self.config = config
+        self.name = config.name
+        self.endpoint = f"{HOST}:{client_port}"
+        """Address for clients, ``host:port``."""
+        self._make = make
+        self._machine: StateMachine | Replicated | None = None
+        self._server: Server | None = None
+        self._waiting: asyncio.Task[None] | None = None
+
+    @property
+    def running(self) -> bool:
+        """Whether the server was started and has not stopped since."""
+        return self._waiting is not None and not self._waiting.done()
+
+    @property
+    def machine(self) -> Any:
+        """The state machine since the last start. Read it, but never change it."""
+        if self._machine is None:
+            raise LocalClusterError(f"{self.name} has not been started: it has no state machine yet")
+        return self._machine
+
+    async def start(self) -> None:
+        """Starts the server with the existing data. Does not wait for a leader."""
+        if self._server is not None:
+            raise LocalClusterError(f"{self.name} is started already: stop it first")
+        machine = self._make()
+        server = Server(self.config, machine)
+        await server.start()
+        self._machine, self._server = machine, server
+        self._waiting = asyncio.create_task(server.wait())
+
+    async def stop(self) -> None:
+        """Stops the server after the commands in flight. If it had failed before, raises that error."""
+        server, waiting = self._server, self._waiting
+        self._server = self._waiting = None
+        if server is None or waiting is None:
+            return
+        ended = waiting.done()
+        waiting.cancel()
+        await server.stop()
+        with contextlib.suppress(asyncio.CancelledError):
+            await waiting
+        if ended and not waiting.cancelled():
+            waiting.result()
+
+    async def restart(self) -> None:
+        await self.stop()
+        await self.start()
+
+
+class InProcessCluster:
+    """Servers ``n1``, ``n2``, ... in this process.
+
+    ``machine`` is a class or function that makes a new machine, or its name, ``module:Class``. The default is the
+    key-value store, with ``objects``: classes of replicated objects, by name. The data is in ``directory``, or in a
+    temporary directory that :meth:`close` removes.
+    """
+
+    def __init__(
+        self,
+        size: int = 3,
+        *,
+        machine: "Maker | str | None" = None,
+        objects: "Mapping[str, Maker | str] | None" = None,
+        directory: Path | None = None,
+        tuning: Tuning | None = None,
+    ) -> None:
+        if size < 1:
+            raise LocalClusterError(f"a cluster cannot have {size} servers: it needs one at least")
+        make = maker(machine, objects or {})
+        self._ports = PortHolder()
+        self._temporary = directory is None
+        self.directory = Path(tempfile.mkdtemp(prefix="paxos-rsm-")) if directory is None else directory
+        ports = self._ports.take(2 * size)
+        names = [f"n{number}" for number in range(1, size + 1)]
+        members = ",".join(
+            f"{name}=http://{HOST}:{port}" for name, port in zip(names, ports[size:], strict=True)
+        )
+        self._servers: dict[str, InProcessServer] = {}
+        for name, client_port, peer_port in zip(names, ports[:size], ports[size:], strict=True):
+            config = ServerConfig(
+                name=name,
+                data_dir=str(self.directory / name),
+                listen_client_urls=(f"http://{HOST}:{client_port}",),
+                listen_peer_urls=(f"http://{HOST}:{peer_port}",),
+                initial_cluster=members,
+                tuning=tuning or Tuning(),
+            )
+            self._servers[name] = InProcessServer(config, client_port, make)
+
+    def __getitem__(self, name: str) -> InProcessServer:
+        return self._servers[name]
+
+    def __iter__(self) -> Iterator[InProcessServer]:
+        return iter(self._servers.values())
+
+    def __len__(self) -> int:
+        return len(self._servers)
+
+    @property
+    def names(self) -> list[str]:
+        return list(self._servers)
+
+    @property
+    def endpoints(self) -> list[str]:
+        """Addresses for clients of all servers, running or not, each ``host:port``."""
+        return [server.endpoint for server in self]
+
+    def client(self, **options: Any) -> AsyncClient:
+        """Returns a client of all servers, which the caller must close. ``options`` are those of AsyncClient."""
+        return AsyncClient(self.endpoints, **options)
+
+    async def start(self, *, wait: bool = True, timeout_s: float = 30.0) -> None:
+        """Starts every server that does not run. With ``wait``, waits until all of them follow one leader."""
+        async with asyncio.TaskGroup() as group:
+            for server in self:
+                if not server.running:
+                    group.create_task(server.start())
+        if wait:
+            await self.wait_for_leader(timeout_s, everyone=True)
+
+    async def wait_for_leader(self, timeout_s: float = 30.0, *, everyone: bool = False) -> str:
+        """Waits for a leader that a majority, or with ``everyone`` all servers, follow. Returns its name."""
+        followers = len(self) if everyone else len(self) // 2 + 1
+        return await wait_for_leader(self.endpoints, followers, timeout_s)
+
+    def let_go(self) -> None:
+        """Releases the ports of a cluster that was never started or is closed."""
+        self._ports.close()
+
+    async def close(self) -> None:
+        """Stops every server and removes a temporary directory. Raises LocalClusterError if one had failed."""
+        try:
+            outcomes = await asyncio.gather(*(server.stop() for server in self), return_exceptions=True)
+        finally:
+            self._ports.close()
+            if self._temporary:
+                shutil.rmtree(self.directory, ignore_errors=True)
+        for server, outcome in zip(self, outcomes, strict=True):
+            if isinstance(outcome, BaseException):
+                raise LocalClusterError(f"{server.name} stopped by itself: {outcome}") from outcome
+
+    async def __aenter__(self) -> Self:
+        try:
+            await self.start()
+        except BaseException:
+            with contextlib.suppress(LocalClusterError):
+                await self.close()
+            raise
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        try:
+            await self.close()
+        except LocalClusterError as stopped:
+            if error is None:
+                raise
+            error.add_note(str(stopped))
+
+
+def maker(machine: "Maker | str | None", objects: "Mapping[str, Maker | str]") -> Maker:
+    """Returns what makes the machines of a cluster. Raises ConfigError."""
+    for each in (machine, *objects.values()):
+        if not (each is None or isinstance(each, str) or callable(each)):
+            raise ConfigError(f"{each!r} is no machine: give a class, or its name as module:Class")
+    if machine is None:
+        return lambda: load_store(objects)
+    if objects:
+        raise ConfigError(
+            "objects are for the key-value store, and machine names another: leave one of them out"
+        )
+    return machine if callable(machine) else lambda: load_machine(machine)

@@ -1,0 +1,29 @@
+"""Waits for the leader of running servers, in a coroutine."""
+
+import asyncio
+from collections.abc import Sequence
+
+from paxos_rsm.client.members import ask_members
+from paxos_rsm.lab.local.errors import LocalClusterError
+
+POLL_INTERVAL_S = 0.02
+STATUS_TIMEOUT_S = 2.0
+
+
+async def wait_for_leader(endpoints: Sequence[str], followers: int, timeout_s: float) -> str:
+    """Waits until a leader has at least ``followers`` followers, itself included. Returns its name."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + timeout_s
+    while True:
+        rows = await ask_members(endpoints, STATUS_TIMEOUT_S)
+        for row in rows:
+            following = [each for each in rows if each.leader == row.name and each.ballot == row.ballot]
+            if row.role == "leader" and len(following) >= followers:
+                return row.name
+        if loop.time() >= deadline:
+            told = "; ".join(
+                f"{row.name or row.endpoint}: {row.error or f'{row.role}, follows {row.leader or 0}'}"
+                for row in rows
+            )
+            raise LocalClusterError(f"no leader within {timeout_s:g} s: {told}")
+        await asyncio.sleep(POLL_INTERVAL_S)

@@ -1,0 +1,305 @@
+"""The real ``ReplicaLoop`` of a simulated server, with a check of every effect and every applied slot."""
+
+from collections.abc import Callable, Iterator, Sequence
+from random import Random
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
+
+from paxos_rsm.core.datadir.snapshot_files import SnapshotInfo, SnapshotStore
+from paxos_rsm.core.paxos.messages import Envelope
+from paxos_rsm.core.paxos.ready import Write, WriteCompacted
+from paxos_rsm.core.paxos.types import Slot
+from paxos_rsm.core.replica.blueprint import Blueprint
+from paxos_rsm.core.replica.comparison import Difference, StateVerdict
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.replica import Effects
+from paxos_rsm.core.replica.snapshot_keeper import Done, Work, sound_snapshot
+from paxos_rsm.core.replica.surroundings import Clock, Peers
+from paxos_rsm.core.wal.segments import SegmentLog
+from paxos_rsm.errors import DiskFull
+from paxos_rsm.lab.checks.executions import Executions, Watched
+from paxos_rsm.lab.checks.oracle import DiskModel, Oracle
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.engine.memory import CrashMode
+from paxos_rsm.lab.engine.writer import PlayedWriter
+from paxos_rsm.lab.sim.host import INITIAL, SNAPSHOTS, Host
+from paxos_rsm.lab.sim.read_lease_checks import ReadLeaseChecks
+from paxos_rsm.lab.sim.stage import EventKind
+
+if TYPE_CHECKING:
+    from paxos_rsm.core.transport.transport import Transport
+
+TURNS_MAX = 200
+"""Maximum number of turns in a row without a pause. More count as an endless loop."""
+PIECE_BYTES = (100, 400, 3000)
+"""Sizes of the pieces in which a new snapshot is written. One of them is drawn for each snapshot."""
+LOOK_S = 15.0
+"""Seconds between two looks for lost files. A look each second, as in real servers, would slow a run by a tenth."""
+CHECK_TURNS = 64
+"""Turns between two checks of the node's own invariants, whose cost is proportional to the log."""
+
+
+class Judges(NamedTuple):
+    """The checks that all servers of a run share."""
+
+    oracle: Oracle
+    executions: Executions
+    read_leases: ReadLeaseChecks | None
+
+
+class CheckedLog:
+    """Tells the oracle what a writer appends to a log, and when that is synced."""
+
+    def __init__(self, log: SegmentLog, model: DiskModel, oracle: Oracle) -> None:
+        self._log = log
+        self._model = model
+        self._oracle = oracle
+
+    def append(self, writes: Sequence[Write]) -> None:
+        self._model.unsynced += writes  # first, because a write that fails may still reach the disk
+        self._log.append(writes)
+        self._oracle.appended(self._model, writes)
+
+    def sync(self) -> None:
+        self._log.sync()
+        self._oracle.synced(self._model)
+
+
+class CheckedLoop(ReplicaLoop):
+    """One process of a server. ``stop(error)`` gets every error that ends it, and every broken rule."""
+
+    def __init__(
+        self,
+        blueprint: Blueprint,
+        peers: Peers,
+        clock: Clock,
+        host: Host,
+        model: DiskModel,
+        judges: Judges,
+        stop: Callable[[BaseException], None],
+    ) -> None:
+        directory = blueprint.directory
+        self._host, self._stage, self._model, self._stop = host, host.stage, model, stop
+        self._oracle, self._executions, self._read_leases = judges
+        self._node, self._boot_count = directory.identity.incarnation, directory.identity.boot_count
+        self.watched = cast(Watched, blueprint.machine)
+        self._turns_taken = self._turns_in_a_row = 0
+        self._has_acted = False
+        """Whether it has written, sent or applied anything since its timer fired."""
+        log = cast(SegmentLog, CheckedLog(directory.log, model, judges.oracle))
+        writer = PlayedWriter(log, self.on_durable, self.on_storage_failure, self.on_storage_full)
+        super().__init__(blueprint, lambda _: cast("Transport", peers), lambda _: writer, clock)
+        self.work_on_files, self.cut = self._work_on_files, self._cut
+        # Simulated clients have no connections. The protocol must be safe whatever a member says about them.
+        self.set_clients((host.number + self._boot_count) % 2 == 0)
+        self.file_watch.look_s = LOOK_S
+        self.files_lost = directory.on_lost = self._expect_lost
+
+    def on_failed(self, error: BaseException) -> None:
+        super().on_failed(error)
+        self._stop(error)
+
+    def feed(self, action: Callable[..., object], *arguments: Any) -> None:
+        """Gives the replica any input, like a message."""
+        self._feed(action, *arguments)
+
+    def _restore(self) -> None:
+        super()._restore()
+        if self.replica.machine.applied_slot:
+            self._expect_base()
+        self._host.wrong = False
+        self._note_marks()
+
+    # ---- turns -----------------------------------------------------------------------------------------------
+
+    def _turn(self) -> None:
+        super()._turn()
+        if not self._running:
+            return
+        node = self.replica.node
+        self._turns_in_a_row = self._turns_in_a_row + 1 if self._turn_due else 0
+        if self._turns_in_a_row >= TURNS_MAX:
+            why = f"n{self._host.number} still needs a turn after {TURNS_MAX} turns"
+            self.on_failed(Broken("liveness", why))  # raising would not stop the next turn, which is due
+            return
+        if self._read_leases is not None and not self._turn_due:
+            self._read_leases.check(node, self.turns.clock.read_us(), is_spoilt=self._host.spoilt)
+        self._turns_taken += 1
+        if self._turns_taken % CHECK_TURNS == 0:
+            node.check()
+
+    def _wake(self) -> None:
+        self._has_acted = False
+        super()._wake()
+        if self._has_acted:
+            self._stage.event(EventKind.TICK, self._host.number, self.replica.node.decided_through)
+
+    def write(self, batch: int, writes: Sequence[Write], sync: bool) -> None:
+        host, self._has_acted = self._host, True
+        host.effect()
+        if host.exposure is not None:
+            host.exposure.written(batch, writes)
+        for write in writes:
+            if type(write) is WriteCompacted and host.exposure is None:
+                self._expect_snapshot(write.slot)
+        super().write(batch, writes, sync)
+
+    def _durable(self, batch: int) -> None:
+        host = self._host
+        self._stage.event(EventKind.WRITTEN, host.number)
+        if self._stage.trace is not None:
+            self._stage.tell(f"n{host.number} has written batch {batch}")
+        super()._durable(batch)
+        if host.exposure is not None and not self.turns.held_batch:
+            host.exposure.released(batch)
+
+    def says(self, envelopes: list[Envelope]) -> None:
+        """Checks messages that are about to be sent."""
+        self._has_acted = True
+        self._oracle.says(self._node, self._boot_count, self._model, envelopes)
+        if self._read_leases is not None:
+            self._read_leases.says(self._node, envelopes)
+
+    def apply(self, effects: Effects) -> None:
+        replica, executions, machine = self.replica, self._executions, self.watched
+        if not effects.decided:
+            super().apply(effects)
+            return
+        if self.snapshots.installing:
+            raise Broken("7", f"n{self._host.number} applies slots while its state is being replaced")
+        self._has_acted = True
+        digest_slots = self._host.scenario.digest_slots
+        for slot, entry in effects.decided:
+            self._host.effect()
+            self._oracle.applies(self._node, replica.machine.applied_slot, slot, entry)
+            executions.applies(slot, entry)
+            machine.ran = 0
+            super().apply(Effects(decided=[(slot, entry)]))
+            executions.applied(self._node, slot, machine.ran)
+            if slot % digest_slots == 0:
+                self.compare_digest()
+
+    def differs(self, difference: Difference) -> None:
+        self._host.fire(f"states found {difference.verdict.value}")
+        configuration = self.replica.node.configuration
+        self._oracle.flaws.judged(
+            self._node, difference, configuration.nodes if configuration is not None else ()
+        )
+        self._host.wrong |= difference.verdict is StateVerdict.MINORITY
+
+    # ---- the state -------------------------------------------------------------------------------------------
+
+    def compare_digest(self) -> None:
+        """Checks the digest of the state. Servers with the same applied slot must have the same one."""
+        machine = self.replica.machine
+        digest = machine.digest()
+        self._stage.mix(digest)
+        self._oracle.digest(self._node, machine.applied_slot, digest)
+
+    def serves(self, asked_at: Slot, applied: Slot) -> None:
+        """Checks that the server may answer a read: its state must be new, complete, and not known to be wrong."""
+        if self.replica.node.log.waits_for_state:
+            raise Broken(
+                "8",
+                f"n{self._host.number} serves a read at slot {applied}, but its state is wrong or missing",
+            )
+        self._oracle.reads(self._node, asked_at, applied)
+
+    def _expect_base(self) -> None:
+        applied = self.replica.machine.applied_slot
+        self._oracle.stands_for(self._node, self.replica.node.base(applied), applied)
+        self.compare_digest()
+
+    def _note_marks(self) -> None:
+        """Records the marks of a state that was restored from a snapshot or is new."""
+        marks = self.watched.marks
+        flaw = marks.flaw if marks is not None else 0
+        self._host.suspect = bool(flaw)
+        self._oracle.flaws.note(self._node, flaw)
+
+    @property
+    def can_go_wrong(self) -> bool:
+        """Whether its state is right and complete, so that the others could detect an error in it."""
+        return (
+            self.watched.marks is not None
+            and hasattr(self.watched, "running_digest")
+            and not (
+                self._host.suspect or self.replica.node.log.waits_for_state or self.replica.transfer.fetching
+            )
+        )
+
+    def go_wrong(self, flaw: int) -> None:
+        """Flips a bit in the server's memory."""
+        marks = self.watched.marks
+        if marks is not None:
+            marks.flaw = flaw
+            self._note_marks()
+            self._stage.tell(f"the state of n{self._host.number} becomes wrong")
+
+    # ---- snapshots and lost files ----------------------------------------------------------------------------
+
+    @property
+    def works_on_snapshot(self) -> bool:
+        return self.snapshots.taking or self.snapshots.installing or bool(self.replica.transfer.fetching)
+
+    def _work_on_files(self, work: Work, done: Done) -> None:
+        def counted() -> Any:
+            self._stage.event(EventKind.FILED, self._host.number)
+            result = work()
+            self._host.effect()
+            return result
+
+        # Regular looks for lost files do not count as events, or an idle cluster would soon end its run.
+        self._files.work_on_files(counted if self.works_on_snapshot else work, done)
+
+    def _cut(self, slices: Iterator[bytes]) -> Iterator[bytes]:
+        """Returns small pieces, so that much happens between them."""
+        self._expect_base()
+        size = self._host.snapshot_random.choice(PIECE_BYTES)
+        return (part[at : at + size] for part in slices for at in range(0, len(part), size))
+
+    def installing(self, begins: bool) -> None:
+        if begins:
+            self._excuse_state()
+        else:
+            self._expect_base()
+            self._host.rotten = False
+            if self._host.wrong:
+                self._host.fire("rebuilt")
+                self._expect_rebuilt()
+            self._note_marks()
+        super().installing(begins)
+
+    def report(self, event: str, detail: SnapshotInfo | Exception | None = None) -> None:
+        self._host.fire(event)
+        if isinstance(detail, DiskFull):
+            self._excuse_state()
+
+    def _excuse_state(self) -> None:
+        if self._host.exposure is not None:
+            self._host.exposure.needs_state = False
+
+    def _expect_rebuilt(self) -> None:
+        self._host.wrong = False
+        if len(self._host.snapshot_slots) != 1:
+            raise Broken(
+                "7",
+                f"n{self._host.number} has replaced its wrong state by that of another server, but still has "
+                f"snapshots of the old state: slots {self._host.snapshot_slots}",
+            )
+
+    def _expect_snapshot(self, through: Slot) -> None:
+        """Checks that a durable snapshot has all slots that the log is about to compact."""
+        disk = self._host.files.clone()
+        disk.crash(Random(0), CrashMode.DROP)
+        if sound_snapshot(SnapshotStore.open(disk, SNAPSHOTS), through) is None:
+            raise Broken(
+                "7",
+                f"n{self._host.number} compacts slots up to {through}, but has no durable snapshot of them",
+            )
+
+    def _expect_lost(self, paths: Sequence[str]) -> None:
+        host = self._host
+        is_known = host.lacks_initial and list(paths) == [INITIAL]
+        if host.exposure is None and not (host.spoilt or host.rotten or is_known):
+            raise Broken("liveness", f"n{host.number} reports files as lost that are not: {paths}")
+        host.fire("lost files noticed")

@@ -1,0 +1,291 @@
+"""A simulated client with a session, commands in flight, and reads. It uses the window of the client library."""
+
+import math
+from collections.abc import Sequence
+from typing import Any
+
+from paxos_rsm._proto.session_pb2 import ClientMessage, Frame
+from paxos_rsm.client.transport.window import Command, Window
+from paxos_rsm.core.codec.frames import caller_field
+from paxos_rsm.core.codec.kv import encode_command
+from paxos_rsm.core.paxos.types import Slot
+from paxos_rsm.core.replica.local_sessions import Attachment
+from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, SessionExpired, Unavailable, UnknownOutcome
+from paxos_rsm.lab.checks.executions import Executions
+from paxos_rsm.lab.checks.oracle import Oracle
+from paxos_rsm.lab.checks.workload import Asked, KvWorkload
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.sim.network import MessageNetwork
+from paxos_rsm.lab.sim.scenario import TICK_UNITS
+from paxos_rsm.lab.sim.server import SimServer
+
+SLEEP_TICKS_MAX = 60
+CALLER_BYTES = 32
+"""Maximum size of the field with the user of a frame."""
+
+
+class _Awaited:
+    def __init__(self, client: "SimClient", command: bytes, called_at: int) -> None:
+        self._client = client
+        self.command = command
+        self.called_at = called_at
+        self.seq = 0
+
+    def done(self) -> bool:
+        return False  # the caller never cancels
+
+    def set_result(self, result: Any) -> None:
+        self._client.answer(self, result)
+
+    def set_exception(self, error: Exception) -> None:
+        self._client.note(False, self.command, None, self.called_at, self.seq, known=False)
+
+
+class _Sink:
+    def __init__(self, client: "SimClient") -> None:
+        self.client = client
+        self.current = True
+
+    def opened(self, session: int, next_seq: int) -> None:
+        if self.current:
+            self.client.opened(session, next_seq)
+
+    def results(self, first_seq: int, results: Sequence[Any]) -> None:
+        if self.current:
+            self.client.results(first_seq, results)
+
+    def failed(self, error: PaxosRsmError) -> None:
+        if self.current:
+            self.client.failed(error)
+
+
+class SimClient:
+    def __init__(
+        self,
+        number: int,
+        network: MessageNetwork,
+        oracle: Oracle,
+        executions: Executions,
+        history: list[Asked] | None,
+    ) -> None:
+        self.number = number
+        self._stage = stage = network.stage
+        self._scenario = scenario = network.scenario
+        self._servers = network.peers
+        self._oracle = oracle
+        self._executions = executions
+        self._workload = workload = executions.workload
+        self._history = history
+        self._random = stage.chance(f"client {number}")
+        self._access = workload.access if isinstance(workload, KvWorkload) and workload.has_users else None
+        self._access_random = stage.chance(f"users of client {number}")
+        self.window = Window(
+            in_flight_max=scenario.in_flight_max, frame_commands_max=scenario.frame_commands_max
+        )
+        self.reading = 0
+        self.home: int | None = None
+        """The only server that the client uses. None: any server."""
+        self.commands_left = math.inf
+        """Number of commands that the client will still make."""
+        self.reads_left = math.inf
+        self.answered = 0
+        self.read = 0
+        self._made = 0
+        self._server: SimServer | None = None
+        self._life = 0
+        self._handle: Attachment | None = None
+        self._sink = _Sink(self)
+        self._is_open = False
+        self._heard_at = 0
+        self._wakes_at = 0
+
+    # ---- actions ---------------------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Starts the client, which then acts at random intervals."""
+        self._act_later()
+
+    def _act_later(self) -> None:
+        units = self._scenario.client_units
+        self._stage.schedule(1 + int(self._random.random() * 2 * units), self.act)
+
+    def act(self) -> None:
+        """Attaches to a server if necessary, submits commands, or reads."""
+        if (
+            self.home is None
+            and self.commands_left == 0
+            and self.reads_left == 0
+            and not self.window.has_commands
+        ):
+            return  # nothing is left to do
+        self._act_later()
+        if self._stage.now < self._wakes_at:
+            return
+        stage, rnd, server = self._stage, self._random, self._server
+        if server is None or not server.up or server.life != self._life or self._handle is None:
+            self._move()
+            return
+        if server.is_paused and rnd.random() < 0.9:
+            return
+        waits = self.window.has_commands or not self._is_open
+        if waits and stage.now - self._heard_at > self._scenario.patience_ticks * TICK_UNITS:
+            stage.fire("impatience")
+            self._move()
+            return
+        if self._wanders():
+            return
+        if self._is_open:
+            self._submit(server)
+        if self.reads_left != 0 and self.reading < 2 and rnd.random() < self._scenario.reads:
+            self._read()
+
+    def _wanders(self) -> bool:
+        """May move to another server, pause, or start a new session, at random. Returns whether it did."""
+        scenario, rnd = self._scenario, self._random
+        if rnd.random() < scenario.moves:
+            self._stage.fire("move")
+            self._move()
+        elif scenario.sleeps and rnd.random() < scenario.sleeps:
+            self._stage.fire("sleep")
+            self._leave()
+            self._wakes_at = self._stage.now + rnd.randint(1, SLEEP_TICKS_MAX) * TICK_UNITS
+        elif (
+            scenario.ends and not self.window.has_commands and self._is_open and rnd.random() < scenario.ends
+        ):
+            self._stage.fire("session ended")
+            self._leave(ended=True)
+            self.window.session_lost(UnknownOutcome)
+        else:
+            return False
+        return True
+
+    def _move(self) -> None:
+        self._leave()
+        numbers = [self.home] if self.home is not None else list(self._servers)
+        able = [n for n in numbers if self._servers[n].up and not self._servers[n].is_paused]
+        if not able:
+            return
+        server = self._servers[self._random.choice(able)]
+        self._server, self._life = server, server.life
+        self._sink = _Sink(self)
+        self._heard_at = self._stage.now
+        server.call(self._attach, server)
+
+    def _attach(self, server: SimServer) -> None:
+        self._handle = server.loop.attach(self._sink, self.window.session)
+
+    def _leave(self, *, ended: bool = False) -> None:
+        self._sink.current = False
+        self._is_open = False
+        self.reading = 0
+        self.window.stream_lost()
+        server, handle = self._server, self._handle
+        self._server = self._handle = None
+        if server is None or handle is None or not server.up or server.life != self._life:
+            return
+        if ended:
+            server.call(handle.end)
+        elif self._random.random() < 0.7:
+            server.feed(handle.close)
+        # Otherwise the client disappears, and the server keeps an attachment that nothing listens to.
+
+    def _submit(self, server: SimServer) -> None:
+        scenario, rnd, window = self._scenario, self._random, self.window
+        room = scenario.in_flight_max - len(window.in_flight) - len(window.pending)
+        for _ in range(rnd.randint(0, int(min(room, self.commands_left, scenario.frame_commands_max)))):
+            self._made += 1
+            self.commands_left -= 1
+            command = self._workload.command(rnd, self.number, self._made)
+            if self._access is not None and self._access_random.random() < scenario.users:
+                command = encode_command(self._access.draw(self._access_random))
+            awaited: Any = _Awaited(self, command, self._stage.now)
+            window.add(Command(command, math.inf, awaited))
+        message = window.next_message()
+        if message is not None:
+            data = ClientMessage.FromString(message).submit.frame
+            frame = Frame.FromString(data)
+            for seq in range(frame.first_seq, frame.first_seq + len(frame.commands)):
+                awaited = window.in_flight[seq].future
+                awaited.seq = seq
+            if self._access is not None:
+                data += caller_field(self._access.caller(self._access_random))
+            server.call(self._submit_frame, self._handle, data, frame.first_seq, len(frame.commands))
+
+    def _submit_frame(self, handle: Attachment, frame: bytes, first_seq: int, count: int) -> None:
+        try:
+            handle.submit(frame, first_seq, count)
+        except (Unavailable, ResourceExhausted):
+            if handle is self._handle:
+                self._handle = None  # like a lost stream: the next step moves
+
+    def _read(self) -> None:
+        server = self._server
+        if server is None:
+            return
+        request = self._workload.query(self._random)
+        asked_at, called_at, sink = self._oracle.applied_through, self._stage.now, self._sink
+
+        def done(applied: Slot | None) -> None:
+            if not sink.current:
+                return
+            self.reading -= 1
+            if applied is None:
+                self._stage.fire("read refused")
+                return
+            server.loop.serves(asked_at, applied)
+            if applied != server.replica.machine.applied_slot:
+                raise Broken("8", f"a read at slot {applied} gets the state of another slot")
+            result = server.replica.machine.query(request)
+            if applied == self._oracle.applied_through:
+                self._workload.queried(request, result)
+            self.read += 1
+            self.reads_left = max(0, self.reads_left - 1)
+            self.note(True, request, result, called_at)
+
+        self.reading += 1
+        server.call(server.loop.when_readable, done)
+
+    # ---- answers ---------------------------------------------------------------------------------------------
+
+    def opened(self, session: int, next_seq: int) -> None:
+        """The session is attached. Commands below ``next_seq`` have been executed."""
+        room = CALLER_BYTES if self._access is not None else 0
+        self.window.opened(session, next_seq, self._scenario.replica.frame_bytes_max - room)
+        self._is_open = True
+        self._heard_at = self._stage.now
+
+    def results(self, first_seq: int, results: Sequence[Any]) -> None:
+        """Takes the results of commands from ``first_seq`` on. Some may be repeated."""
+        self._heard_at = self._stage.now
+        self.window.results(first_seq, results)
+
+    def answer(self, awaited: _Awaited, result: Any) -> None:
+        seq, command = awaited.seq, awaited.command
+        told = self._executions.answered(self.window.session, seq, command, result)
+        self.answered += 1
+        self.note(False, command, told, awaited.called_at, seq)
+
+    def failed(self, error: PaxosRsmError) -> None:
+        self._sink.current = False
+        self._handle = None
+        self._is_open = False
+        self.reading = 0
+        if isinstance(error, SessionExpired):
+            self._stage.fire("session expired")
+            self._executions.expired(self.window.session)
+            self.commands_left += len(self.window.in_flight)  # replaced by new commands
+            self.window.session_lost(UnknownOutcome)
+
+    def give_up(self) -> None:
+        """Ends the run. The outcome of commands in flight stays unknown."""
+        self.window.session_lost(UnknownOutcome)
+        self.window.pending.clear()
+
+    def note(
+        self, is_read: bool, request: bytes, result: Any, called_at: int, seq: int = 0, *, known: bool = True
+    ) -> None:
+        if self._history is not None:
+            returned_at = self._stage.now if known else None
+            self._history.append(
+                Asked(self.number, is_read, request, result, called_at, returned_at, self.window.session, seq)
+            )

@@ -1,0 +1,113 @@
+"""Copies of a server's disk: put back later, or started beside the server as a clone (rule 9).
+
+A copy is made of a stopped or a running server. Only a *witness* can recognise it: a running peer that has met a later
+process of the server, or has counted a vote that the copy lacks. Without one the copy may lose acknowledged writes, and
+no protocol prevents that. So a copy meets a witness first, and must be refused then and at each later start.
+"""
+
+from dataclasses import replace
+
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.sim.losses import Losses
+from paxos_rsm.lab.sim.scenario import ELECTION_TICKS
+from paxos_rsm.lab.sim.server import Copy, SimServer
+
+WITNESS_LOOKS = 8
+"""Maximum retries to find a peer that would recognise an old copy. Then the simulator discards the copy."""
+CLONE_STARTS = 3
+"""Times that a service manager starts a refused clone."""
+
+
+class Copies(Losses):
+    """Injects copies of disks."""
+
+    def _take_copy(self, server: SimServer) -> Copy:
+        """Copies the disk. In half of the cases the server then restarts, as after a copy of a stopped machine."""
+        copy = server.copy()
+        if self._random.random() < 0.5:
+            server.kill()
+        return copy
+
+    def _peers_of(self, server: SimServer, copy: Copy) -> list[SimServer]:
+        """Returns the other members that can answer now, if the server still is the member that was copied."""
+        named = self._oracle.configuration
+        if self.over or named is None or server.node != copy.model.host or server.node not in named.everybody:
+            return []
+        members = [each for each in self._up() if each.node in named.everybody and not each.spoilt]
+        return [each for each in members if each is not server and not each.is_paused]
+
+    def _is_witness(self, peer: SimServer, server: SimServer, copy: Copy) -> bool:
+        seen = peer.seen[server.node]
+        if server.is_old:
+            return False  # it reports neither lives nor records
+        return seen.boot_count > copy.boot_count or (
+            seen.votes is not None and self._oracle.is_missing(copy.model, seen.votes)
+        )
+
+    # ---- a machine is set back -------------------------------------------------------------------------------
+
+    def _old_copy(self, server: SimServer) -> bool:
+        if not server.formed or server.exposure or not self._may_lose(server):
+            return False
+        self._put_back(server, self._take_copy(server))
+        return True
+
+    def _put_back(self, server: SimServer, copy: Copy, looks: int = WITNESS_LOOKS) -> None:
+        """Puts the copy back as soon as there is a witness."""
+        witnesses = [peer for peer in self._peers_of(server, copy) if self._is_witness(peer, server, copy)]
+        if not witnesses and looks:
+            self._stage.schedule(self._ticks(ELECTION_TICKS), self._put_back, server, copy, looks - 1)
+        if not witnesses or not self._may_lose(server):
+            return
+        is_same_process = server.boot_count == copy.boot_count
+        self._stage.fire("old copy of a running server put back" if is_same_process else "old copy put back")
+        server.put_back(copy)
+        self._network.introduce(server, self._random.choice(witnesses))
+        if server.up:
+            raise Broken("9", f"n{server.number} runs on an old copy of its disk, and no peer refuses it")
+        self._start_again(server)
+
+    def _start_again(self, server: SimServer) -> None:
+        """Starts a refused copy, which could now meet only peers that are no witnesses."""
+        server.lost = ""
+        server.boot()
+        if server.up:
+            raise Broken("9", f"n{server.number} starts on a copy of its disk that a peer has refused")
+
+    # ---- a machine is cloned ---------------------------------------------------------------------------------
+
+    def _clone(self, server: SimServer) -> bool:
+        if not server.formed or server.exposure or server.is_old:
+            return False
+        self._stage.schedule(
+            self._ticks(2 * ELECTION_TICKS), self._start_clone, server, self._take_copy(server)
+        )
+        return True
+
+    def _start_clone(self, server: SimServer, copy: Copy) -> None:
+        """Sends the Hellos of a clone that restarts after each refusal. It has no replica: it must get no further."""
+        peers = self._peers_of(server, copy)
+        if not peers or server.spoilt:
+            return
+        peer = self._random.choice(peers)
+        is_connected = tuple(sorted((server.number, peer.number))) in self._network.connected()
+        if not is_connected and not self._is_witness(peer, server, copy):
+            return
+        for start in range(1, CLONE_STARTS + 1):
+            directory = server.open_directory(copy.files)
+            directory.close()
+            identity = directory.identity
+            hello = replace(
+                server.hello(),
+                boot_count=identity.boot_count,
+                promised=directory.recovered.promised,
+                process=identity.lives[-1].process,
+                lives=identity.lives,
+                durable_record=directory.log.durable_record,
+            )
+            refusal = self._network.check(peer, hello)
+            if refusal is None or (not refusal.fatal and self._is_witness(peer, server, copy)):
+                raise Broken(
+                    "9", f"n{peer.number} does not stop start {start} of a clone of n{server.number}"
+                )
+            self._stage.fire(f"clone refused: {refusal.reason.name}")

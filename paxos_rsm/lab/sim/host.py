@@ -1,0 +1,79 @@
+"""The computer of a simulated server, and what the simulator knows about its data.
+
+An *armed* host loses its power after a given number of further effects or disk operations, for example between a write
+and the message that depends on it.
+"""
+
+from paxos_rsm.core.datadir.initial import INITIAL_NAME
+from paxos_rsm.core.datadir.snapshot_files import snapshot_slot
+from paxos_rsm.core.paxos.types import Slot
+from paxos_rsm.lab.checks.exposure import Exposure
+from paxos_rsm.lab.engine.disk import DATA_DIRECTORY
+from paxos_rsm.lab.engine.machine import Machine
+from paxos_rsm.lab.engine.memory import MemoryFiles, PowerLost
+from paxos_rsm.lab.sim.scenario import TICK_UNITS, UNIT_S, Scenario
+from paxos_rsm.lab.sim.stage import Stage
+
+INITIAL = f"{DATA_DIRECTORY}/{INITIAL_NAME}"
+SNAPSHOTS = f"{DATA_DIRECTORY}/snapshots"
+
+
+class Host:
+    """The part of a server that outlives its processes."""
+
+    def __init__(self, number: int, stage: Stage, scenario: Scenario) -> None:
+        self.number = number
+        self.stage = stage
+        self.scenario = scenario
+        self.machine = Machine(f"n{number}", "", stage.chance(f"disk {number}"))
+        tick_units = scenario.tick_units[(number - 1) % len(scenario.tick_units)]
+        stage.loop.set_clock_rate(self.machine, TICK_UNITS / tick_units)
+        self.disk = self.machine.disk
+        self.disk.sync_s = scenario.sync_units * UNIT_S
+        self.snapshot_random = stage.chance(f"snapshots {number}")
+        self.spoilt = False
+        """Whether its files were damaged or deleted. It may refuse to start, or be refused."""
+        self.rotten = False
+        """Whether a snapshot was damaged or lost. It starts, but may have to fetch another."""
+        self.lacks_initial = False
+        """Whether its initial state was deleted. The server does not restore it, and may notice much later."""
+        self.suspect = False
+        """Whether its state, or the one on its disk, is wrong (marks.py)."""
+        self.wrong = False
+        """Whether it has found out that its state is wrong. Then it must not answer reads."""
+        self.armed: int | None = None
+        self.exposure: Exposure | None = None
+        """Set from a deletion of its files until it has written them anew."""
+
+    @property
+    def files(self) -> MemoryFiles:
+        return self.disk.files
+
+    @property
+    def snapshot_slots(self) -> list[Slot]:
+        """Slots of the complete snapshots on its disk."""
+        slots = (snapshot_slot(path.rpartition("/")[2]) for path in self.files.paths(SNAPSHOTS))
+        return [slot for slot in slots if slot is not None]
+
+    def arm(self, effects: int, disk_operations: int | None = None) -> None:
+        """Makes the server lose its power after this number of effects or, if given, disk operations."""
+        self.armed = effects
+        if disk_operations is not None:
+            self.disk.lose_power_after(disk_operations)
+
+    def disarm(self) -> None:
+        """Cancels planned failures of its power and its disk."""
+        self.armed = None
+        self.disk.cancel_faults()
+
+    def effect(self) -> None:
+        """Counts an effect. Raises PowerLost if the server is armed and this was the last one."""
+        if self.armed is not None:
+            self.armed -= 1
+            if self.armed < 0:
+                raise PowerLost("power failure between two effects")
+
+    def fire(self, what: str) -> None:
+        """Counts an event and adds it to the trace."""
+        self.stage.fire(what)
+        self.stage.tell(f"n{self.number}: {what}")

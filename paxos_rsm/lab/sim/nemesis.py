@@ -1,0 +1,481 @@
+"""Starts and ends the random faults of a run of members (faults.py), each at its own rate."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from itertools import pairwise
+
+from paxos_rsm.core.codec.frames import expire_frame, register_frame
+from paxos_rsm.core.paxos.configuration_changes import (
+    AddMember,
+    Change,
+    PromoteMember,
+    RemoveMember,
+    ReplaceMember,
+    UpdateMember,
+)
+from paxos_rsm.core.paxos.membership import Configuration
+from paxos_rsm.errors import MembershipRefused
+from paxos_rsm.lab.checks.oracle import Oracle
+from paxos_rsm.lab.sim.copies import Copies
+from paxos_rsm.lab.sim.deletions import Deletions
+from paxos_rsm.lab.sim.network import MessageNetwork
+from paxos_rsm.lab.sim.scenario import ELECTION_TICKS, TICK_UNITS, UNIT_S
+from paxos_rsm.lab.sim.server import SimServer, number_of
+
+CONTESTS_MAX = 6
+SLOW_TOGETHER = 0.3
+"""How often a disk becomes slow together with others. Cloud disks use up their burst credit at the same time."""
+RENEWALS = 0.3
+"""Probability of a tick in which a server renews the leases."""
+SPELL = 0.04
+"""Probability per tick that a calm period may start or end."""
+
+
+class SimNemesis(Copies):
+    """Injects the faults of a run. Permanent losses are in losses.py and copies.py."""
+
+    def __init__(self, network: MessageNetwork, oracle: Oracle) -> None:
+        super().__init__(network, oracle, "weather")
+        self._busy_random = self._stage.chance("busy servers")
+        self._renewals_random = self._stage.chance("renewals")
+        self._is_calm = False
+        self._coming: set[int] = set()
+        """Servers that are down and scheduled to start."""
+        self._added = 0
+        self.held_back = self._scenario.forms_first
+        """Whether faults have not started yet."""
+        makers: dict[str, Callable[[], bool]] = {
+            "blackout": self._blackout,
+            "slow-disk": self._slow_disk,
+            "flip": self._flip,
+            "delete": Deletions(network, oracle, "deletions").strike,
+            "partition": self._partition,
+            "ragged": self._ragged,
+            "quorum-loss": self._quorum_loss,
+            "chain": self._chain,
+            "constrained": self._constrained,
+            "coup": self._coup,
+            "streams": self._break_streams,
+            "reconnect": self._reconnect,
+            "interrupt": self._interrupt,
+            "rot": self._rot,
+            "hand-over": self._hand_over,
+        }
+        at_a_server: dict[str, Callable[[SimServer], bool | None]] = {
+            "crash": self._crash,
+            "kill": self._kill,
+            "pause": self._pause,
+            "usurp": self._usurp,
+            "sync-error": self._sync_error,
+            "full-disk": self._full_disk,
+            "wipe": self._wipe,
+            "isolate": self._isolate,
+            "one-way": self._one_way,
+            "snapshot": self._snapshot,
+            "absence": self._absence,
+            "old-copy": self._old_copy,
+            "clone": self._clone,
+            "change": self._change,
+            "diverge": self._diverge,
+            "expire": self._expire,
+        }
+        makers |= {name: partial(self._strike, fault) for name, fault in at_a_server.items()}
+        self._faults = [(name, rate, makers[name]) for name, rate in self._scenario.rates.items() if rate]
+
+    def _strike(self, fault: Callable[[SimServer], bool | None]) -> bool:
+        server = self._someone()
+        return server is not None and fault(server) is not False
+
+    def begin(self) -> None:
+        self._stage.schedule(TICK_UNITS, self._tick)
+
+    def _tick(self) -> None:
+        if self.over:
+            return
+        rnd = self._random
+        for server in self._servers.values():
+            if not server.up and server.wanted and not server.lost and server.number not in self._coming:
+                self._coming.add(server.number)
+                at_once, later = TICK_UNITS // 10, self._ticks(2 * self._scenario.restart_ticks)
+                self._stage.schedule(at_once if rnd.random() < 0.3 else later, self._restart, server)
+        if rnd.random() < SPELL:
+            self._is_calm = rnd.random() < self._scenario.calm
+        if not self._is_calm and not self.held_back:
+            for name, rate, make in self._faults:
+                if rnd.random() < rate and make():
+                    self._stage.fire(name)
+        server = self._renewals_random.choice(list(self._servers.values()))
+        if self._renewals_random.random() < RENEWALS and self.is_there(server, server.life):
+            server.keep_alive()
+        self._stage.schedule(TICK_UNITS, self._tick)
+
+    def heal(self) -> None:
+        """Ends all faults and undoes them, except for lost disks."""
+        self.over = True
+        self._network.cuts.clear()
+        for server in self._servers.values():
+            server.resume()
+            server.disk.sync_s = UNIT_S
+            server.lazy = 0.0
+            server.disarm()
+            if server.is_old:
+                server.is_old = False  # upgrade and restart it
+                server.kill()
+            if not server.up and server.wanted:
+                server.boot()
+                server.boot()  # a power failure armed before it died may stop the first start
+
+    def start_added(self, configuration: Configuration) -> None:
+        """Starts all servers that are or will be members. A former member starts with an empty directory."""
+        for member in configuration.members:
+            server = self._servers[number_of(member.member_id)]
+            server.wanted = True
+            if member.member_id != server.member_id and not member.incarnation:
+                if server.node:
+                    self._stage.fire("added again")
+                server.start_anew(member.member_id)
+            elif server.joins and not server.up:
+                server.boot()
+
+    def nudge(self) -> None:
+        """Makes the log grow by a write."""
+        for server in self._up():
+            self._stir(server, server.life, healed=True)
+
+    # ---- restarts --------------------------------------------------------------------------------------------
+
+    def _restart(self, server: SimServer) -> None:
+        self._coming.discard(server.number)
+        if not (self.over or server.up or server.lost):
+            server.boot()
+            self._readers_at(server)
+            if self._scenario.rates.get("kill") and self._random.random() < 0.3:
+                self._kill_soon(server)  # repeated crashes are likely
+
+    def _readers_at(self, server: SimServer) -> None:
+        for _ in range(4):
+            delay = self._random.randint(1, ELECTION_TICKS // 2 * TICK_UNITS)
+            self._stage.schedule(delay, self.look, server, server.life)
+
+    def is_there(self, server: SimServer, life: int) -> bool:
+        """Whether faults still happen, and this process of a server runs and is not paused."""
+        return not self.over and server.up and server.life == life and not server.is_paused
+
+    def look(self, server: SimServer, life: int) -> None:
+        """Reads from a server if it is there."""
+        if self.is_there(server, life):
+            server.glance()
+
+    # ---- servers ---------------------------------------------------------------------------------------------
+
+    def _crash(self, server: SimServer) -> None:
+        draw = self._random.random()
+        if draw < 0.4:
+            server.crash()
+        elif draw < 0.7:
+            server.arm(self._random.randint(0, 6))
+        else:
+            server.arm(1 << 30, self._random.randint(0, 4))
+
+    def _kill(self, server: SimServer) -> None:
+        if self._random.random() < 0.5:
+            server.kill()
+        else:  # with reads in flight, whose answers arrive when the server is down or has restarted
+            self._readers_at(server)
+            self._kill_soon(server)
+
+    def _kill_soon(self, server: SimServer) -> None:
+        delay = self._random.randint(1, ELECTION_TICKS // 2 * TICK_UNITS)
+        self._stage.schedule(delay, self._kill_now, server, server.life)
+
+    def _kill_now(self, server: SimServer, life: int) -> None:
+        if not self.over and server.up and server.life == life:
+            server.kill()
+
+    def _blackout(self) -> bool:
+        for server in self._up():
+            server.crash()
+        return True
+
+    def _pause(self, server: SimServer) -> None:
+        # A few pauses are longer than an election and a lease together.
+        elections = 9 if self._busy_random.random() < 0.2 else 3
+        server.pause(self._ticks(elections * ELECTION_TICKS))
+        # Its first action afterwards, before it receives any message sent meanwhile.
+        self._stage.schedule(server.paused_until - self._stage.now, self._stir, server, server.life)
+        if self._busy_random.random() < 0.5:
+            self._tell_alive(server, server.life)
+
+    def _tell_alive(self, server: SimServer, life: int) -> None:
+        """Sends signs of life during a pause that stands for one long command, not for a stopped process."""
+        if server.up and server.life == life and server.is_paused:
+            self._network.tell_alive(server)
+            self._stage.schedule(ELECTION_TICKS // 4 * TICK_UNITS, self._tell_alive, server, life)
+
+    def _usurp(self, server: SimServer) -> bool:
+        """Starts an election out of turn, without pre-votes. Safety must not depend on them."""
+        if not server.replica.node.may_lead:
+            return False
+        self._contest(server, *(each for each in self._up() if each.leads))
+        server.feed(server.replica.node.start_election)
+        return True
+
+    def _contest(self, *servers: SimServer) -> None:
+        """Makes each of these servers write and read now and then for one election time-out, as if it led."""
+        for server in servers:
+            for _ in range(self._random.randint(0, CONTESTS_MAX)):
+                delay = self._random.randint(1, ELECTION_TICKS * TICK_UNITS)
+                self._stage.schedule(delay, self._stir, server, server.life)
+
+    def _stir(self, server: SimServer, life: int, healed: bool = False) -> None:
+        if self.over is not healed or not server.up or server.life != life:
+            return
+        if server.is_paused:
+            return
+        if server.leads:
+            frame = register_frame(self._random.getrandbits(63) | 1, 60_000)
+            server.feed(server.replica.node.propose, [frame])
+        if server.up:  # its power may have failed just now
+            server.glance()
+
+    # ---- disks -----------------------------------------------------------------------------------------------
+
+    def _slow_disk(self) -> bool:
+        units = self._random.choice((1, 500, 3000, 20_000, 60_000))
+        leaders = [server for server in self._up() if server.leads]
+        server = self._random.choice(leaders) if leaders and units >= 20_000 else self._someone()
+        if server is None:
+            return False
+        slow = [server]
+        if units <= 20_000 and self._random.random() < SLOW_TOGETHER:
+            up = self._up()
+            slow = self._random.sample(up, self._random.randint(len(up) // 2 + 1, len(up)))
+            self._stage.fire("slow disks at a majority")
+        for each in slow:
+            each.disk.sync_s = units * UNIT_S
+        return True
+
+    def _sync_error(self, server: SimServer) -> None:
+        server.disk.fail_next_sync()
+
+    def _full_disk(self, server: SimServer) -> None:
+        server.disk.fill(copies_on_write=False)
+        self._stage.schedule(self._ticks(6 * ELECTION_TICKS), server.disk.free_space)
+
+    # ---- snapshots -------------------------------------------------------------------------------------------
+
+    def _snapshot(self, server: SimServer) -> bool:
+        if not server.formed:
+            return False
+        server.feed(server.snapshots.take)
+        return True
+
+    def _absence(self, server: SimServer) -> bool:
+        """Stops a server for so long that the others may compact slots that it needs."""
+        if server.number in self._coming:
+            return False
+        server.kill()
+        self._coming.add(server.number)
+        ticks = self._random.randint(2 * ELECTION_TICKS, 12 * ELECTION_TICKS)
+        self._stage.schedule(ticks * TICK_UNITS, self._restart, server)
+        for other in self._up():
+            at = self._random.randint(ticks // 2, ticks)
+            self._stage.schedule(at * TICK_UNITS, self._snapshot_of, other)
+        return True
+
+    def _snapshot_of(self, server: SimServer) -> None:
+        if not self.over and server.up and server.formed and not server.is_paused:
+            server.feed(server.snapshots.take)
+
+    def _interrupt(self) -> bool:
+        """Causes a power failure while a snapshot is taken, fetched or installed."""
+        busy = [server for server in self._up() if server.loop.works_on_snapshot]
+        if not busy:
+            return False
+        server = self._random.choice(busy)
+        if self._random.random() < 0.7:
+            server.arm(1 << 30, self._random.randint(0, 8))
+        else:
+            server.arm(self._random.randint(0, 6))
+        return True
+
+    # ---- operators -------------------------------------------------------------------------------------------
+
+    def _change(self, server: SimServer) -> bool:
+        configuration = server.configuration
+        if configuration is None:
+            return False
+        change = self._drawn_change(configuration)
+        if not self._can_be_made(configuration, change):
+            return False
+        request_id = self._random.getrandbits(63) | 1
+
+        def done(outcome: Configuration | MembershipRefused) -> None:
+            if isinstance(outcome, MembershipRefused):
+                self._stage.fire("change refused")
+                return
+            self._stage.fire(f"changed: {type(change).__name__}")
+            if isinstance(change, AddMember | ReplaceMember) and not self.over:
+                self._stage.schedule(TICK_UNITS, self.start_added, outcome)
+
+        if isinstance(change, AddMember) and self._random.random() < 0.3:
+            added = self._servers[number_of(change.member.member_id)]
+            if not added.wanted:
+                # The operator starts the server at once. It waits until a member knows that it was added.
+                added.member_id, added.wanted = change.member.member_id, True
+        server.feed(server.replica.member_requests.ask, request_id, change, done)
+        return True
+
+    def _drawn_change(self, configuration: Configuration) -> Change:
+        rnd = self._random
+        members = configuration.members
+        servers = self._servers.values()
+        numbers = {number_of(member.member_id) for member in configuration.members}
+        unborn = [server for server in servers if server.number not in numbers]
+        few = len(configuration.nodes) < rnd.choice((2, 3, 4))
+        learners = [m for m in members if m.learner and m.incarnation]
+        if learners and rnd.random() < 0.5:
+            return PromoteMember(rnd.choice(learners).member_id)
+        draw = rnd.random()
+        if unborn and (few or draw < 0.4):
+            server = rnd.choice(unborn)
+            member_id = self._new_id(server.number)
+            promote = rnd.random() < 0.6
+            return AddMember(replace(server.introduction, member_id=member_id, promote=promote))
+        gone = [m for m in members if self._servers[number_of(m.member_id)].lost]
+        if gone and rnd.random() < 0.5:
+            member_id = rnd.choice(gone).member_id
+            if rnd.random() < 0.5:
+                return RemoveMember(member_id)
+            return ReplaceMember(member_id, self._new_id(number_of(member_id)))
+        member = rnd.choice(members)
+        leaders = [m for m in members if any(s.leads and s.node == m.incarnation for s in self._up())]
+        if leaders and rnd.random() < 0.4:
+            member = leaders[0]
+        if draw < 0.55:
+            return ReplaceMember(member.member_id, self._new_id(number_of(member.member_id)))
+        if draw < 0.8 and not few:
+            return RemoveMember(member.member_id)
+        return UpdateMember(
+            member.member_id, f"http://n{number_of(member.member_id)}:{rnd.randint(2380, 2399)}"
+        )
+
+    def _new_id(self, number: int) -> int:
+        self._added += 1
+        return 100 * (1 + self._added) + number
+
+    def _hand_over(self) -> bool:
+        leaders = [server for server in self._up() if server.leads]
+        if not leaders:
+            return False
+        leader = self._random.choice(leaders)
+        others = [server.node for server in self._up() if server is not leader]
+        to = self._random.choice(others) if others and self._random.random() < 0.5 else None
+        leader.feed(leader.replica.node.hand_over, to)
+        return True
+
+    # ---- sessions --------------------------------------------------------------------------------------------
+
+    def _expire(self, server: SimServer) -> bool:
+        """Proposes the end of a session that still lives. If the session executes a command first, nothing happens."""
+        sessions = server.replica.machine.sessions()
+        if not sessions:
+            return False
+        session = self._random.choice(sessions)
+        frame = expire_frame(session.session, session.last_seq)
+        delay = self._random.randint(1, ELECTION_TICKS // 2 * TICK_UNITS)
+        server.later(delay, partial(server.feed, server.replica.node.propose, [frame]))
+        return True
+
+    # ---- links -----------------------------------------------------------------------------------------------
+
+    def _only(self, *links: tuple[int, int]) -> bool:
+        self._network.cut(self._servers, self._servers)
+        for link in links:
+            self._network.link(*link)
+        return len(self._servers) > 1
+
+    def _isolate(self, server: SimServer) -> bool:
+        self._network.separate([server.number], list(self._servers))
+        return len(self._servers) > 1
+
+    def _one_way(self, server: SimServer) -> bool:
+        deaf = self._random.random() < 0.5
+        others = self._some_others(server, self._random.choice((0.5, 1.0)))
+        senders, receivers = (others, [server.number]) if deaf else ([server.number], others)
+        self._network.cut(senders, receivers)
+        return len(self._servers) > 1
+
+    def _partition(self) -> bool:
+        numbers = self._shuffled()
+        at = self._random.randint(0, len(numbers))
+        one, other = numbers[:at], numbers[at:]
+        self._network.cuts.clear()
+        self._network.separate(one, other)
+        return bool(one and other)
+
+    def _ragged(self) -> bool:
+        self._network.cuts.clear()
+        for server in self._servers.values():
+            self._network.cut([server.number], self._some_others(server, 0.4))
+        return bool(self._network.cuts)
+
+    def _quorum_loss(self) -> bool:
+        """Leaves all servers connected to only one, which is not the leader (OmniPaxos, EuroSys 2023, section 2)."""
+        numbers = self._shuffled()
+        numbers.sort(key=lambda n: self._servers[n].leads)
+        hub = numbers[0]
+        return self._only(*((hub, n) for n in numbers[1:]))
+
+    def _chain(self) -> bool:
+        return self._only(*pairwise(self._shuffled()))
+
+    def _constrained(self) -> bool:
+        """Leaves all servers except the leader connected to only one, whose log is behind."""
+        leaders = [n for n, server in self._servers.items() if server.leads]
+        numbers = [n for n in self._shuffled() if n not in leaders[:1]]
+        if not leaders or len(numbers) < 2:
+            return False
+        hub = min(
+            numbers,
+            key=lambda n: self._servers[n].replica.node.decided_through if self._servers[n].up else -1,
+        )
+        return self._only(*((hub, n) for n in numbers if n != hub))
+
+    def _coup(self) -> bool:
+        """Lets another server win an election while the leader cannot hear the new one, or any server."""
+        leaders = [server for server in self._up() if server.leads and not server.is_paused]
+        others = [server for server in self._up() if not server.leads and server.replica.node.may_lead]
+        if not leaders or not others:
+            return False
+        old, new = self._random.choice(leaders), self._random.choice(others)
+        self._network.separate([old.number], [new.number])
+        if self._random.random() < 0.5:
+            self._network.cut(self._servers, [old.number])
+            self._network.cut([old.number], self._some_others(old, 0.5))
+        self._contest(old, new)
+        if self._random.random() < 0.6:
+            self._stage.schedule(self._random.randint(1, 4 * TICK_UNITS), self._encore)
+        new.feed(new.replica.node.start_election)
+        return True
+
+    def _encore(self) -> None:
+        """Replaces the new leader, too, before all servers know what it has decided."""
+        if not self.over:
+            self._network.cuts.clear()
+            if self._coup():
+                self._stage.fire("coup")
+
+    def _break_streams(self) -> bool:
+        standing = self._network.connected()
+        if not standing:
+            return False
+        a, b = self._random.choice(standing)
+        self._network.break_stream(self._servers[a], self._servers[b])
+        return True
+
+    def _reconnect(self) -> bool:
+        was_cut = bool(self._network.cuts)
+        self._network.cuts.clear()
+        return was_cut

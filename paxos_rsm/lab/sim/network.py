@@ -1,0 +1,375 @@
+"""The links between simulated servers: streams, which start with a Hello, and messages with delays.
+
+The servers check the Hellos by their own rules (``core/transport/handshake.py``), and may notice late, or never, that a
+stream has broken. Messages may be lost, duplicated, delayed, reordered or repeated much later, depending on the
+scenario.
+"""
+
+from collections.abc import Iterable, Mapping
+
+from paxos_rsm.core.codec.messages import decode_message, encode_message
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.messages import Accepted, Envelope, Forward, Message
+from paxos_rsm.core.paxos.types import Batch, Entry, NodeId
+from paxos_rsm.core.transport.handshake import (
+    LEVEL,
+    LEVEL_OF,
+    Hello,
+    Refusal,
+    RefusalReason,
+    check_hello,
+    check_own_log,
+)
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.engine.links import PlayedLinks
+from paxos_rsm.lab.sim.geography import Geography
+from paxos_rsm.lab.sim.scenario import ELECTION_TICKS, TICK_UNITS, Scenario
+from paxos_rsm.lab.sim.server import SimServer, entries_of, number_of
+from paxos_rsm.lab.sim.stage import Stage
+
+RETRY_TICKS = 2
+GRACE_TICKS = 20
+"""Maximum ticks for which streams with a removed member stay open."""
+UPGRADED_AT = 80 * TICK_UNITS
+"""Time at which all servers get the newest version of a VersionedStateMachine."""
+LATE_TICKS_MAX = 50 * ELECTION_TICKS
+LATE_TICKS = (2 * ELECTION_TICKS, 8 * ELECTION_TICKS, LATE_TICKS_MAX)
+"""Maximum delays in ticks. For each late message, one of them is drawn."""
+
+Letter = tuple[NodeId, NodeId, int, int, int, int, Message]
+"""A message on its way: nodes and numbers of its sender and receiver, the stream, the sender's last durable
+record, and the message."""
+
+
+class MessageNetwork(PlayedLinks[int]):
+    """The links between the servers, by their numbers."""
+
+    def __init__(self, stage: Stage, scenario: Scenario) -> None:
+        super().__init__()
+        self.stage = stage
+        self.scenario = scenario
+        self._random = stage.chance("network")
+        self.geography = Geography(stage, scenario)
+        self.peers: dict[int, SimServer] = {}
+        self._by_node: dict[NodeId, SimServer] = {}
+        self._streams: dict[tuple[int, int], int] = {}
+        """Open streams, each with a unique number. The lower server number is first."""
+        self._opened = 0
+        self._told: dict[tuple[int, int], Member] = {}
+        """For each stream that a server considers open, by (server, peer): the member in the peer's Hello."""
+        self._levels: dict[tuple[int, int], int] = {}
+        """Highest message level that both ends of a stream know, by (sender, receiver)."""
+        self._last_arrival: dict[tuple[int, int], int] = {}
+
+    # ---- streams ---------------------------------------------------------------------------------------------
+
+    def peers_of(self, server: SimServer) -> "PlayedPeers":
+        return PlayedPeers(self, server)
+
+    def came_up(self, peer: SimServer) -> None:
+        """Connects a server that has started with the others."""
+        self._by_node[peer.node] = peer
+        for other in self.peers.values():
+            if other is not peer:
+                self._connect_later(peer, other, self._random.randint(1, 2 * self.scenario.delay_units))
+
+    def went_down(self, peer: SimServer) -> None:
+        """Breaks the streams of a server that has died. The others notice soon, late, or not at all."""
+        self._by_node.pop(peer.node, None)
+        for number, other in self.peers.items():
+            self._told.pop((peer.number, number), None)
+            if (
+                self._streams.pop(_pair(peer.number, number), None) is not None
+                and self._random.random() < 0.7
+            ):
+                delay = self._random.randint(1, 4 * self.scenario.delay_units)
+                self.stage.schedule(delay, self._lose, other, other.life, peer.number, peer.node)
+
+    def all_know(self, number: int, message: type) -> bool:
+        """Whether all servers to which this one is connected know a message."""
+        links = [link for link in self._levels if link[0] == number and _pair(*link) in self._streams]
+        return all(self._levels[link] >= LEVEL_OF[message] for link in links)
+
+    def distances_ms(self, number: int) -> dict[NodeId, int]:
+        """Returns the distances that a server has measured to its connected peers, unless they are near."""
+        return {
+            peer.node: distance_ms
+            for other, peer in self.peers.items()
+            if _pair(number, other) in self._streams
+            and (distance_ms := self.geography.distance_ms(number, other))
+        }
+
+    def tell_alive(self, busy: SimServer) -> None:
+        """Tells the reachable peers of a busy server that it is alive."""
+        for peer in list(self._by_node.values()):
+            is_reached = not self.is_cut(busy.number, peer.number) and peer.paused_until <= self.stage.now
+            if peer is not busy and peer.up and is_reached:
+                peer.peer_alive(busy.node)
+
+    def break_stream(self, a: SimServer, b: SimServer) -> None:
+        """Breaks a stream between two running servers, which then connect again."""
+        if self._streams.pop(_pair(a.number, b.number), None) is None:
+            return
+        for one, other in ((a, b), (b, a)):
+            self._lose(one, one.life, other.number, other.node)
+        self._connect_later(a, b, RETRY_TICKS * TICK_UNITS)
+
+    def _lose(self, peer: SimServer, life: int, number: int, node: NodeId) -> None:
+        told = self._told.get((peer.number, number))
+        if peer.up and peer.life == life and told is not None and told.incarnation == node:
+            del self._told[peer.number, number]
+            peer.peer_down(node)
+
+    def _connect_later(self, a: SimServer, b: SimServer, delay: int) -> None:
+        self.stage.schedule(delay, self._connect, a, a.life, b, b.life)
+
+    def _connect(self, a: SimServer, a_life: int, b: SimServer, b_life: int) -> None:
+        if not (a.up and b.up and a.life == a_life and b.life == b_life):
+            return  # the next start of either server tries again
+        pair = _pair(a.number, b.number)
+        if pair in self._streams:
+            return
+        now = self.stage.now
+        if not self.are_linked(*pair) or a.paused_until > now or b.paused_until > now:
+            self._connect_later(a, b, RETRY_TICKS * TICK_UNITS)
+            return
+        hello_a, hello_b = a.hello(), b.hello()
+        for one, other, theirs in ((a, b, hello_b), (b, a, hello_a)):
+            refusal = self.check(one, theirs)
+            if refusal is None and not other.is_old:
+                refusal = check_own_log(theirs, one.hello())
+            if refusal is None:
+                continue
+            self.stage.fire("refused")
+            self.stage.tell(f"n{one.number} refuses n{other.number}: {refusal.message}")
+            if refusal.fatal:
+                other.refused(refusal)
+            elif refusal.reason is RefusalReason.IN_USE:
+                self._lose(one, one.life, other.number, other.node)  # the old stream times out
+                self._connect_later(a, b, self._random.randint(1, TICK_UNITS))
+            else:
+                self._connect_later(a, b, ELECTION_TICKS * TICK_UNITS)
+            return
+        for one, theirs in ((a, hello_b), (b, hello_a)):
+            one.book.hear(theirs)
+            one.seen[theirs.member.incarnation].boot_count = theirs.boot_count
+        self._opened += 1
+        self._streams[pair] = self._opened
+        links = (a.number, b.number), (b.number, a.number)
+        self.geography.connect(links)
+        for link in links:
+            self._levels[link] = min(hello_a.level, hello_b.level)
+        for one, other, theirs in ((a, b, hello_b), (b, a, hello_a)):
+            known = self._told.get((one.number, other.number))
+            if known is not None:
+                self._lose(one, one.life, other.number, known.incarnation)
+            self._told[one.number, other.number] = theirs.member
+        for one, theirs in ((a, hello_b), (b, hello_a)):
+            if one.up:
+                one.peer_up(theirs.member)
+
+    def check(self, peer: SimServer, theirs: Hello) -> Refusal | None:
+        """Returns why a server refuses a Hello, or None."""
+        link = peer.number, number_of(theirs.member.member_id)
+        is_connected = link in self._told or _pair(*link) in self._streams
+        return check_hello(peer.hello(), theirs, peer.book, is_connected=is_connected)
+
+    def introduce(self, a: SimServer, b: SimServer) -> None:
+        """Connects two servers at once, and restores the links between them."""
+        self.link(a.number, b.number)
+        self._connect(a, a.life, b, b.life)
+
+    def describe(self, number: int) -> Configuration | None:
+        """Returns the members according to a reachable peer, or None if no such peer knows them."""
+        able = [
+            peer.configuration
+            for peer in self.peers.values()
+            if peer.up and self.are_linked(number, peer.number)
+        ]
+        known = [configuration for configuration in able if configuration is not None]
+        return self._random.choice(known) if known else None
+
+    def arrived(self, peer: SimServer) -> list[Member]:
+        """Returns the members that have a stream with this server but have not joined yet."""
+        return [
+            member
+            for (number, _), member in sorted(self._told.items(), key=lambda told: told[0])
+            if number == peer.number and peer.book.is_pending(member.member_id)
+        ]
+
+    def formed(self, peer: SimServer) -> None:
+        """Ends the streams of a server with former members after a while, because it has learned of a change."""
+        delay = self._random.randint(1, GRACE_TICKS * TICK_UNITS)
+        self.stage.schedule(delay, self._part, peer, peer.life)
+
+    def _part(self, peer: SimServer, life: int) -> None:
+        if not peer.up or peer.life != life:
+            return
+        for (number, other), member in sorted(self._told.items(), key=lambda told: told[0]):
+            if number == peer.number and not peer.book.allows(member.incarnation):
+                self.break_stream(peer, self.peers[other])
+
+    def connected(self) -> list[tuple[int, int]]:
+        """Returns the open streams by server numbers."""
+        return sorted(self._streams)
+
+    # ---- messages --------------------------------------------------------------------------------------------
+
+    def send(self, sender: SimServer, envelopes: Iterable[Envelope]) -> None:
+        scenario, stage, rnd = self.scenario, self.stage, self._random
+        for envelope in envelopes:
+            to = self._by_node.get(envelope.to)
+            if to is None:
+                continue
+            number, other = sender.number, to.number
+            stream = self._streams.get((number, other) if number < other else (other, number))
+            if stream is None:
+                continue
+            message = envelope.message
+            if type(message) in LEVEL_OF and LEVEL_OF[type(message)] > self._levels[number, other]:
+                stage.fired["kept from an older version"] += 1
+                continue
+            size = _bytes_of(message)
+            if size > scenario.message_bytes_max:
+                raise Broken(
+                    "wire",
+                    f"n{number} sends a {type(message).__name__} of about {size} bytes; a peer accepts at most "
+                    f"{scenario.message_bytes_max}",
+                )
+            if scenario.encoded:
+                message = self._through_the_wire(message)
+            letter = sender.node, to.node, number, other, stream, sender.durable_record, message
+            if scenario.late and rnd.random() < scenario.late:
+                # A late copy arrives even if the message itself is lost below.
+                stage.fired["late"] += 1
+                delay = rnd.randint(1, rnd.choice(LATE_TICKS)) * TICK_UNITS
+                stage.schedule(delay, self._arrive, letter)
+            if (number, other) in self.cuts:
+                stage.fired["cut"] += 1
+                continue
+            if scenario.loss and rnd.random() < scenario.loss:
+                stage.fired["loss"] += 1
+                continue
+            self._post(letter, int(rnd.random() * 2 * scenario.delay_units))
+            if scenario.duplicate and rnd.random() < scenario.duplicate:
+                stage.fired["duplicate"] += 1
+                self._post(letter, int(rnd.random() * 6 * scenario.delay_units))
+
+    def _post(self, letter: Letter, delay: int) -> None:
+        stage = self.stage
+        link = letter[2:4]
+        arrival = stage.now + delay + self.geography.one_way_units(*link)
+        last = self._last_arrival.get(link, 0)
+        if arrival <= last:
+            if self.scenario.fifo:
+                arrival = last
+            else:
+                stage.fired["reorder"] += 1
+        if arrival > last:
+            self._last_arrival[link] = arrival
+        stage.schedule(arrival - stage.now, self._arrive, letter)
+
+    def _arrive(self, letter: Letter) -> None:
+        sender, to, sender_number, number, stream, durable_record, message = letter
+        peer = self._by_node.get(to)
+        if peer is None or not peer.up:
+            return
+        stage = self.stage
+        if peer.paused_until > stage.now:
+            stage.schedule(peer.paused_until - stage.now, self._arrive, letter)
+            return
+        if self._streams.get(_pair(sender_number, number)) != stream:
+            if not (self.scenario.streams_carry and peer.book.allows(sender)):
+                return
+            stage.fired["stale"] += 1
+        if not peer.understands(message):
+            return
+        kind = type(message)
+        peer.book.hear_frame(sender, durable_record, (message,))
+        if isinstance(message, Accepted):
+            peer.seen[sender].votes = message
+        if stage.trace is not None:
+            stage.tell(f"n{number} hears n{sender_number}: {message}")
+        stage.event(_KINDS[kind], number, sender_number)
+        peer.receive(sender, message)
+
+    def _through_the_wire(self, message: Message) -> Message:
+        decoded = decode_message(encode_message(message))
+        if decoded != message:
+            raise Broken("wire", f"{message} comes out of its wire format as {decoded}")
+        self.stage.fired["encoded"] += 1
+        return decoded
+
+
+class PlayedPeers:
+    """The network as one process sees it, instead of ``core/transport/transport.py``. See ``Peers``."""
+
+    def __init__(self, network: MessageNetwork, server: SimServer) -> None:
+        self._network = network
+        self._server = server
+        self._has_pending = False
+
+    async def start(self) -> None:
+        self._network.came_up(self._server)
+
+    def send(self, envelopes: list[Envelope]) -> None:
+        server = self._server
+        server.loop.says(envelopes)
+        if server.armed is None:
+            self._network.send(server, envelopes)
+            return
+        for envelope in envelopes:
+            server.effect()
+            self._network.send(server, [envelope])
+
+    def form(self, configuration: Configuration) -> None:
+        self._has_pending = any(not member.incarnation for member in configuration.members)
+        self._server.book.form(configuration)
+        self._network.formed(self._server)
+
+    def arrived(self) -> list[Member]:
+        return self._network.arrived(self._server) if self._has_pending else []
+
+    def all_know(self, message: type) -> bool:
+        return self._network.all_know(self._server.number, message)
+
+    def distances_ms(self) -> Mapping[NodeId, int]:
+        return {} if self._server.is_old else self._network.distances_ms(self._server.number)
+
+    def least_level(self) -> int:
+        return LEVEL if self._all_are_new else 0
+
+    def least_versions(self) -> Mapping[int, int]:
+        return {
+            timer: version if self._all_are_new else 1
+            for timer, version in self._server.loop.watched.versions.items()
+        }
+
+    def other_forms(self) -> Mapping[int, set[int | None]]:
+        return {
+            timer: {form if self._all_are_new else 0}
+            for timer, form in self._server.loop.watched.forms.items()
+        }
+
+    @property
+    def _all_are_new(self) -> bool:
+        """Whether all servers have the newest version of the state machine."""
+        return self._network.stage.now > UPGRADED_AT or max(self._server.loop.watched.versions.values()) == 1
+
+
+def _bytes_of(message: Message) -> int:
+    if type(message) is Forward:
+        return sum(map(len, message.frames)) + 4 * len(message.frames)
+    return sum(map(_entry_bytes, entries_of(message)))
+
+
+def _entry_bytes(entry: Entry) -> int:
+    # Some scenarios have chunks too small for a configuration. That is no error: real chunks have 1 MiB.
+    return len(entry.data) + 32 if type(entry) is Batch else 32
+
+
+_KINDS: Mapping[type, int] = {kind: number for number, kind in enumerate(Message.__args__, 16)}
+
+
+def _pair(a: int, b: int) -> tuple[int, int]:
+    return (a, b) if a < b else (b, a)

@@ -1,0 +1,342 @@
+"""The parameters of a run: number of servers, settings, speeds, and rates of faults.
+
+Each seed draws its own :class:`Scenario`, so a campaign also tests unusual combinations. One in eight has no faults,
+to find errors that only occur then. Times are in *units*. A tick of a server with a correct clock has ``TICK_UNITS``.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import field, replace
+from itertools import cycle, islice
+from random import Random
+from typing import Annotated, Any, TypeAlias, get_args, get_origin
+
+from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.core.paxos.settings import Settings
+from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.core.wal.segments import SEGMENT_BYTES_MIN
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.lab.engine.faults import MEMBER_FAULTS, name_for_members
+from paxos_rsm.machines.sessions import DIGEST_SLOTS
+from paxos_rsm.util.structs import frozen
+
+TICK_UNITS = 1000
+UNIT_US = 250
+"""Microseconds in a unit of a correct clock. A tick has 250 ms."""
+UNIT_S = UNIT_US / 1e6
+TICK_US = TICK_UNITS * UNIT_US
+ELECTION_TICKS = 8
+
+ENTRY_BYTES = Settings().entry_bytes_max
+SMALL_ENTRY_BYTES = 300
+"""Larger than any frame of a simulated client, but smaller than the data that may wait at a server after losses."""
+
+_DRAWN_LAST = frozenset({"snapshot", "absence", "interrupt", "rot", "old-copy", "change", "hand-over"})
+
+SPARES = 5
+"""Number of servers that may be added to a cluster whose members change."""
+
+COMPARED_SLOTS = 8
+
+SNAPSHOT_LOG_BYTES = (1_500, 4_000, 4_000, 12_000, 1 << 40)
+"""Log sizes at which a snapshot is due: small, because runs and their logs are short, or so large that none is due."""
+SNAPSHOT_PART_BYTES = (600, 4 << 10, 256 << 10)
+
+Share: TypeAlias = Annotated[float, 0, 1]
+TICK_RANGE = TICK_UNITS // 10, 10 * TICK_UNITS
+
+
+@frozen
+class Scenario:
+    """The parameters of a run. Probabilities are per message unless stated otherwise.
+
+    Beyond the given minimum and maximum, a run may never end, or fail although the servers are correct. For example, a
+    cluster cannot form if almost all messages are lost, and neither the genesis entry of ten servers nor a frame with
+    many commands fits into the smallest entries.
+    """
+
+    servers: Annotated[int, 1, 9]
+    phase2: int
+    """Size of the phase-2 quorum. 0 is a majority."""
+    settings: Settings
+    replica: ReplicaSettings
+    segment_bytes: Annotated[int, SEGMENT_BYTES_MIN, 64 << 20]
+    tick_units: tuple[int, ...]
+    """Length of a tick by the clock of each server."""
+    # links
+    delay_units: Annotated[int, 1, 3 * TICK_UNITS]
+    fifo: bool
+    """Whether messages between two servers keep their order."""
+    loss: Annotated[float, 0, 0.6]
+    duplicate: Share
+    late: Share
+    """Probability that a message is delivered again, up to fifty election time-outs later."""
+    streams_carry: bool
+    """Whether messages from before a restart of either server may arrive after it."""
+    encoded: bool
+    """Whether messages are encoded and decoded."""
+    # servers
+    sync_units: Annotated[int, 0, 20 * TICK_UNITS]
+    lazy: Share
+    """Probability that a server waits for further inputs before its turn."""
+    restart_ticks: Annotated[int, 1, 400]
+    # clients
+    clients: Annotated[int, 0, 20]
+    client_units: Annotated[int, 1, 20 * TICK_UNITS]
+    """Time between two actions of a client."""
+    in_flight_max: Annotated[int, 1, 1000]
+    frame_commands_max: Annotated[int, 1, 3]
+    reads: Share
+    moves: Annotated[float, 0, 0.9]
+    """Probability per action that the client changes its server."""
+    sleeps: Annotated[float, 0, 0.9]
+    """Probability per action that the client pauses for so long that its session may expire."""
+    ends: Annotated[float, 0, 0.9]
+    """Probability per action without commands in flight that the client ends its session and opens another."""
+    patience_ticks: Annotated[int, 1, 100_000]
+    # faults
+    rates: Mapping[str, float] = field(default_factory=dict)
+    """Rate of each of ``MEMBER_FAULTS`` per tick."""
+    forms_first: bool = False
+    """Whether faults of servers, disks and links, and the count of events, start only once the cluster has formed."""
+    calm: Share = 0.5
+    """Fraction of the time in which no new fault starts."""
+    digest_slots: Annotated[int, 1, 1 << 20] = 32
+    """Interval in slots at which digests of the whole state are compared."""
+    hold_ticks: Annotated[int, 0, ELECTION_TICKS] = 0
+    """Ticks for which acceptors that confirm a read lease promise to no other proposer. 0: there are no read leases."""
+    drift_percent: Annotated[int, 0, 1000] = 0
+    """Percentage by which one server's clock may be faster than another's. Leases allow for it."""
+    quorum_reads: bool = False
+    """Whether servers that do not lead read from a quorum of acceptors."""
+    reads_vary: bool = False
+    """Whether a server draws again at each start whether it uses read leases and quorum reads."""
+    siege: Share = 0.0
+    """Probability per tick that a leader is besieged (targeted_partitions.py)."""
+    old_server: Annotated[int, 0, 9] = 0
+    """Number of a server of an older version, which does not know changes of members, until the recovery. 0: none."""
+
+    restored: bool = False
+    """Whether the first members start with a state that was restored from a backup."""
+
+    users: Share = 0.0
+    """Share of commands that change users, roles and permissions. 0: commands have no users."""
+
+    unary_clients: Annotated[int, 0, 20] = 0
+    """Number of further clients, which make unary calls."""
+
+    rules: Share = 0.0
+    """Share of the unary calls by which a server sets the rules of the store: quota, reserve, retention."""
+
+    distance_units: Annotated[int, 0, 4 * TICK_UNITS] = 0
+    """Maximum time that the distance between two servers adds to each message (geography.py)."""
+
+    @classmethod
+    def draw(cls, rnd: Random) -> "Scenario":
+        servers = rnd.choice((1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7))
+        harsh = rnd.choice((0.0, 0.3, 0.6, 1.0))
+        fair = harsh == 0.0 and rnd.random() < 0.5
+        # A run has few ticks. In some scenarios faults must be frequent, or they would never coincide.
+        storm = rnd.choice((1, 1, 4, 12)) * (not fair)
+
+        def draw_rates(names: Iterable[str]) -> dict[str, float]:
+            return {name: min(0.3, rnd.choice(MEMBER_FAULTS[name]) * storm) for name in names}
+
+        rates = draw_rates(
+            name
+            for name in MEMBER_FAULTS
+            if name not in _DRAWN_LAST | {"diverge", "expire", "clone", "delete"}
+        )
+        phase2 = rnd.choice((0, 0, 0, rnd.randint(1, servers)))
+        settings = Settings(
+            heartbeat_ticks=rnd.choice((1, 2)),
+            election_ticks=ELECTION_TICKS,
+            retransmit_ticks=rnd.choice((2, 3, 5)),
+            window_slots=rnd.choice((1, 2, 4, 8)),
+            pipeline_bytes=rnd.choice((1, 1, 200, 1 << 16)),
+            chunk_bytes_max=rnd.choice((1, 150, 600, 1 << 20)),
+            waiting_bytes_max=rnd.choice((800, 64 << 20, 64 << 20)),
+            polls_max=rnd.choice((1, 2, 4)),
+        )
+        replica = ReplicaSettings(
+            tick_ms=TICK_US // 1000,
+            resend_ticks=rnd.choice((10, 16, 30)),
+            stall_ticks=ELECTION_TICKS,
+            session_timeout_ms=rnd.choice((3_000, 5_000, 60_000)),
+        )
+        drawn: dict[str, Any] = {
+            "segment_bytes": rnd.choice((16 << 10, 16 << 10, 64 << 10)),
+            "tick_units": tuple(
+                TICK_UNITS if fair else rnd.choice((800, 950, TICK_UNITS, TICK_UNITS, 1050, 1250))
+                for _ in range(servers)
+            ),
+            "delay_units": rnd.choice((20, 200, 600, 1500)),
+            "fifo": rnd.random() < 0.4,
+            "loss": rnd.choice((0.0, 0.01, 0.1, 0.3)) * harsh,
+            "duplicate": rnd.choice((0.0, 0.02, 0.2, 0.5)) * harsh,
+            "late": rnd.choice((0.0, 0.01, 0.05, 0.25)) * harsh,
+            "streams_carry": rnd.random() < 0.5,
+            "encoded": rnd.random() < 0.1,
+            "sync_units": rnd.choice((1, 50, 300, 2000)),
+            "lazy": rnd.choice((0.0, 0.1, 0.4)),
+            "restart_ticks": rnd.choice((2, 10, 40)),
+            "clients": rnd.randint(1, 5),
+            "client_units": rnd.choice((250, 500, 1000)),
+            "in_flight_max": rnd.choice((1, 4, 12)),
+            "frame_commands_max": rnd.choice((1, 3)),
+            "reads": rnd.choice((0.1, 0.3, 0.6)),
+            "moves": rnd.choice((0.0, 0.01, 0.05)),
+            "sleeps": rnd.choice((0.0, 0.0, 0.01, 0.05)),
+            "ends": rnd.choice((0.0, 0.0, 0.02)),
+            "patience_ticks": rnd.choice((12, 30)),
+            "forms_first": rnd.random() < 0.75,
+            "calm": rnd.choice((0.2, 0.5, 0.8)),
+            "digest_slots": rnd.choice((8, 32, 32)),
+        }
+        # New parameters are drawn last, so that the older ones of a seed do not change.
+        settings = replace(
+            settings, entry_bytes_max=rnd.choice((SMALL_ENTRY_BYTES, SMALL_ENTRY_BYTES, ENTRY_BYTES))
+        )
+        part_bytes = rnd.choice(SNAPSHOT_PART_BYTES)
+        parts_per_tick = rnd.choice((1, 3, 50))
+        replica = replace(
+            replica,
+            snapshot_log_bytes=rnd.choice(SNAPSHOT_LOG_BYTES),
+            snapshot_part_bytes=part_bytes,
+            snapshot_rate_bytes_per_s=parts_per_tick * part_bytes * 1000 // replica.tick_ms,
+        )
+        rates |= draw_rates(name for name in MEMBER_FAULTS if name in _DRAWN_LAST)
+        drawn["old_server"] = rnd.choice((0, 0, 0, 0, rnd.randint(1, servers))) if rates["change"] else 0
+        drawn["restored"] = rnd.random() < (0.4 if rates["change"] else 0.15)
+        rates |= draw_rates(["diverge"])
+        if servers < 3:
+            rates["diverge"] = 0.0  # without a majority, no server could tell which state is right
+        if rates["diverge"]:
+            replica = replace(replica, compare_ticks=rnd.choice((3, 8, 20)))
+        rates |= draw_rates(["expire", "clone", "delete"])
+        return cls(servers=servers, phase2=phase2, settings=settings, replica=replica, rates=rates, **drawn)
+
+    @property
+    def is_marked(self) -> bool:
+        """Whether states have marks (marks.py)."""
+        return self.restored or bool(self.rates.get("diverge"))
+
+    @property
+    def compared_slots(self) -> int:
+        """Interval in slots at which servers compare their states. Short if the run tests the comparison."""
+        return COMPARED_SLOTS if self.rates.get("diverge") or self.old_server else DIGEST_SLOTS
+
+    def with_reads(self, rnd: Random) -> "Scenario":
+        """Returns this scenario with ways of reading, drawn from ``rnd``. All other parameters stay the same."""
+        hold_ticks = rnd.choice((0, 0, 0, ELECTION_TICKS // 2, ELECTION_TICKS))
+        by_quorum = rnd.random() < 0.3
+        siege = rnd.choice((0.0, 0.1, 0.3, 0.3))
+        return replace(
+            self,
+            hold_ticks=hold_ticks,
+            drift_percent=rnd.choice((10, 100, 100)),
+            quorum_reads=by_quorum,
+            reads_vary=rnd.random() < 0.3,
+            siege=siege if (hold_ticks or by_quorum) and any(self.rates.values()) else 0.0,
+        )
+
+    def with_users(self, rnd: Random) -> "Scenario":
+        """Returns this scenario with or without access control, drawn from ``rnd``. The rest stays the same."""
+        return replace(self, users=rnd.choice((0.0, 0.0, 0.0, 0.0, 0.05, 0.2)))
+
+    def with_unary_clients(self, rnd: Random) -> "Scenario":
+        """Returns this scenario with or without clients that make unary calls, drawn from ``rnd``."""
+        clients = rnd.choice((0, 0, 0, 1, 2))
+        return replace(self, unary_clients=clients, rules=rnd.choice((0.0, 0.0, 0.1)) if clients else 0.0)
+
+    def with_distances(self, rnd: Random) -> "Scenario":
+        """Returns this scenario in one rack, in one region or on several continents, drawn from ``rnd``."""
+        return replace(self, distance_units=rnd.choice((4, 4, 16, 16, 200, 1500)))
+
+    def settings_at_start(self, rnd: Random) -> Settings:
+        """Returns the settings for a start of a server."""
+        hold_ticks, by_quorum = self.hold_ticks, self.quorum_reads
+        if self.reads_vary:
+            hold_ticks = rnd.choice((0, hold_ticks // 2, hold_ticks, hold_ticks))
+            by_quorum = by_quorum and rnd.random() < 0.5
+        return replace(
+            self.settings,
+            read_lease_us=hold_ticks * TICK_US * 100 // (100 + self.drift_percent),
+            read_lease_drift_percent=self.drift_percent,
+            quorum_reads=int(by_quorum),
+        )
+
+    @property
+    def changes(self) -> bool:
+        """Whether the members of the cluster change."""
+        return bool(self.rates.get("change"))
+
+    @property
+    def message_bytes_max(self) -> int:
+        """Maximum size of a message that a peer accepts, computed as in ``server/app.py``."""
+        return 2 * self.settings.entry_bytes_max + self.settings.chunk_bytes_max
+
+    @property
+    def quorum(self) -> QuorumSizes:
+        """The quorums of the first members."""
+        count, phase2 = self.servers, self.phase2
+        return QuorumSizes.flexible(count, phase2) if phase2 else QuorumSizes.majority(count)
+
+    @property
+    def losable(self) -> int:
+        """Number of servers that may lose their disks permanently while the others can continue."""
+        return self.servers - max(self.quorum.phase1, self.quorum.phase2)
+
+    def but(self, changes: Mapping[str, Any]) -> "Scenario":
+        """Returns this scenario with other values for fields, or for the rates of faults. Raises ConfigError."""
+        fields = {name_for_members(name): value for name, value in changes.items()}
+        rates = {name: fields.pop(name) for name in list(fields) if name in MEMBER_FAULTS}
+        for name, value in [*fields.items(), *rates.items()]:
+            _check(name, value)
+        servers = fields.get("servers", self.servers)
+        ticks = fields.setdefault("tick_units", tuple(islice(cycle(self.tick_units), servers)))
+        if len(ticks) != servers:
+            raise ConfigError(f"tick_units has {len(ticks)} ticks for {servers} servers; give one for each")
+        phase2 = fields.setdefault("phase2", self.phase2 if self.phase2 <= servers else 0)
+        if not 0 <= phase2 <= servers:
+            raise ConfigError(
+                f"a phase-2 quorum of {phase2} is impossible with {servers} servers; 0 means a majority"
+            )
+        rates = {**self.rates, **fields.pop("rates", {}), **rates}
+        return replace(self, **fields, rates=rates)
+
+
+def _check(name: str, value: Any) -> None:
+    declared = Scenario.__dataclass_fields__
+    if name not in MEMBER_FAULTS and name not in declared:
+        raise ConfigError(
+            f"a scenario has no parameter {name!r}; it has {', '.join([*declared, *MEMBER_FAULTS])}"
+        )
+    hint: Any = Share if name in MEMBER_FAULTS else declared[name].type
+    kind, *bounds = get_args(hint) if get_origin(hint) is Annotated else (get_origin(hint) or hint,)
+    if not _is_a(kind, value):
+        raise ConfigError(f"{name} of a scenario must be of the type {kind.__name__}, not {value!r}")
+    if name == "settings":
+        value.validate()
+    elif name == "rates":
+        for fault, rate in value.items():
+            if fault not in MEMBER_FAULTS:
+                raise ConfigError(
+                    f"rates has an unknown fault {fault!r}; choose from {', '.join(MEMBER_FAULTS)}"
+                )
+            _check(fault, rate)
+    elif name == "tick_units":
+        for units in value:
+            _within(name, units, *TICK_RANGE)
+    elif bounds:
+        _within(name, value, *bounds)
+
+
+def _is_a(kind: Any, value: Any) -> bool:
+    if isinstance(value, bool):
+        return kind is bool
+    return isinstance(value, (int, float) if kind is float else kind)
+
+
+def _within(name: str, value: Any, least: float, most: float) -> None:
+    if not (_is_a(float, value) and least <= value <= most):
+        raise ConfigError(f"{name} of a scenario is {value!r}; it must be from {least} to {most}")

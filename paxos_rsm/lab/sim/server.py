@@ -1,0 +1,576 @@
+"""A simulated server: starts the real ``ReplicaLoop`` on its data directory, and restarts it like ``server/app.py``."""
+
+import logging
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Any, NamedTuple, Protocol
+
+from paxos_rsm.core.api.own_sessions import OwnSessions
+from paxos_rsm.core.codec.entries import CHANGED_CONFIG, entry_to_kind
+from paxos_rsm.core.datadir.backup_format import BackupHead, write_backup
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.restore import restore_directory
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.messages import Accept, Accepted, CatchUpReply, Message, Promise
+from paxos_rsm.core.paxos.types import ConfigChange, Entry, NodeId, Slot
+from paxos_rsm.core.replica.blueprint import Blueprint
+from paxos_rsm.core.replica.forming import InitialCluster
+from paxos_rsm.core.replica.founding import recovered_node
+from paxos_rsm.core.replica.surroundings import Peers
+from paxos_rsm.core.replica.turns import REBUILDS_MAX
+from paxos_rsm.core.transport.handshake import LEVEL_OF, Hello, PeerBook, Refusal, RefusalReason
+from paxos_rsm.core.wal.base import Recovered
+from paxos_rsm.errors import DiskFull, LogIOError, MachineFailed, RefusedByCluster, StorageError
+from paxos_rsm.lab.checks.executions import Watched
+from paxos_rsm.lab.checks.exposure import Exposure
+from paxos_rsm.lab.checks.marks import Marks
+from paxos_rsm.lab.checks.oracle import DiskModel
+from paxos_rsm.lab.checks.workload import LEASES, KvWorkload
+from paxos_rsm.lab.engine.disk import DATA_DIRECTORY
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.engine.loop import Process
+from paxos_rsm.lab.engine.memory import MemoryFiles, PowerLost
+from paxos_rsm.lab.sim.checked_loop import CheckedLoop, Judges
+from paxos_rsm.lab.sim.clock import SimClock
+from paxos_rsm.lab.sim.host import Host
+from paxos_rsm.lab.sim.scenario import TICK_UNITS, UNIT_S, Scenario
+from paxos_rsm.lab.sim.stage import EventKind, Stage
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.settings.definitions import Tuning
+from paxos_rsm.util.structs import mutable
+
+CLUSTER_ID = 7
+# These modules log damaged snapshots, lost files and full disks for operators. Here such logs are expected.
+for name in ("snapshot_keeper", "turns", "founding", "file_watch", "loop"):
+    logging.getLogger(f"paxos_rsm.core.replica.{name}").addHandler(logging.NullHandler())
+
+BEGINNING = 7
+"""Mark of a state that was restored from a backup."""
+
+CHANGED_CODE = 0.1
+"""Share of starts at which the code of the state machine is new, so that the server does not keep older entries."""
+OWN_SESSIONS = 2
+"""Number of sessions of a server for unary calls. Real servers have more, which would fill the short logs."""
+TUNING = Tuning(unary_in_flight_max=4)
+"""Few unary calls in flight, so that some are refused and a frame with all of them fits into any entry."""
+
+
+def number_of(member_id: int) -> int:
+    """Returns the number of the server of a member. A server may have been several members, one after the other."""
+    return member_id % 100
+
+
+class Copy(NamedTuple):
+    """A backup of a server's disk, made in its start number ``boot_count``."""
+
+    files: MemoryFiles
+    model: DiskModel
+    boot_count: int
+
+
+@mutable
+class Seen:
+    """What a process has seen of a peer. The simulator notes it, independently of the PeerBook."""
+
+    boot_count: int = 0
+    votes: Accepted | None = None
+    """The votes that arrived last."""
+
+
+class Connections(Protocol):
+    """What a server needs from the network (network.py), which knows the other servers."""
+
+    def peers_of(self, server: "SimServer") -> Peers: ...
+
+    def went_down(self, peer: "SimServer") -> None: ...
+
+    def describe(self, number: int) -> Configuration | None: ...
+
+
+class SimServer(Host):
+    """A simulated server. ``lost`` is the reason if it can never start again, otherwise empty."""
+
+    def __init__(
+        self,
+        number: int,
+        stage: Stage,
+        scenario: Scenario,
+        network: Connections,
+        judges: Judges,
+        *,
+        joins: bool = False,
+    ) -> None:
+        super().__init__(number, stage, scenario)
+        self.joins = joins
+        """Whether it is not one of the first members, but is added later, perhaps repeatedly."""
+        self.wanted = not joins
+        """Whether its operator wants it to run."""
+        self._network = network
+        self._judges, self._oracle, self._workload = judges, judges.oracle, judges.executions.workload
+        self._random = stage.chance(f"server {number}")
+        self._options_random = stage.chance(f"options {number}")
+        self._upgrades_random = stage.chance(f"upgrades {number}")
+        self._renewals_random = stage.chance(f"renewals {number}")
+        self.clock = SimClock(stage, number, scenario)
+        self.up = False
+        self.life = 0
+        self.lost = ""
+        self.paused_until = 0
+        self.lazy = scenario.lazy
+        self.book = PeerBook(set())
+        self.seen: defaultdict[NodeId, Seen] = defaultdict(Seen)
+        self.node: NodeId = 0
+        self.boot_count = 0
+        self._models = {0: DiskModel(0)}
+        """The content of its disk by incarnation."""
+        self.is_old = number == scenario.old_server
+        """Whether its version does not know changes of the members."""
+        self._told_ids: set[int] = set()
+        self.member_id = 100 + number
+        """Changes each time that the server is added again. See :func:`number_of`."""
+        if scenario.restored and not joins:
+            self._found()
+
+    # ---- life ------------------------------------------------------------------------------------------------
+
+    def boot(self) -> None:
+        """Starts the server with the data on its disk, if possible. Otherwise see ``lost``."""
+        if self.up or self.lost or not self._knows_the_members():
+            return
+        scenario = self.scenario
+        self.life += 1
+        settings = scenario.settings_at_start(self._options_random)
+        try:
+            directory = self.open_directory(self.files, settings.read_hold_us)
+            self.node, self.boot_count = directory.identity.incarnation, directory.identity.boot_count
+            watched = self._machine(self.node)
+            self._look_at_log(directory.recovered)
+            node = recovered_node(directory, watched, settings, self._random)
+        except PowerLost:
+            self._lose_power()
+            return
+        except (StorageError, RefusedByCluster) as error:
+            self._cannot_start(error)
+            return
+        self._look_at_snapshots(directory.recovered.compacted_through if node.log.waits_for_state else 0)
+        me = replace(self.introduction, incarnation=self.node, learner=False)
+        self.book = PeerBook(self._told_ids)
+        founders = () if self.joins else sorted(self._told_ids)
+        self.seen.clear()
+        self.clock.restart()
+        blueprint = Blueprint(
+            directory,
+            node,
+            watched,
+            InitialCluster(CLUSTER_ID, founders, me, scenario.phase2),
+            replace(scenario.replica, digest_slots=scenario.compared_slots),
+            confirm_delay=self._random.randint(1, TICK_UNITS // 8) * UNIT_S,
+        )
+        self.up = True
+        self.stage.event(EventKind.BOOTED, self.number, self.boot_count)
+        self.stage.tell(f"n{self.number} starts, boot {self.boot_count}, incarnation {self.node:x}")
+        self.process = Process(self.stage.loop, self.machine.name, self.machine)
+        self.process.draw_job_s = self.disk.draw_delay_s
+        self._begin(partial(self._start, blueprint))
+        self.finish_jobs()
+
+    async def _start(self, blueprint: Blueprint) -> None:
+        peers = self._network.peers_of(self)
+        self.loop = CheckedLoop(blueprint, peers, self.clock, self, self._model, self._judges, self._stop)
+        self.replica, self.snapshots = self.loop.replica, self.loop.snapshots
+        if self._upgrades_random.random() < CHANGED_CODE:
+            self.fire("new code of the state machine")
+            self.replica.compact_all()
+        await self.loop.start()
+        if self.scenario.unary_clients:
+            self.own_sessions = OwnSessions(self.loop, TUNING, session_count=OWN_SESSIONS)
+
+    def open_directory(self, files: MemoryFiles, hold_us: int = 0) -> DataDirectory:
+        return DataDirectory.open(
+            DATA_DIRECTORY,
+            files,
+            cluster_id=CLUSTER_ID,
+            member_id=self.member_id,
+            name=f"n{self.number}",
+            draw_bits=self._random.getrandbits,
+            segment_bytes=self.scenario.segment_bytes,
+            joined=self.joins,
+            repair=True,
+            hold_us=hold_us,
+        )
+
+    def _found(self) -> None:
+        self.stage.fire("founded on a backup")
+        machine = self._machine(0, BEGINNING)
+        name = f"{type(machine).__module__}:{type(machine).__qualname__}"
+        head = BackupHead(0, CLUSTER_ID, self.member_id, 0, 0, name)
+        restore_directory(
+            self.files,
+            DATA_DIRECTORY,
+            lambda file: write_backup(file, head, machine.snapshot()),
+            name=f"n{self.number}",
+            member_id=self.member_id,
+            cluster_id_of=lambda sha256: CLUSTER_ID,
+            draw_bits=self._random.getrandbits,
+        )
+
+    def _machine(self, node: NodeId, beginning: int = 0) -> Watched:
+        marks = Marks(beginning) if self.scenario.is_marked else None
+        return Watched(node, self._workload.machine(), self._judges.executions, marks)
+
+    def _knows_the_members(self) -> bool:
+        if not self.joins:
+            self._told_ids = {100 + number for number in range(1, self.scenario.servers + 1)}
+        elif not self._told_ids:
+            configuration = self._network.describe(self.number)
+            if configuration is None or configuration.by_member_id(self.member_id) is None:
+                return False
+            self._told_ids = {member.member_id for member in configuration.members}
+        return True
+
+    def _look_at_log(self, found: Recovered) -> None:
+        model = self._model = self._models.setdefault(self.node, DiskModel(self.node))
+        if self._oracle.recovered(model, found):
+            self.stage.fire("unsynced writes lost")
+        if found.unreadable:
+            self.stage.fire("unreadable")
+            if not self.spoilt:
+                raise Broken(
+                    "4", f"n{self.number} cannot read slots {sorted(found.unreadable)} of an undamaged disk"
+                )
+
+    def _look_at_snapshots(self, missing: Slot) -> None:
+        """Checks that a snapshot covers all slots before the log. ``missing`` is the last slot without one, or 0."""
+        # If a wrong state has spread to a majority, a server with the right one gives it up, too.
+        if missing and not (self.rotten or self.spoilt or self.suspect or self.wrong):
+            raise Broken(
+                "7",
+                f"the log of n{self.number} starts above slot {missing}, but no snapshot reaches that slot",
+            )
+        if missing:
+            self.stage.fire("state missing")
+        self.rotten = bool(missing)
+
+    def _cannot_start(self, error: StorageError | RefusedByCluster) -> None:
+        if isinstance(error, DiskFull | LogIOError):
+            self.stage.fire("cannot start now")
+        elif self.spoilt:
+            self.lost = str(error)
+            self.stage.fire("damage found")
+        else:
+            raise Broken(
+                "liveness", f"n{self.number} does not start on an undamaged directory: {error}"
+            ) from error
+        self.files.kill()
+        self.stage.tell(f"n{self.number} does not start: {error}")
+
+    def _stop(self, error: BaseException) -> None:
+        """Ends the process after an error. One that no fault explains ends the run."""
+        named = self._oracle.configuration
+        if isinstance(error, PowerLost):
+            self.crash()
+        elif isinstance(error, LogIOError | DiskFull):
+            self.stage.fire("stopped by its disk")
+            self.kill(f"stops: {error}")
+        elif isinstance(error, MachineFailed) and self.loop.turns.rebuilds > REBUILDS_MAX:
+            self.stage.fire("stopped by its memory")
+            self.kill(f"stops: {error}")
+        elif not isinstance(error, RefusedByCluster):
+            self.stage.fail(error)
+        elif self.lost:
+            pass  # refused() kills it, once it has marked its directory
+        elif named is not None and self.node in named.removed:
+            self.stage.fire("removed and stopped")
+            self.lost = str(error)
+            self.kill()
+        else:
+            self.stage.fail(
+                Broken("10", f"n{self.number} stops as if it had been removed, but it is a member")
+            )
+
+    def kill(self, story: str = "is killed") -> None:
+        """Ends the process. Its unsynced writes survive in the page cache."""
+        self._die()
+        self.stage.tell(f"n{self.number} {story}")
+
+    def crash(self) -> None:
+        """Simulates a power failure."""
+        self._die()
+        self._lose_power()
+
+    def _die(self) -> None:
+        if self.up:
+            self.up = False
+            self.process.kill()
+            self.stage.event(EventKind.DIED, self.number)
+            self._network.went_down(self)
+        self.life += 1
+        self.armed = self.exposure = None
+        self.paused_until = 0
+
+    def _lose_power(self) -> None:
+        mode = self.disk.lose_power()
+        self.stage.fire(f"power loss: {mode.value}")
+        self.stage.tell(f"n{self.number} loses its power ({mode.value})")
+
+    def copy(self) -> Copy:
+        return Copy(self.disk.copy(), self._model.clone(), self.boot_count)
+
+    def put_back(self, copy: Copy) -> None:
+        """Kills the server and starts it with an old copy of its disk."""
+        self.kill()
+        self.stage.tell(f"n{self.number} gets an old copy of its disk")
+        self.spoilt = True
+        self.lost = ""
+        self.disk.put_back(copy.files)
+        self._models[self.node] = copy.model
+        self.boot()
+
+    def refused(self, refusal: Refusal) -> None:
+        named = self._oracle.configuration
+        is_removed = named is not None and self.node in named.removed
+        if not self.spoilt and not (is_removed and refusal.reason is RefusalReason.REMOVED):
+            raise Broken(
+                "9", f"n{self.number} is refused although it has its own directory: {refusal.message}"
+            )
+        self.lost = refusal.message
+        self.resume()
+        self._enter(self.loop.on_refused, refusal)
+        self.finish_jobs()
+        self.kill()
+
+    def start_anew(self, member_id: int) -> None:
+        """Starts the server with an empty directory, because its operator has added it again."""
+        if self.up:
+            self.kill()
+        self.member_id = member_id
+        self.disk.wipe()
+        self.lost = ""
+        self.spoilt = self.rotten = self.suspect = self.lacks_initial = False
+        self.joins = self.wanted = True
+        self._told_ids = set()
+        self.boot()
+
+    def understands(self, message: Message) -> bool:
+        if not self.is_old:
+            return True
+        if type(message) in LEVEL_OF:
+            raise Broken("12", f"n{self.number} gets a message that its version does not know: {message}")
+        if not any(map(_is_news, entries_of(message))):
+            return True
+        self.stage.fire("unknown entry")
+        self.kill("stops: an entry of a later version must not be skipped")
+        return False
+
+    # ---- called by other parts of the simulation ---------------------------------------------------------------
+
+    def peer_up(self, member: Member) -> None:
+        self._enter(self.loop.on_peer_up, member)
+
+    def peer_alive(self, node: NodeId) -> None:
+        self._enter(self.loop.on_peer_alive, node)
+
+    def peer_down(self, node: NodeId) -> None:
+        self._enter(self.loop.on_peer_down, node)
+
+    def hello(self) -> Hello:
+        hello = self.loop.turns.hello()
+        if self.is_old:
+            return replace(hello, level=0, lives=(), durable_record=0)
+        return replace(hello, heard_records=self.book.heard_records())
+
+    @property
+    def durable_record(self) -> int:
+        """The number that its frames report."""
+        return 0 if self.is_old else self.loop.turns.directory.log.durable_record
+
+    def glance(self) -> None:
+        """Reads from the server. The result must include everything that any server had applied by now (rule 8)."""
+        asked_at = self._oracle.applied_through
+
+        def done(applied: Slot | None) -> None:
+            if applied is not None:
+                self.loop.serves(asked_at, applied)
+
+        self._enter(self.loop.when_readable, done)
+        if self.up:
+            self.keep_alive()
+
+    def keep_alive(self) -> None:
+        """Renews all leases like the Lease service, or looks how long they still run."""
+        workload = self._workload
+        if not isinstance(workload, KvWorkload):
+            return
+        sent_at, store, leases = self.stage.now, self.loop.watched.machine, range(1, LEASES + 1)
+        restarts = self._renewals_random.random() < 0.9
+
+        def told(remaining_ms: Sequence[int] | None) -> None:
+            for lease, left_ms in zip(leases, remaining_ms or (), strict=False):
+                found = store.lease(lease) if isinstance(store, KeyValueMachine) else None
+                if restarts and found is not None and left_ms >= 0:
+                    self.fire("renewed a lease without the log")
+                    workload.renewed(lease, found.armed, sent_at)
+
+        self._enter(partial(self.loop.ask_timers, restarts=restarts), leases, told)
+
+    # ---- inputs ----------------------------------------------------------------------------------------------
+
+    def feed(self, action: Callable[..., object], *args: Any) -> None:
+        """Gives the replica an input that no real server gets in this way, such as the order to start an election."""
+        self._enter(self.loop.feed, action, *args)
+
+    def call(self, action: Callable[..., object], *args: Any) -> None:
+        """Executes a client's call."""
+        self.stage.event(EventKind.CALLED, self.number)
+        self._enter(action, *args)
+
+    def receive(self, sender: NodeId, message: Message) -> None:
+        if self.lazy and self._random.random() < self.lazy:
+            # The turn waits for a further input, as in a server that reads several sockets at once.
+            if not self.process.is_frozen:
+                self.process.freeze()
+                self.later(self._random.randint(1, TICK_UNITS // 4), self.process.thaw)
+        else:
+            self.process.thaw()
+        self.stage.perform(self.process.call_now, self.loop.on_messages, sender, (message,))
+
+    def _enter(self, action: Callable[..., object], *args: Any) -> None:
+        """Calls ``action`` in the process. The turn follows at once, or at the end of a pause."""
+        if not self.is_paused:
+            self.process.thaw()
+        self.stage.perform(self.process.call_now, action, *args)
+
+    def _begin(self, main: Callable[[], Awaitable[None]]) -> None:
+        """Starts a task in the process."""
+
+        async def run() -> None:
+            try:
+                await main()
+            except Exception as error:
+                self._stop(error)
+
+        self._enter(self.process.run, run())
+
+    def finish_jobs(self) -> None:
+        """Does all work on files at once."""
+        if not self.is_paused:
+            self.process.thaw()
+            self.stage.perform(self.process.finish_jobs)
+
+    # ---- pauses ----------------------------------------------------------------------------------------------
+
+    @property
+    def is_paused(self) -> bool:
+        return self.paused_until > self.stage.now
+
+    def pause(self, units: int) -> None:
+        self.paused_until = self.stage.now + units
+        self.process.freeze()
+        self.later(units, self.process.thaw)
+
+    def resume(self) -> None:
+        """Ends a pause early."""
+        self.paused_until = 0
+        if self.up:
+            self.process.thaw()
+
+    def later(self, delay: int, action: Callable[[], object]) -> None:
+        """Schedules ``action`` in ``delay`` units, or after a pause. It is dropped if this process ends before."""
+        self.stage.schedule(delay, self._due, self.life, action)
+
+    def _due(self, life: int, action: Callable[[], object]) -> None:
+        if life != self.life or not self.up:
+            return
+        if self.is_paused:
+            self.later(self.paused_until - self.stage.now, action)
+        else:
+            action()
+
+    # ---- deleted files ---------------------------------------------------------------------------------------
+
+    def expose(self) -> Exposure:
+        """Begins the checks for files that are about to be deleted."""
+        self.exposure = Exposure(self.files, self.loop.turns.directory, self._model)
+        return self.exposure
+
+    def end_exposure(self) -> bool:
+        """Checks that all files are there again. Returns whether that includes the state."""
+        exposure, self.exposure = self.exposure, None
+        if exposure is not None:
+            exposure.expect_whole("finds nothing to repair")
+        return exposure is not None and exposure.needs_state
+
+    def look_at_files(self, done: Callable[[], object] = lambda: None) -> None:
+        """Makes the server look for lost files now. Calls ``done`` once it has written them anew."""
+
+        async def look() -> None:
+            await self.loop.file_watch.look()
+            done()
+
+        self._begin(look)
+
+    # ---- state ---------------------------------------------------------------------------------------------
+
+    @property
+    def introduction(self) -> Member:
+        """The member that an operator adds for this server."""
+        url = f"http://n{self.number}:2380"
+        return Member(0, self.member_id, f"n{self.number}", url, learner=True)
+
+    @property
+    def configuration(self) -> Configuration | None:
+        return self.replica.node.configuration if self.up else None
+
+    @property
+    def formed(self) -> bool:
+        """Whether it knows the members of the cluster."""
+        return self.configuration is not None
+
+    @property
+    def leads(self) -> bool:
+        """Whether it considers itself the leader."""
+        return self.up and self.replica.node.proposer.leading is not None
+
+    def describe(self) -> str:
+        if not self.up:
+            return f"n{self.number} is down ({self.lost or 'not started'})"
+        node = self.replica.node
+        leader = self.replica.node.leader
+        return (
+            f"n{self.number}: {node.role}, follows {leader[1] if leader else 'no leader'}, "
+            f"promised {node.acceptor.promised}, decided {node.decided_through}, "
+            f"applied {self.replica.machine.applied_slot}"
+        )
+
+    @property
+    def decided_on_disk(self) -> Slot:
+        """Highest slot up to which its disk has all entries, as snapshot or log, marked as decided."""
+        return self._models[self.node].decided_through
+
+    @property
+    def forgotten_through(self) -> Slot:
+        """Highest slot that its log has compacted, or will compact at the next start."""
+        return max([self._models[self.node].compacted_through, *self.snapshot_slots])
+
+    @property
+    def knows_genesis(self) -> bool:
+        """Whether its disk marks the genesis entry as decided."""
+        return self.decided_on_disk >= 1
+
+
+def _is_news(entry: Entry) -> bool:
+    """Whether versions before changes of the members do not know this kind of entry."""
+    return type(entry) is ConfigChange and entry_to_kind(entry)[0] == CHANGED_CONFIG
+
+
+def entries_of(message: Message) -> Iterable[Entry]:
+    kind = type(message)
+    if kind is Accept:
+        return (message.entry,)  # type: ignore[union-attr]
+    if isinstance(message, CatchUpReply):
+        return [entry for _, entry in message.entries]
+    if isinstance(message, Promise):
+        return [*(entry for _, _, entry in message.accepted), *(entry for _, entry in message.decided)]
+    return ()

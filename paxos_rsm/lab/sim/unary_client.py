@@ -1,0 +1,161 @@
+"""A simulated client that makes unary calls, like clients of etcd.
+
+Its commands travel in the sessions of the servers that it calls (``core/api/own_sessions.py``). It never repeats a
+call. So each command must be executed at most once, and not at all if the server refused it.
+"""
+
+from typing import Any
+
+from paxos_rsm.errors import ResourceExhausted, UnknownOutcome
+from paxos_rsm.lab.checks.executions import Executions
+from paxos_rsm.lab.checks.workload import Asked, KvWorkload
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.sim.network import MessageNetwork
+from paxos_rsm.lab.sim.scenario import TICK_UNITS
+from paxos_rsm.lab.sim.server import SimServer
+from paxos_rsm.machines.base import Caller
+
+COMMANDS_MAX = 3
+"""Maximum number of commands that arrive at a server at once, and so share a frame."""
+SERVER = Caller("", 1, is_relayed=True)
+"""The caller of a server's own commands."""
+
+
+class _Call:
+    """A call of the client. Implements Waiter."""
+
+    def __init__(self, client: "UnaryClient", server: SimServer, command: bytes, called_at: int) -> None:
+        self._client = client
+        self._server = server
+        self._life = server.life
+        self.command = command
+        self.caller: Caller | None = None
+        """Set for the commands that a server sends by itself."""
+        self.called_at = called_at
+        self.is_answered = False
+        self.error: BaseException | None = None
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the server still has to answer. One that was removed before it joined never can."""
+        server = self._server
+        is_same = server.up and server.life == self._life
+        return is_same and server.formed and not (self.is_answered or self.error)
+
+    def done(self) -> bool:
+        return False  # the client waits for every answer
+
+    def set_result(self, result: Any) -> None:
+        self.is_answered = True
+        self._client.answer(self, result)
+
+    def set_exception(self, error: BaseException) -> None:
+        self.error = error
+
+
+class UnaryClient:
+    def __init__(
+        self, number: int, network: MessageNetwork, executions: Executions, history: list[Asked] | None
+    ) -> None:
+        self.number = number
+        self._stage = stage = network.stage
+        self._network = network
+        self._executions = executions
+        self._history = history
+        self._random = stage.chance(f"unary client {number}")
+        self._made = 0
+        self._calls: list[_Call] = []
+        self._awaited: list[_Call] = []
+        """The latest calls without a result. If there are many, the client waits before it makes more."""
+        self._is_over = False
+        self.answered = 0
+
+    @property
+    def has_commands(self) -> bool:
+        """Whether a server has yet to answer."""
+        return any(call.is_open for call in self._calls)
+
+    def start(self) -> None:
+        """Starts the client, which then calls servers at random intervals."""
+        self._act_later()
+
+    def _act_later(self) -> None:
+        units = self._network.scenario.client_units
+        self._stage.schedule(1 + int(self._random.random() * 2 * units), self._act)
+
+    def _act(self) -> None:
+        if self._is_over:
+            return
+        self._act_later()
+        scenario = self._network.scenario
+        since = self._stage.now - scenario.patience_ticks * TICK_UNITS
+        self._awaited = [each for each in self._awaited if not each.is_answered and each.called_at > since]
+        able = [s for s in self._network.peers.values() if s.up and not s.is_paused]
+        if able and len(self._awaited) < scenario.in_flight_max:
+            self._call(self._random.choice(able))
+
+    def end(self) -> None:
+        """Makes the last calls, one to each server."""
+        self._is_over = True
+        for server in self._network.peers.values():
+            if server.up:
+                self._call(server)
+
+    def _call(self, server: SimServer) -> None:
+        calls = [self._draw(server) for _ in range(self._random.randint(1, COMMANDS_MAX))]
+        self._calls += calls
+        self._awaited += calls
+        server.call(self._send, server, calls)
+
+    def _draw(self, server: SimServer) -> _Call:
+        workload, share = self._executions.workload, self._network.scenario.rules
+        if share and isinstance(workload, KvWorkload) and self._random.random() < share:
+            self._made += 1
+            call = _Call(self, server, workload.rules(self._random, self.number, self._made), self._stage.now)
+            call.caller = SERVER
+            return call
+        return _Call(self, server, self._command(), self._stage.now)
+
+    def _command(self) -> bytes:
+        """Draws a command that no other one equals, because it writes a unique value."""
+        self._made += 1
+        while True:
+            command = self._executions.workload.command(self._random, self.number, self._made)
+            if b"%d/%d" % (self.number, self._made) in command:
+                return command
+
+    def _send(self, server: SimServer, calls: list[_Call]) -> None:
+        workload = self._executions.workload
+        access = workload.access if isinstance(workload, KvWorkload) and workload.has_users else None
+        for call in calls:
+            caller = call.caller or (access.caller(self._random) if access is not None else None)
+            try:
+                server.own_sessions.send(call.command, call, caller)
+            except ResourceExhausted as error:
+                self._stage.fire("too many unary calls")
+                call.error = error
+
+    def answer(self, call: _Call, result: Any) -> None:
+        """Checks a result."""
+        place = self._executions.place(call.command)
+        if place is None:
+            raise Broken("11", f"{call.command!r} was answered but never executed")
+        self.answered += 1
+        told = self._executions.answered(*place, call.command, result)
+        self._note(call, told, self._stage.now, place)
+
+    def judge(self) -> None:
+        """Checks at the end of the run what became of the calls without a result, and adds them to the history."""
+        for call in self._calls:
+            place = self._executions.place(call.command)
+            if place is None or call.is_answered:
+                continue
+            if call.error is not None and not isinstance(call.error, UnknownOutcome):
+                raise Broken("11", f"{call.command!r} was executed, but its client was told: {call.error}")
+            self._note(call, None, None, place)
+
+    def _note(self, call: _Call, result: Any, returned_at: int | None, place: tuple[int, int]) -> None:
+        if self._history is not None:
+            self._history.append(
+                Asked(self.number, False, call.command, result, call.called_at, returned_at, *place)
+            )

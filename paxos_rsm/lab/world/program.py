@@ -1,0 +1,194 @@
+"""``simulate_program`` runs a whole asyncio program in a simulated world, once for each seed. See docs/TESTING.md.
+
+The servers, the client library and the program's own coroutines run unchanged. Clocks, network, disks and faults are
+simulated, and all random choices are drawn from the seed. So the same seed gives the same run.
+"""
+
+import asyncio
+import gc
+import logging
+import os
+from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping
+from contextlib import closing
+from dataclasses import replace
+from math import inf
+from random import Random
+from typing import Any
+
+from paxos_rsm.config import Tuning
+from paxos_rsm.errors import ConfigError, PaxosRsmError
+from paxos_rsm.lab.engine.failure import SimResult
+from paxos_rsm.lab.engine.faults import PROGRAM_FAULTS, chance
+from paxos_rsm.lab.engine.loop import Process
+from paxos_rsm.lab.engine.machine import Machine
+from paxos_rsm.lab.engine.minimize import minimize
+from paxos_rsm.lab.engine.runner import Play, cores, results
+from paxos_rsm.lab.local.errors import LocalClusterError
+from paxos_rsm.lab.local.in_process import Maker, maker
+from paxos_rsm.lab.world.explain import explain
+from paxos_rsm.lab.world.program_run import TIMEOUT_S, ProgramRun, program_faults
+from paxos_rsm.lab.world.random_faults import Faults
+from paxos_rsm.lab.world.scene import Scene
+from paxos_rsm.lab.world.servers import PlayedCluster
+from paxos_rsm.lab.world.sockets import WorldLoop
+from paxos_rsm.lab.world.supervised import Main, Supervised
+from paxos_rsm.lab.world.surroundings import Places, find_places, play_surroundings
+
+MINIMIZE_S = 20.0
+"""Maximum seconds of real time to look for a smaller failure, about as long as some seeds take."""
+SEGMENT_BYTES = 1 << 20
+"""Size of a log segment. Small, because disks are in memory."""
+CHATTER = (
+    "paxos_rsm.core.transport",
+    "paxos_rsm.client",
+    "paxos_rsm.core.replica.turns",
+    "paxos_rsm.etcd.housekeeping",
+)
+"""Loggers whose INFO messages add nothing to a timeline."""
+
+Program = Callable[["World"], Coroutine[Any, Any, Any]]
+
+
+class ProgramFailed(PaxosRsmError, AssertionError):
+    """A simulated program has failed. The message has the seed, the reason, and the events before the failure."""
+
+
+class World(Scene):
+    """The simulated world, which is passed to the program."""
+
+    def __init__(self, loop: WorldLoop, drawn: Random, run: ProgramRun) -> None:
+        super().__init__(loop, drawn, run.seed)
+        self.processes: list[Supervised] = []
+        self._faults = Faults(self, self.processes, run.faults, run.faults_end_s)
+        self._faults.start()
+
+    async def cluster(
+        self,
+        size: int = 3,
+        machine: "Maker | str | None" = None,
+        tuning: Tuning | None = None,
+        *,
+        objects: "Mapping[str, Maker | str] | None" = None,
+        tls: bool = False,
+    ) -> PlayedCluster:
+        """Starts servers, each on its own machine, and waits for a leader.
+
+        ``machine`` is a class or function that makes a new machine, or its name, ``module:Class``. The default is the
+        key-value store, with ``objects``: classes of replicated objects, by name. With ``tls``, servers and clients
+        need certificates. ``cluster.endpoints`` and ``cluster.client()`` use one for the user ``root``.
+        """
+        tuning = tuning or Tuning(log_segment_bytes=SEGMENT_BYTES)
+        cluster = PlayedCluster(self, self.supervise, size, maker(machine, objects or {}), tuning, tls=tls)
+        await cluster.wait_for_leader()
+        return cluster
+
+    def process(self, main: Main | str, *arguments: Any, name: str | None = None) -> Supervised:
+        """Runs ``await main(*arguments)`` as a process on its own machine. Await the returned object for the result.
+
+        A killed process is restarted after a while. Functions share the global variables of their modules. To import
+        the module again for each process, pass a name: ``"package.module:main"``.
+        """
+        if name is None:
+            kind = main if isinstance(main, str) else getattr(main, "__name__", "process")
+            name = f"{kind}-{1 + sum(each.name.startswith(f'{kind}-') for each in self.processes)}"
+        return self.supervise(self.network.add_machine(name), main, *arguments)
+
+    def supervise(self, machine: Machine, main: Main | str, *arguments: Any) -> Supervised:
+        """Does the same on an existing machine."""
+        self._faults.prepare(machine)
+        supervised = Supervised(self, machine, main, arguments)
+        self.processes.append(supervised)
+        return supervised
+
+    async def sleep(self, seconds: float) -> None:
+        """Waits for this time on the simulated clock."""
+        await asyncio.sleep(seconds)
+
+    async def heal(self) -> None:
+        """Ends all faults permanently: starts all stopped processes and restores all links."""
+        self.note("world", "all faults end")
+        self._faults.heal()
+
+    @property
+    def faults_begun(self) -> Mapping[str, float]:
+        """The kinds of faults that happened, with the times of their last start."""
+        return self._faults.begun
+
+
+def simulate_program(
+    program: Program,
+    *,
+    seeds: int | Iterable[int] = 20,
+    faults: Collection[str] = PROGRAM_FAULTS,
+    faults_end_s: float = inf,
+    timeout_s: float = TIMEOUT_S,
+    minimize_s: float = MINIMIZE_S,
+) -> None:
+    """Runs ``program(world)`` once for each seed, in a separate operating-system process.
+
+    ``seeds`` is their number, or a list of them. ``faults`` has the names of the faults that may happen, by default all
+    (``paxos-rsm sim --faults``). ``()`` means none. No fault starts after ``faults_end_s`` of simulated time. A program
+    fails if it takes longer than ``timeout_s`` of simulated time.
+
+    Raises ProgramFailed for the first seed that fails. Before that, it looks for fewer faults that cause the same
+    failure, for up to ``minimize_s`` of real time. Raises ConfigError for an unknown fault.
+    """
+    name = getattr(program, "__name__", "program")
+    first = ProgramRun(0, program_faults(faults), faults_end_s, timeout_s, name)
+    runs = (replace(first, seed=seed) for seed in (range(seeds) if isinstance(seeds, int) else seeds))
+    play = player({name: program})
+    with closing(results(play, runs, jobs=cores())) as played:
+        failed = next(((run, result) for run, result in played if result.failure is not None), None)
+    if failed is None:
+        return
+    whole, result = failed
+    _, smallest = minimize(play, whole, result, jobs=cores(), seconds=minimize_s)
+    message = f"seed {whole.seed} {smallest.failure}"
+    if whole.call not in message:
+        message += f"\nafter a fix, also run the seed with all its faults: {whole.call}"
+    raise ProgramFailed(message)
+
+
+def player(programs: Mapping[str, Program], *, traced: bool = False) -> Play[ProgramRun]:
+    """Returns the function with which ``lab/engine/runner.py`` plays runs of these programs. Raises ConfigError."""
+    if not hasattr(os, "fork"):
+        raise ConfigError("programs can only be simulated on Linux and macOS: this system has no fork")
+    places = find_places()
+    return lambda run: _play(programs[run.program], places, run, traced)
+
+
+def _play(program: Program, places: Places, run: ProgramRun, traced: bool) -> SimResult:
+    """Runs one seed. Must be called in a process that ends afterwards."""
+    # The loop collects at fixed times, because finalizers may have effects. Garbage from before the fork is never
+    # collected: that of grpcio would wait for a thread that is not here. So the collector was off at the fork.
+    loop = WorldLoop(chance(run.seed, "loop"))
+    asyncio.events._set_running_loop(None)
+    asyncio.set_event_loop(loop)
+    machine = loop.network.add_machine("program")
+    world = World(loop, chance(run.seed, "program"), run)
+    play_surroundings(loop, chance(run.seed, "surroundings"), places)
+    gc.freeze()
+    logging.getLogger().addHandler(world.events)
+    logging.getLogger().setLevel(logging.INFO)
+    for name in CHATTER:
+        logging.getLogger(name).setLevel(logging.WARNING)
+
+    async def main() -> None:
+        running = asyncio.ensure_future(program(world))
+        ended, _ = await asyncio.wait(
+            {running, world.failed}, timeout=run.timeout_s, return_when=asyncio.FIRST_COMPLETED
+        )
+        if not ended:
+            raise LocalClusterError(f"the program has not ended after {run.timeout_s:g} s (timeout_s)")
+        if world.failed.done():
+            world.failed.result()
+        running.result()
+
+    result = SimResult(run.seed, fired=world._faults.fired, begun_s=world.faults_begun)
+    try:
+        loop.run_until_complete(Process(loop, "program", machine).run(main()))
+    except Exception as error:
+        result.failure = explain(run.before(result.begun_s), error, world.events)
+    result.simulated_s = world.now
+    result.trace = world.events.all_lines if traced else []
+    return result

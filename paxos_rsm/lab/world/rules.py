@@ -1,0 +1,71 @@
+"""Checks the rules of docs/PROTOCOL.md on the servers of a cluster, with the oracle of the simulator (``sim``)."""
+
+from collections.abc import Callable
+from typing import Any
+
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.paxos.types import NodeId
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.replica import Effects
+from paxos_rsm.lab.checks.oracle import DiskModel, Oracle
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.world.scene import Scene
+
+
+class ProtocolRules:
+    """Passes all writes, messages and applied slots of a cluster to the oracle. A broken rule ends the program."""
+
+    def __init__(self, scene: Scene) -> None:
+        self.scene = scene
+        self._oracle = Oracle()
+        self._disks: dict[NodeId, DiskModel] = {}
+
+    def watch(self, replica: ReplicaLoop, directory: DataDirectory) -> None:
+        """Watches a replica that is about to start. See ServerHost."""
+        oracle, log, identity = self._oracle, directory.log, directory.identity
+        node, boot_count = identity.incarnation, identity.boot_count
+        self.scene.events.servers[node] = identity.name
+        disk = self._disks.setdefault(node, DiskModel(node))
+
+        def applies(effects: Effects) -> None:
+            applied = replica.replica.machine.applied_slot
+            for slot, entry in effects.decided:
+                oracle.applies(node, applied, slot, entry)
+                applied = slot
+
+        def applied(_: Effects) -> None:
+            for slot, digest in replica.replica.machine.digests()[-1:]:
+                oracle.digest(node, slot, digest)
+
+        self._check(oracle.recovered, disk, directory.recovered)
+        self._look(log, "append", before=lambda writes: disk.unsynced.extend(writes))
+        self._look(log, "append", after=lambda writes: oracle.appended(disk, writes))
+        self._look(log, "sync", after=lambda: oracle.synced(disk))
+        self._look(replica.network, "send", before=lambda sent: oracle.says(node, boot_count, disk, sent))
+        self._look(replica.replica, "apply", before=applies, after=applied)
+
+    def _look(
+        self,
+        watched: Any,
+        name: str,
+        before: Callable[..., object] | None = None,
+        after: Callable[..., object] | None = None,
+    ) -> None:
+        method = getattr(watched, name)
+
+        def looked_at(_watched: Any, *arguments: Any) -> Any:
+            if before is not None:
+                self._check(before, *arguments)
+            result = method(*arguments)
+            if after is not None:
+                self._check(after, *arguments)
+            return result
+
+        # An object with slots cannot get a method, but it can get another class that has the method.
+        watched.__class__ = type(name, (type(watched),), {"__slots__": (), name: looked_at})
+
+    def _check(self, look: Callable[..., object], *arguments: Any) -> None:
+        try:
+            look(*arguments)
+        except Broken as broken:
+            self.scene.fail(broken)

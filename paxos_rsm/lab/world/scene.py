@@ -1,0 +1,56 @@
+"""What all parts of a simulated world use."""
+
+import asyncio
+from collections.abc import Iterable
+from random import Random
+
+from paxos_rsm.lab.engine.machine import EPOCH_S
+from paxos_rsm.lab.world.event_log import Timeline
+from paxos_rsm.lab.world.sockets import WorldLoop
+from paxos_rsm.util.tls.tls import Tls
+
+
+class Scene:
+    def __init__(self, loop: WorldLoop, drawn: Random, seed: int) -> None:
+        self.loop = loop
+        self.network = loop.network
+        self.seed = seed
+        self.random = drawn
+        """Random numbers for the program, drawn from the seed."""
+        self.failed: asyncio.Future[None] = loop.create_future()
+        """Gets the exception of a server that has failed."""
+        self.events = Timeline(loop.network)
+
+    def certificate(
+        self,
+        name: str,
+        hosts: Iterable[str] = (),
+        *,
+        authority: str = "ca",
+        days: float = 365,
+        file: str | None = None,
+    ) -> Tls:
+        """Makes a simulated certificate with the common name ``name``. Returns settings that use it and trust ``ca``.
+
+        If its file exists, it is replaced, and new connections use it. The default file is ``NAME.crt``.
+        """
+        now_s = EPOCH_S + self.loop.now
+        return self.loop.certificates.issue(name, hosts, authority, days, file or f"{name}.crt", now_s)
+
+    def note(self, who: str, what: str) -> None:
+        """Adds an event to the timeline, which is shown if the program fails."""
+        self.events.note(who, what)
+
+    @property
+    def now(self) -> float:
+        """Simulated seconds since the start."""
+        return self.events.now
+
+    @property
+    def timeline(self) -> list[str]:
+        return self.events.lines
+
+    def fail(self, error: BaseException) -> None:
+        """Ends the program with this error."""
+        if not self.failed.done():
+            self.failed.set_exception(error)

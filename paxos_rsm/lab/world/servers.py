@@ -1,0 +1,148 @@
+"""Real servers in a simulated world, each on its own machine."""
+
+import asyncio
+import errno
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from paxos_rsm.client.async_client import AsyncClient
+from paxos_rsm.client.transport.endpoints import parse_endpoints
+from paxos_rsm.config import ServerConfig, Tuning
+from paxos_rsm.errors import DiskFull, StorageError
+from paxos_rsm.lab.engine.disk import DATA_DIRECTORY
+from paxos_rsm.lab.engine.loop import here
+from paxos_rsm.lab.engine.machine import Machine
+from paxos_rsm.lab.engine.writer import PlayedWriter
+from paxos_rsm.lab.local.in_process import Maker
+from paxos_rsm.lab.local.leaders import wait_for_leader
+from paxos_rsm.lab.world.rules import ProtocolRules
+from paxos_rsm.lab.world.scene import Scene
+from paxos_rsm.lab.world.supervised import Supervised
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.server.app import Server
+from paxos_rsm.server.assembly import ServerHost
+
+CLIENT_PORT, PEER_PORT = 2379, 2380
+
+
+class PlayedCluster:
+    """Servers ``n1``, ``n2``, ... and their clients."""
+
+    def __init__(
+        self,
+        scene: Scene,
+        supervise: Callable[..., Supervised],
+        size: int,
+        make_machine: Maker,
+        tuning: Tuning,
+        *,
+        tls: bool = False,
+    ) -> None:
+        """``supervise`` runs a main coroutine on a machine. See ``World.supervise``."""
+        self._tls = scene.certificate("root") if tls else None
+        self._scene = scene
+        self._supervise = supervise
+        self._make_machine = make_machine
+        self._tuning = tuning
+        self._rules = ProtocolRules(scene)
+        self._servers: dict[str, Supervised] = {}
+        self._machines: list[Machine] = []
+        self._made = 0
+        machines = [self._next_machine() for _ in range(size)]
+        members = {machine.name: self._peer_url(machine) for machine in machines}
+        for machine in machines:
+            self._start(machine, members, "new")
+
+    def __getitem__(self, name: str) -> Supervised:
+        return self._servers[name]
+
+    def __iter__(self) -> Iterator[Supervised]:
+        return iter(self._servers.values())
+
+    def __len__(self) -> int:
+        return len(self._servers)
+
+    @property
+    def endpoints(self) -> list[str]:
+        """Addresses for clients of all servers, running or not."""
+        return list(parse_endpoints([f"{each.machine.address}:{CLIENT_PORT}" for each in self], self._tls))
+
+    def client(self, **options: Any) -> AsyncClient:
+        """Returns a client of all servers. ``options`` are those of AsyncClient."""
+        return AsyncClient(self.endpoints, **options)
+
+    async def wait_for_leader(self, timeout_s: float = 60.0) -> str:
+        """Waits until all servers follow one leader. Returns its name."""
+        return await wait_for_leader(self.endpoints, len(self), timeout_s)
+
+    async def add(self, client: AsyncClient) -> Supervised:
+        """Adds a member and starts its server on a new machine. It becomes a voter once it has caught up."""
+        machine = self._next_machine()
+        members = {each.name: self._peer_url(each.machine) for each in self}
+        members[machine.name] = self._peer_url(machine)
+        await client.member_add(members[machine.name])
+        return self._start(machine, members, "existing")
+
+    async def remove(self, client: AsyncClient, name: str) -> Supervised:
+        """Removes a member. Its server ends with RefusedByCluster once most of the members it knows confirm this."""
+        removed = self._servers[name]
+        removed.on_error = None
+        removed.machine.cluster = None
+        self._machines.remove(removed.machine)
+        await client.member_remove(name)
+        return self._servers.pop(name)
+
+    def _next_machine(self) -> Machine:
+        self._made += 1
+        machine = self._scene.network.add_machine(f"n{self._made}")
+        machine.cluster = self._machines
+        return machine
+
+    def _start(self, machine: Machine, members: dict[str, str], state: str) -> Supervised:
+        config = ServerConfig(
+            name=machine.name,
+            data_dir=DATA_DIRECTORY,
+            listen_client_urls=(self._url(machine, CLIENT_PORT),),
+            listen_peer_urls=(self._peer_url(machine),),
+            initial_cluster=",".join(f"{name}={url}" for name, url in members.items()),
+            initial_cluster_state=state,
+            tuning=self._tuning,
+            insecure=True,  # the simulated network has no strangers
+            **self._certificate(machine),
+        )
+        server = self._supervise(machine, _serve, config, self._make_machine, self._rules)
+        server.on_error = self._scene.fail
+        self._servers[machine.name] = server
+        self._machines.append(machine)
+        return server
+
+    def _certificate(self, machine: Machine) -> dict[str, Any]:
+        """Makes the certificate of a server. Returns the settings with which clients and peers need one, too."""
+        if self._tls is None:
+            return {}
+        made = self._scene.certificate(machine.name, [machine.address])
+        files = {"cert_file": made.cert_file, "key_file": made.key_file, "trusted_ca_file": made.ca_file}
+        return files | {f"peer_{name}": file for name, file in files.items()}
+
+    def _url(self, machine: Machine, port: int) -> str:
+        return f"{'http' if self._tls is None else 'https'}://{machine.address}:{port}"
+
+    def _peer_url(self, machine: Machine) -> str:
+        return self._url(machine, PEER_PORT)
+
+
+async def _serve(config: ServerConfig, make_machine: Maker, rules: ProtocolRules) -> None:
+    machine = make_machine()
+    if isinstance(machine, KeyValueMachine):
+        rules.scene.events.watch(machine)
+    disk = here().machine.disk
+    host = ServerHost(files=disk.files, make_writer=PlayedWriter, has_threads=False, watch=rules.watch)
+    try:
+        async with Server(config, machine, host=host) as server:
+            disk.flipped = None
+            await server.wait()
+    except StorageError as error:
+        if not isinstance(error, DiskFull) and not disk.flip_back():
+            raise
+        raise OSError(errno.EIO, str(error)) from error  # then the server is started again
+    await asyncio.sleep(0)

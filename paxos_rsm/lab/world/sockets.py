@@ -1,0 +1,225 @@
+"""Sockets that a program creates and passes to the event loop, and the loop's methods for connections."""
+
+import asyncio
+import errno
+import gc
+import os
+import socket
+from collections.abc import Callable
+from random import Random
+from typing import Any, NoReturn, Self, cast
+
+from paxos_rsm.lab.engine.loop import Process, SimulatedLoop
+from paxos_rsm.lab.world.network import End, Listener, Network
+from paxos_rsm.lab.world.not_played import NotPlayed
+from paxos_rsm.lab.world.played_tls import Certificates, greet
+
+COLLECT_ROUNDS = 10_000
+"""Rounds between two garbage collections. Finalizers may have effects, so their time must be the same in each run."""
+
+
+class PlayedSocket:
+    """Replaces ``socket.socket``. The event loop can connect it or accept connections. Blocking calls are refused."""
+
+    network: Network
+    """The network of the world. An operating-system process has only one."""
+
+    def __init__(self, family: int = -1, type: int = -1, proto: int = -1, fileno: int | None = None) -> None:
+        self.family = socket.AF_INET if family == -1 else family
+        self.type = socket.SOCK_STREAM if type == -1 else type
+        self.proto = max(proto, 0)
+        self.end: End | None = None
+        self.listener: Listener | None = None
+        self._where: tuple[str, int] = ("0.0.0.0", 0)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def bind(self, where: tuple[Any, ...]) -> None:
+        if self.family != socket.AF_INET:
+            raise OSError(errno.EADDRNOTAVAIL, os.strerror(errno.EADDRNOTAVAIL))
+        self.listener = self.network.bind(int(where[1]))
+        self._where = str(where[0]), self.listener.port
+
+    def listen(self, backlog: int = 0) -> None:
+        """Does nothing: the event loop accepts connections."""
+
+    def getsockname(self) -> tuple[str, int]:
+        return self.end.sockname if self.end is not None else self._where
+
+    def getpeername(self) -> tuple[str, int]:
+        if self.end is None:
+            raise OSError(errno.ENOTCONN, os.strerror(errno.ENOTCONN))
+        return self.end.peername
+
+    def close(self) -> None:
+        """Releases the port, if the socket was not passed to the event loop."""
+        if self.listener is not None:
+            self.listener.close()
+            self.listener = None
+
+    def fileno(self) -> int:
+        return -1
+
+    def gettimeout(self) -> float:
+        return 0.0
+
+    def setblocking(self, flag: bool) -> None:
+        """Does nothing: the socket never blocks."""
+
+    def settimeout(self, value: float | None) -> None:
+        """Does nothing: the socket never blocks."""
+
+    def setsockopt(self, *_: Any) -> None:
+        """Does nothing: options have no effect."""
+
+    def getsockopt(self, *_: Any) -> int:
+        return 0
+
+    def _refuse(self, *_: Any, **__: Any) -> NoReturn:
+        raise NotPlayed(
+            "a simulated program can only use sockets through the event loop: use asyncio's streams or protocols"
+        )
+
+    connect = connect_ex = accept = recv = recv_into = recvfrom = send = sendall = sendto = makefile = _refuse
+
+
+class _Server(asyncio.AbstractServer):
+    def __init__(self, loop: "WorldLoop", listeners: list[Listener]) -> None:
+        self._loop = loop
+        self._listeners = listeners
+        self.sockets: tuple[PlayedSocket, ...] = ()
+
+    def get_loop(self) -> "WorldLoop":
+        return self._loop
+
+    def close(self) -> None:
+        for listener in self._listeners:
+            listener.close()
+
+    def is_serving(self) -> bool:
+        return any(listener.accept is not None for listener in self._listeners)
+
+    async def wait_closed(self) -> None:
+        """See asyncio."""
+
+    async def start_serving(self) -> None:
+        """See asyncio."""
+
+    async def serve_forever(self) -> None:
+        await asyncio.get_running_loop().create_future()
+
+
+class WorldLoop(SimulatedLoop):
+    def __init__(self, random: Random) -> None:
+        super().__init__(random)
+        self.network = Network(self, random)
+        self.network.make_socket = _socket_of
+        self.certificates = Certificates()
+        self._kept: list[Any] = []
+
+    def on_killed(self, process: Process) -> None:
+        """Keeps the frames of a killed process, because Python runs ``finally`` blocks when it frees a frame."""
+        self._kept.append(process)
+        # Libraries may create tasks without the factory. Their process is unknown, so they are kept too.
+        self._kept += [
+            task for task in asyncio.all_tasks(self) if getattr(task, "process", process) is process
+        ]
+
+    def _run_once(self) -> None:
+        super()._run_once()
+        if not self.rounds % COLLECT_ROUNDS:
+            gc.collect()
+
+    async def subprocess_exec(self, *args: Any, **kwargs: Any) -> Any:
+        raise NotPlayed("a simulated program cannot start subprocesses: use world.process for each of them")
+
+    subprocess_shell = subprocess_exec
+
+    def resolve(self, host: Any, port: Any) -> list[tuple[Any, ...]]:
+        """Returns the result of ``getaddrinfo``. Raises socket.gaierror."""
+        name = host.decode() if isinstance(host, bytes) else host or "0.0.0.0"
+        address = self.network.resolve(name)
+        if address is None:
+            raise socket.gaierror(socket.EAI_NONAME, f"this world has no machine {name}")
+        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (address, int(port or 0)))]
+
+    async def getaddrinfo(self, host: Any, port: Any, **_: Any) -> list[tuple[Any, ...]]:
+        return self.resolve(host, port)
+
+    async def create_server(  # type: ignore[override]
+        self,
+        protocol_factory: Callable[[], asyncio.BaseProtocol],
+        host: Any = None,
+        port: int | None = None,
+        *,
+        sock: Any = None,
+        ssl: Any = None,
+        **_: Any,
+    ) -> _Server:
+        if ssl:
+            raise NotPlayed("TLS is simulated only for paxos_rsm: use a server without it")
+        listener = sock.listener if sock is not None else self.network.bind(port or 0)
+        listener.accept = lambda end: end.attach(protocol_factory())
+        server = _Server(self, [listener])
+        shown = sock if sock is not None else PlayedSocket()
+        shown._where = self.network.resolve("localhost"), listener.port
+        server.sockets = (shown,)
+        return server
+
+    async def create_connection(  # type: ignore[override]
+        self,
+        protocol_factory: Callable[[], asyncio.BaseProtocol],
+        host: Any = None,
+        port: int | None = None,
+        *,
+        sock: Any = None,
+        ssl: Any = None,
+        server_hostname: str | None = None,
+        **_: Any,
+    ) -> tuple[End, asyncio.BaseProtocol]:
+        if sock is not None:
+            end = sock.end
+        else:
+            end = await self.network.connect(self.resolve(host, port)[0][4][0], int(port or 0))
+        protocol = protocol_factory()
+        if ssl:
+            await greet(end, protocol, ssl, server_hostname or host or "", None)
+        else:
+            end.attach(protocol)
+        return end, protocol
+
+    async def sock_accept(self, sock: Any) -> tuple[Any, tuple[str, int]]:
+        listener: Listener = sock.listener
+        if listener.accept is None:
+            listener.accept = listener.arrived.put_nowait
+        end = await listener.arrived.get()
+        return _socket_of(end), end.peername
+
+    async def connect_accepted_socket(  # type: ignore[override]
+        self,
+        protocol_factory: Callable[[], asyncio.BaseProtocol],
+        sock: PlayedSocket,
+        *,
+        ssl: Any = None,
+        ssl_handshake_timeout: float | None = None,
+        **_: Any,
+    ) -> tuple[End, asyncio.BaseProtocol]:
+        end, protocol = cast(End, sock.end), protocol_factory()
+        if ssl:
+            await greet(end, protocol, ssl, None, ssl_handshake_timeout)
+        else:
+            end.attach(protocol)
+        return end, protocol
+
+    async def sock_connect(self, sock: Any, address: Any) -> None:
+        sock.end = await self.network.connect(self.resolve(*address[:2])[0][4][0], int(address[1]))
+
+
+def _socket_of(end: End) -> PlayedSocket:
+    shown = PlayedSocket()
+    shown.end = end
+    return shown

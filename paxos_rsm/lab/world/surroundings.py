@@ -1,0 +1,232 @@
+"""Replaces functions outside the event loop that a program may use. They are simulated, refused, or unchanged.
+
+====================================================  ==========================================================
+``time.time``, ``monotonic``, ``perf_counter``, ...   simulated: the clocks of the process's machine
+``datetime.now``, ``utcnow``, ``today``               simulated with the same clocks
+``time.thread_time``, ``process_time``                simulated: each reading is one millisecond higher
+``random``, ``secrets``, ``uuid4``, ``os.urandom``    simulated: drawn from the seed
+sockets that are passed to the event loop             simulated (sockets.py)
+``asyncio.to_thread``, executors                      simulated: the function runs a little later, on the event loop
+``logging``, reading and writing files, environment   unchanged
+``time.sleep``, threads, blocking sockets             refused
+subprocesses, ``os.fork``, grpcio's channels          refused
+====================================================  ==========================================================
+
+The names are replaced permanently in every module that has imported them, and where they are default arguments of the
+module's functions and methods. That affects nothing else, because each seed has its own operating-system process.
+"""
+
+import asyncio
+import datetime
+import itertools
+import os
+import random
+import socket
+import subprocess
+import sys
+import threading
+import time
+import uuid
+from collections.abc import Callable, Iterable
+from contextlib import closing, suppress
+from functools import cache
+from inspect import unwrap
+from types import FunctionType, ModuleType
+from typing import Any, NamedTuple, NoReturn
+
+from paxos_rsm.lab.engine.another_day import calendar
+from paxos_rsm.lab.engine.loop import CURRENT
+from paxos_rsm.lab.engine.machine import EPOCH_S
+from paxos_rsm.lab.world.not_played import NotPlayed
+from paxos_rsm.lab.world.sockets import PlayedSocket, WorldLoop
+from paxos_rsm.util import system
+from paxos_rsm.util.tls import tls
+
+SIMULATION = "paxos_rsm.lab.world", "paxos_rsm.lab.engine"
+MEMORY_BYTES = 64 << 20
+PROCESSOR_S = 0.001
+"""Seconds between two readings of processor time, so that code which pauses after some work also does so here."""
+
+MACHINE = [(system.memory_bytes, lambda: MEMORY_BYTES), (system.open_descriptors, lambda: 0)]
+"""Replacements for what servers report about their machine."""
+
+FUNCTIONS = (FunctionType, staticmethod, classmethod)
+
+REFUSED = {
+    "time.sleep": "time.sleep would stop all simulated processes: use await asyncio.sleep",
+    "threads": "a simulated program has one event loop and no threads: use asyncio and AsyncClient, or "
+    "asyncio.to_thread for computations",
+    "fork": "a simulated program cannot start processes: use world.process for each of them",
+    "grpcio": "grpcio uses its own threads and sockets, which are not simulated: use AsyncClient",
+}
+
+
+class Places(NamedTuple):
+    """Where the originals are: namespaces of modules, and functions with default arguments."""
+
+    namespaces: list[dict[str, Any]]
+    functions: list[FunctionType]
+
+
+def find_places() -> Places:
+    """Looks for all originals. Must be called before the fork: a child would copy all memory that it looks at."""
+    with closing(WorldLoop(random.Random())) as loop:
+        originals = {id(original) for original, _ in _replacements(loop, random.Random())}
+
+    def has_any(values: Iterable[Any]) -> bool:
+        return not originals.isdisjoint(map(id, values))
+
+    found = Places([], [])
+    modules: dict[str, Any] = dict(sys.modules)  # a program may put any object there
+    for name, module in modules.items():
+        if not isinstance(module, ModuleType) or name.startswith(SIMULATION):
+            continue
+        if has_any(vars(module).values()):
+            found.namespaces.append(vars(module))
+        functions = _with_defaults(module, len(vars(module)))
+        found.functions.extend(each for each in functions if has_any(each.__defaults__ or ()))
+    return found
+
+
+@cache
+def _with_defaults(module: ModuleType, _size: int) -> list[FunctionType]:
+    """Returns the functions of a module, and the methods of its classes, that have default arguments.
+
+    A notebook, and a module that is being imported, get more functions, and so another size.
+    """
+    members: list[Any] = []
+    for value in list(vars(module).values()):
+        if not isinstance(value, type):
+            members.append(value)
+        elif value.__module__ == module.__name__:
+            members += vars(value).values()
+    functions = [unwrap(each) for each in members if type(each) in FUNCTIONS]
+    return [
+        each
+        for each in functions
+        if type(each) is FunctionType
+        and each.__defaults__
+        and not str(each.__module__).startswith(SIMULATION)
+    ]
+
+
+def play_surroundings(loop: WorldLoop, drawn: random.Random, places: Places) -> None:
+    """Replaces the originals for the rest of this operating-system process."""
+    PlayedSocket.network = loop.network
+    loop.certificates.play()
+    played = {id(original): replacement for original, replacement in _replacements(loop, drawn)}
+    for names in places.namespaces:
+        names.update({name: played[id(value)] for name, value in names.items() if id(value) in played})
+    for function in places.functions:
+        function.__defaults__ = tuple(played.get(id(each), each) for each in function.__defaults__ or ())
+    _seed(drawn)
+    threading.Thread.start = _refusal("threads")  # type: ignore[method-assign]
+    subprocess.Popen.__init__ = _refusal("fork")  # type: ignore[method-assign]
+
+
+def _replacements(loop: WorldLoop, drawn: random.Random) -> list[tuple[Any, Any]]:
+    """Returns pairs of an original and its replacement."""
+    return [
+        *_clocks(loop),
+        *_randomness(drawn),
+        *_refusals(),
+        *MACHINE,
+        (socket.socket, PlayedSocket),
+        (socket.getaddrinfo, lambda host, port, *_, **__: loop.resolve(host, port)),
+        (tls.own_certificate, loop.certificates.own_certificate),
+    ]
+
+
+# ---- clocks --------------------------------------------------------------------------------------------------
+
+
+def _clocks(loop: WorldLoop) -> list[tuple[Any, Any]]:
+    def wall() -> float:
+        process = CURRENT.get()
+        return EPOCH_S + loop.now if process is None else process.machine.wall(loop.now)
+
+    readings = itertools.count()
+
+    def processor() -> float:
+        return next(readings) * PROCESSOR_S
+
+    def in_ns(clock: Callable[[], float]) -> Callable[[], int]:
+        return lambda: int(clock() * 1e9)
+
+    def by_id(clock: int) -> float:
+        return wall() if clock == time.CLOCK_REALTIME else loop.time()
+
+    return [
+        (time.time, wall),
+        (time.time_ns, in_ns(wall)),
+        (time.monotonic, loop.time),
+        (time.monotonic_ns, in_ns(loop.time)),
+        (time.perf_counter, loop.time),
+        (time.perf_counter_ns, in_ns(loop.time)),
+        (time.thread_time, processor),
+        (time.thread_time_ns, in_ns(processor)),
+        (time.process_time, processor),
+        (time.process_time_ns, in_ns(processor)),
+        (time.clock_gettime, by_id),
+        (time.clock_gettime_ns, lambda clock: int(by_id(clock) * 1e9)),
+        *zip((datetime.datetime, datetime.date), calendar(wall), strict=True),
+    ]
+
+
+# ---- randomness ----------------------------------------------------------------------------------------------
+
+
+def _seed(drawn: random.Random) -> None:
+    """Seeds all generators that the program does not seed itself."""
+    seed = random.Random.seed
+
+    def seeded(self: random.Random, a: Any = None, version: int = 2) -> None:
+        seed(self, drawn.getrandbits(64) if a is None else a, version)
+
+    random.Random.seed = seeded  # type: ignore[method-assign]
+    random.seed(drawn.getrandbits(64))
+
+
+def _randomness(drawn: random.Random) -> list[tuple[Any, Any]]:
+    def urandom(size: int) -> bytes:
+        return drawn.randbytes(size)
+
+    # SystemRandom, and so `secrets`, looks up this name at each call.
+    played = [
+        (os.urandom, urandom),
+        (uuid.uuid1, lambda *_: uuid.UUID(int=drawn.getrandbits(128), version=1)),
+    ]
+    with suppress(ImportError):
+        import bcrypt  # draws salts by itself
+
+        def gensalt(rounds: int = 12, prefix: bytes = b"2b") -> bytes:
+            return b"$%s$%02d$%021d." % (prefix, rounds, drawn.randrange(10**21))
+
+        played.append((bcrypt.gensalt, gensalt))
+    return played
+
+
+# ---- refused functions ---------------------------------------------------------------------------------------
+
+
+def _refusals() -> list[tuple[Any, Any]]:
+    refused: list[tuple[Any, Any]] = [
+        (time.sleep, _refusal("time.sleep")),
+        (os.fork, _refusal("fork")),
+        (asyncio.new_event_loop, _refusal("threads")),
+    ]
+    grpc = sys.modules.get("grpc")
+    if grpc is not None:
+        refused += [
+            (channel, _refusal("grpcio"))
+            for module in (grpc, grpc.aio)
+            for channel in (module.insecure_channel, module.secure_channel)
+        ]
+    return refused
+
+
+def _refusal(what: str) -> Callable[..., NoReturn]:
+    def refuse(*_: Any, **__: Any) -> NoReturn:
+        raise NotPlayed(REFUSED[what])
+
+    return refuse

@@ -1,0 +1,257 @@
+"""The state machine of many objects of one class: ``--object carts/=shop:Cart``.
+
+The objects share a journal, and with it the time, the running hash and the list of new timers. So the work for an entry
+of the log does not depend on their number.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from hashlib import blake2b
+from itertools import chain
+from typing import Any, TypeVar
+
+import msgspec
+from sortedcontainers import SortedList
+
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.machines.base import Position, Timeout
+from paxos_rsm.machines.slices import cut
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.folder import Folder, Placed
+from paxos_rsm.objects.machine.object_machine import ObjectMachine, framed, unframed
+from paxos_rsm.objects.methods import refusal
+from paxos_rsm.objects.replicated import Replicated
+from paxos_rsm.objects.state.containers import ANYTHING, TrackedDict
+from paxos_rsm.objects.state.journal import View
+from paxos_rsm.objects.state.shapes import Shape, encodable, encoded, encoder_of, pieces
+from paxos_rsm.objects.state.stack import with_room
+from paxos_rsm.objects.state.value_caches import without_filling
+
+R = TypeVar("R")
+PART_BYTES = 64 * 1024
+"""Size of the parts of a snapshot. Small objects share one, since each part takes time."""
+TIMERS, TIMERS_MADE = "_timers", "_timers_made"
+
+
+class ObjectFolder(ObjectMachine):
+    """An ObjectMachine whose calls begin with the name of an object and a zero byte. An empty name is for Folder.
+
+    Between calls, :attr:`object` is one in its first state. The others are made from it. It answers queries for those
+    that do not exist, and counts the timers of all, so that no number is used twice.
+
+    A snapshot has a snapshot of this object, the names of the attributes, and then the name and the attributes of each
+    other object.
+    """
+
+    def __init__(self, replicated: Replicated) -> None:
+        self._all_shapes = definition_of(type(replicated)).shapes
+        """Also those of attributes that some servers do not have yet."""
+        self._folder = Folder()
+        self._folder_machine = _FolderMachine(self._folder)
+        super().__init__(replicated)
+        if vars(replicated)[TIMERS]:
+            raise ConfigError(f"{self._name}.__init__ sets a timer; in a folder, only commands can set them")
+
+    def _take(self, replicated: Replicated) -> None:
+        super()._take(replicated)
+        journal = self._journal
+        journal.deletes = False
+        self._objects: TrackedDict = TrackedDict(journal, ANYTHING, ANYTHING)
+        self._timers: TrackedDict = TrackedDict(journal, ANYTHING, ANYTHING)
+        """The name of the object that has set each timer."""
+        self._in_order = SortedList()
+        """The names of the objects."""
+        vars(self._folder).update(_journal=journal, objects=self._objects, in_order=self._in_order)
+        self._folder_machine._take(self._folder)
+        journal.narrowing = self._narrowing  # the class of the folder has none
+        journal.is_strict = self._is_strict
+        self._first = {
+            name: shape.decoded(encoded(encodable(vars(replicated)[name], shape), View(0, {})))
+            for name, shape in self._all_shapes.items()
+        }
+
+    def _made(self, name: str, attributes: dict[str, Any]) -> Placed:
+        """Makes an object. Attributes that are not given have their first values."""
+        made = object.__new__(type(self.object))
+        state = vars(made)
+        state["_journal"] = self._journal
+        for each, content in (self._first | attributes).items():
+            state[each] = self._all_shapes[each].load(content, self._journal)
+        state[TIMERS] = _Timers(state[TIMERS], self._timers, name)
+        return Placed(made, self._journal.views_made)
+
+    # ---- calls ---------------------------------------------------------------------------------------------
+
+    def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[bytes]:
+        """Executes commands. An object exists from its first change on."""
+        answers = []
+        for index, command in enumerate(commands, at.index):
+            name, _, call = command.partition(b"\0")
+            if not name:
+                answers.append(self._folder_machine.apply(call, Position(at.slot, index)))
+            elif call.startswith(b"_"):
+                answers.append(self._not_callable(call))  # before `_change`, which writes to the object
+            else:
+                run = partial(self._execute, [call], [(at.slot, index)], self._for_clients)
+                answers += self._change(name.decode(errors="replace"), run)
+        return answers
+
+    def _change(self, name: str, run: Callable[[], R]) -> R:
+        """Executes a command of an object, which is :attr:`object` meanwhile."""
+        journal, first = self._journal, self.object
+        mark = journal.begin_from_log()
+        placed: Placed | None = self._objects.get(name)
+        if placed is None:
+            placed = self._objects[name] = self._made(name, {})
+            journal.record(self._in_order.remove, name)
+            self._in_order.add(name)
+        if placed.seen < journal.views_made:
+            journal.leave_to_views(placed)
+        unchanged = len(journal.changes)
+        placed.content[TIMERS_MADE] = vars(first)[TIMERS_MADE]
+        self.object = placed.object
+        answer = run()
+        self.object = first
+        placed.changed_at = journal.at
+        vars(first)[TIMERS_MADE] = placed.content[TIMERS_MADE]
+        if journal.deletes:
+            journal.deletes = False
+            self._folder.delete(name)
+        journal.end(mark, undo=len(journal.changes) == unchanged)  # a new object without changes disappears
+        return answer
+
+    def query(self, request: bytes) -> bytes:
+        """See ObjectMachine."""
+        name, _, call = request.partition(b"\0")
+        if not name:
+            return self._folder_machine.query(call)
+        placed: Placed | None = self._objects.get(name.decode(errors="replace"))
+        first = self.object
+        self.object = first if placed is None else placed.object
+        try:
+            return super().query(call)
+        finally:
+            self.object = first
+
+    def part_of(self, request: bytes) -> object:
+        """See DividedStateMachine. Each object is a part."""
+        name = request.partition(b"\0")[0]
+        if not name:
+            return super().part_of(request)
+        placed: Placed | None = self._objects.get(name.decode(errors="replace"))
+        return placed and (placed, placed.changed_at)
+
+    # ---- timers and forms ----------------------------------------------------------------------------------
+
+    def _reset(self, attributes: Iterable[str]) -> None:
+        journal = self._journal
+        for placed in self._objects.values():
+            if placed.seen < journal.views_made:
+                journal.leave_to_views(placed)
+            for name in attributes:
+                placed.content[name] = self._all_shapes[name].load(self._first[name], journal)
+
+    def _begin_attributes(self, first: Mapping[str, list[bytes]]) -> None:
+        before = vars(self.object).copy()
+        super()._begin_attributes(first)
+        for name, shape in self._shapes.items():
+            if vars(self.object)[name] is not before[name]:
+                self._first[name] = shape.decoded(first[name])
+                for placed in self._objects.values():
+                    placed.content[name] = shape.load(self._first[name], self._journal)
+
+    def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
+        """See ObjectMachine."""
+        for timeout in timeouts:
+            run = partial(super().time_out, [timeout], at)
+            if timeout.timer in self._timers:
+                self._change(self._timers[timeout.timer], run)
+            else:
+                run()
+
+    def _owner(self, timer: int) -> dict[str, Any]:
+        name = self._timers.get(timer)
+        return vars(self.object) if name is None else self._objects[name].content
+
+    # ---- snapshots -----------------------------------------------------------------------------------------
+
+    def snapshot(self) -> Iterator[bytes]:
+        """See ObjectMachine."""
+        first = framed(b"".join(self._parts(self._view(), self._header())))
+        return cut(chain([first], self._parts_of_all()), PART_BYTES)
+
+    def _parts_of_all(self) -> Iterator[bytes]:
+        return self._parts_in(self._journal.view({}), self._objects, self._shapes)
+
+    def _parts_in(self, view: View, objects: TrackedDict, shapes: Mapping[str, Shape]) -> Iterator[bytes]:
+        encode = encoder_of(view)
+        yield framed(encode(list(shapes)))
+        for some in pieces(objects, view):
+            for name, placed in some:
+                yield framed(name.encode())
+                for attribute, shape in shapes.items():
+                    # Commands may run between two parts, so each time the view says what the object was.
+                    value = encodable(view.content(placed)[attribute], shape, view.narrowing)
+                    for piece in pieces(value, view):
+                        yield framed(encode(piece))
+                    yield framed(b"")
+                yield b""  # lets the server do other work
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """See ObjectMachine."""
+        parts = unframed(chunks)
+        super().restore([next(parts, b"")])
+        try:
+            without_filling(partial(self._read_objects, parts))
+        except (TypeError, ValueError, LookupError, RecursionError) as error:
+            raise self._other_state(error) from None
+        self._in_order.update(self._objects)
+        self._journal.armed = list(self._timers)
+        self._check_timers(self._owner(timer)[TIMERS][timer].call for timer in self._timers)
+
+    def _read_objects(self, parts: Iterator[bytes]) -> None:
+        attributes = msgspec.msgpack.decode(next(parts, b""), type=list[str])
+        while name := next(parts, b"").decode():
+            found = {each: list(iter(partial(next, parts, b""), b"")) for each in attributes}
+            known = {
+                each: shape.decoded(found[each]) for each, shape in self._shapes.items() if each in found
+            }
+            self._objects.content[name] = with_room(self._made, name, known)
+
+    def digest(self) -> bytes:
+        """See ObjectMachine."""
+        digest = blake2b(super().digest(), digest_size=16)
+        for part in self._parts_of_all():
+            digest.update(part)
+        return digest.digest()
+
+
+class _FolderMachine(ObjectMachine):
+    """Executes the methods of Folder."""
+
+    def _unknown(self, name: bytes, _what: str) -> bytes:
+        shown = name[:100].decode(errors="replace")
+        return refusal(
+            f"a folder has no {shown!r}; name an object in it, as in client.object(Cart, 'carts/42')"
+        )
+
+
+class _Timers(TrackedDict):
+    """The timers of an object in a folder, which also knows to whom each timer belongs."""
+
+    __slots__ = ("_all", "_name")
+
+    def __init__(self, timers: TrackedDict, all_timers: TrackedDict, name: str) -> None:
+        super().__init__(timers._journal, timers._key, timers._value)
+        self.content = timers.content
+        self._all = all_timers
+        self._name = name
+        all_timers.content.update(dict.fromkeys(timers.content, name))
+
+    def __setitem__(self, timer: int, scheduled: Any) -> None:
+        super().__setitem__(timer, scheduled)
+        self._all[timer] = self._name
+
+    def __delitem__(self, timer: int) -> None:
+        super().__delitem__(timer)
+        del self._all[timer]

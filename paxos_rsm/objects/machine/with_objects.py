@@ -1,0 +1,343 @@
+"""The key-value store and replicated objects in one log: ``--object inventory=shop:Inventory``.
+
+::
+
+    KvCommand                               a command of the store
+    0 | name | 0 | call                     a call of an object
+    0 | 0 | (transaction, calls)            a transaction of the store and calls of objects, all or nothing
+
+No encoded message begins with a zero byte, so servers without objects refuse the last two. An object exists as soon as
+all members have its class, which the log says (``VersionedStateMachine``). Until then this machine does what the store
+does, and its snapshots are those of the store.
+
+The store and the objects share the numbers of timers. Each object has a range of negative numbers, which its name
+determines. The highest one stands for the object's VERSION (see the example in base.py). The object's own timers 1, 2,
+... count down from there.
+
+With access control, calls need the permission for the key ``objects/NAME``.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from hashlib import blake2b
+from itertools import chain
+from typing import Any
+from zlib import crc32
+
+import msgspec
+
+from paxos_rsm.errors import ConfigError, MachineFailed
+from paxos_rsm.machines.base import (
+    CLOCK,
+    FOR_TWIN,
+    NO_VERSION,
+    NOT_FOR_TWIN,
+    TWIN,
+    VERSION,
+    BeginStrict,
+    Caller,
+    NewForm,
+    OneShot,
+    Position,
+    Timeout,
+    Timer,
+)
+from paxos_rsm.machines.kv.access import OLD_REVISION
+from paxos_rsm.machines.kv.machine import CommandCodec, KeyValueMachine
+from paxos_rsm.machines.kv.store_snapshot import MAGIC_OBJECTS
+from paxos_rsm.machines.kv.txn import conditions_hold
+from paxos_rsm.machines.kv.types import KvTxnResult, Put, Range, Txn
+from paxos_rsm.machines.kv.validation import check
+from paxos_rsm.machines.slices import SliceReader, Slices
+from paxos_rsm.objects.machine.object_machine import LENGTH_BYTES, ObjectMachine, framed
+from paxos_rsm.objects.methods import Outcome, refusal
+
+TIMER_BITS = 31
+"""The range of an object has 2 ** TIMER_BITS timers."""
+
+
+class StoreWithObjects(KeyValueMachine):
+    """A KeyValueMachine with objects, by name."""
+
+    def __init__(self, codec: CommandCodec, objects: Mapping[str, ObjectMachine]) -> None:
+        super().__init__(codec)
+        self.objects = dict(sorted(objects.items()))
+        self._by_timer = {_timers_of(name): machine for name, machine in self.objects.items()}
+        if len(self._by_timer) != len(objects):
+            raise ConfigError(
+                f"two of the objects {', '.join(self.objects)} have names with the same hash; rename one"
+            )
+        self._known_objects = self._by_timer
+        self.versions = {timers: machine.version for timers, machine in self._by_timer.items()}
+        """Versions of the classes, by the timer that reports them."""
+        self.forms = {timers: machine.forms[VERSION] for timers, machine in self._by_timer.items()}
+
+    def _existing(self) -> dict[str, ObjectMachine]:
+        return {name: machine for name, machine in self.objects.items() if machine.exists}
+
+    # ---- commands ------------------------------------------------------------------------------------------
+
+    def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[Any]:
+        return self._each(commands, at, None, super().apply_batch)
+
+    def apply_as(self, caller: Caller | None, commands: Sequence[bytes], at: Position) -> list[Any]:
+        return self._each(commands, at, caller, partial(super().apply_as, caller))
+
+    def _each(
+        self, commands: Sequence[bytes], at: Position, caller: Caller | None, to_store: Any
+    ) -> list[Any]:
+        if not any(command.startswith(b"\0") for command in commands):
+            results: list[Any] = to_store(commands, at)
+            return results
+        results = []
+        for index, command in enumerate(commands, at.index):
+            here = Position(at.slot, index)
+            if not command.startswith(b"\0"):
+                results += to_store([command], here)
+            elif command.startswith(b"\0\0"):
+                results.append(self._transact(command[2:], here, caller, to_store))
+            else:
+                results.append(self._call(command, here, caller))
+        return results
+
+    def _call(self, command: bytes, at: Position, caller: Caller | None) -> bytes:
+        name, machine, call = self._called(command)
+        if isinstance(machine, bytes):
+            return machine
+        return self._refused(name, caller, at.slot) or machine.apply(call, at)
+
+    def _called(
+        self, request: bytes, *, is_command: bool = True
+    ) -> tuple[bytes, ObjectMachine | bytes, bytes]:
+        """Returns the name of an object, its machine or a refusal, and what the machine has to do.
+
+        Queries find an object in its first state until all servers have it.
+        """
+        name, _, call = request[1:].partition(b"\0")
+        shown = name.decode(errors="replace")
+        folder, slash, inner = name.partition(b"/")
+        if inner and shown in self.objects:  # no folder; servers in tests may have any names
+            folder, slash, inner = name, b"", b""
+        machine = self.objects.get((folder + slash).decode(errors="replace"))
+        if machine is None or shown.encode() != name:
+            return name, refusal(f"there is no object {shown!r}; name it with --object on all servers"), b""
+        if is_command and not machine.exists:
+            return name, refusal(f"not all servers have the object {shown!r} yet"), b""
+        return name, machine, inner + b"\0" + call if slash else call
+
+    def _refused(
+        self,
+        name: bytes,
+        caller: Caller | None,
+        slot: int,
+        *,
+        is_read: bool = False,
+        is_repeated: bool = False,
+    ) -> bytes:
+        if caller is None:
+            return b""
+        key = b"objects/" + name
+        needed = Range(key) if is_read else Put(key, b"")
+        error = self.refusal(caller, needed, slot, is_repeated=is_repeated)
+        return b"" if error is None else refusal(error.message)
+
+    def _transact(self, data: bytes, at: Position, caller: Caller | None, to_store: Any) -> bytes:
+        """Executes calls and a transaction. The answer has the result of the store, and those of the calls.
+
+        If a call fails, its answer is the last one, and the store has executed nothing.
+        """
+        try:
+            txn, calls = msgspec.msgpack.decode(data, type=tuple[bytes, list[bytes]])
+        except msgspec.DecodeError as error:
+            return refusal(f"this is no transaction with objects: {error}")
+        command = self._codec.decode(txn, self._ops_max)
+        if not calls or not isinstance(command, Txn):
+            return refusal("calls of objects can only be part of a transaction")
+        machines: list[ObjectMachine] = []
+        for call in calls:
+            name, machine, _ = self._called(call)
+            if isinstance(machine, bytes):
+                return machine  # executes nothing, like servers without objects
+            outdated = refusal(OLD_REVISION.message)
+            if self._refused(name, caller, at.slot, is_repeated=True) == outdated:
+                return outdated  # The client repeats the transaction.
+            machines.append(machine)
+        if (
+            check(command, self._ops_max) is not None
+            or (caller is not None and self.refusal(caller, command, at.slot, is_repeated=True) is not None)
+            or not conditions_hold(self._store, command)
+        ):
+            calls, machines = [], []
+        begun = [(machine, machine.begin()) for machine in dict.fromkeys(machines)]
+        answers: list[bytes] = []
+        for call in calls:
+            answers.append(self._call(call, at, caller))
+            if answers[-1][0] != Outcome.RETURNED:
+                break
+        failed = bool(answers) and answers[-1][0] != Outcome.RETURNED
+        result = None if failed else to_store([txn], at)[0]
+        has_succeeded = isinstance(result, KvTxnResult) and result.succeeded
+        for machine, mark in begun:
+            machine.end(mark, undo=not has_succeeded)
+        stored = b"" if failed else self.encode_result(result)
+        return bytes([Outcome.RETURNED]) + msgspec.msgpack.encode((stored, answers))
+
+    def encode_result(self, result: Any) -> bytes:
+        return result if type(result) is bytes else super().encode_result(result)
+
+    # ---- queries -------------------------------------------------------------------------------------------
+
+    def query(self, request: bytes) -> bytes:
+        if not request.startswith(b"\0"):
+            return super().query(request)
+        _, machine, call = self._called(request, is_command=False)
+        return machine if isinstance(machine, bytes) else machine.query(call)
+
+    def begin_query(self, request: bytes) -> bytes | Iterator[bytes]:
+        return self.query(request) if request.startswith(b"\0") else super().begin_query(request)
+
+    def query_refusal(self, caller: Caller, request: bytes) -> bytes | None:
+        if not request.startswith(b"\0"):
+            return super().query_refusal(caller, request)
+        return self._refused(request[1:].partition(b"\0")[0], caller, 0, is_read=True) or None
+
+    def has_changed(self) -> bool:
+        return True in [machine.has_changed() for machine in self.objects.values()]  # asks each of them
+
+    def part_of(self, request: bytes) -> object:
+        """See DividedStateMachine. The parts are the objects."""
+        if not request.startswith(b"\0"):
+            return object()  # never equal
+        _, machine, call = self._called(request, is_command=False)
+        return machine if isinstance(machine, bytes) else machine.part_of(call)
+
+    # ---- time ----------------------------------------------------------------------------------------------
+
+    @property
+    def time_ms(self) -> int:
+        """See ClockStateMachine. Objects that do not exist yet get no time."""
+        return max((machine.time_ms for machine in self._existing().values()), default=0)
+
+    def has_read_time(self) -> bool:
+        """See ClockStateMachine."""
+        return True in [machine.has_read_time() for machine in self._existing().values()]  # asks each of them
+
+    def take_timers(self) -> Sequence[Timer | OneShot]:
+        """See TimedStateMachine. The timers of objects have negative numbers, and leases with those are twins."""
+        armed = [
+            each._replace(timer=each.timer + TWIN) if self._is_reserved(each.timer) else each
+            for each in super().take_timers()
+        ]
+        for timers, machine in self._by_timer.items():
+            if machine.exists:  # before that, not all servers would execute the time-out
+                armed += [each._replace(timer=timers - each.timer) for each in machine.take_timers()]
+        return armed
+
+    def is_armed(self, timer: int) -> bool:
+        if self._is_reserved(timer - TWIN):
+            return super().is_armed(timer - TWIN)
+        if not self._is_reserved(timer) and super().is_armed(timer):
+            return True
+        if (found := self._owner_of(timer)) is None:
+            return False
+        machine, own_timer = found
+        return own_timer == VERSION or machine.is_armed(own_timer)
+
+    def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
+        """See TimedStateMachine and VersionedStateMachine."""
+        super().time_out(timeouts, at)  # ignores those of objects
+        # The time comes last, because an object that begins to exist here needs it. Earlier times must not count:
+        # a server that was started later does not know them.
+        for timeout in sorted(timeouts, key=lambda each: each.timer == CLOCK):
+            if timeout.timer == CLOCK:
+                for each in self._existing().values():
+                    each.time_out([timeout], at)
+            elif (found := self._owner_of(timeout.timer)) is not None:
+                machine, own_timer = found
+                if own_timer == VERSION and not NO_VERSION < timeout.armed < FOR_TWIN:
+                    continue  # Not all members have the object, or a lease with this number ends.
+                own = Timeout(own_timer, timeout.armed & ~NOT_FOR_TWIN)
+                machine.time_out([timeout if isinstance(timeout, NewForm) else own], at)
+
+    def announcements(
+        self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
+    ) -> Sequence[Timeout]:
+        """See FormedStateMachine."""
+        return [
+            machine.announcement(timers, versions[timers], others, is_alone=False)
+            for timers, machine in self._by_timer.items()
+        ]
+
+    def strict_notices(self) -> Sequence[BeginStrict]:
+        """See StrictStateMachine."""
+        return [each for timers, machine in self._by_timer.items() for each in machine.strict_notices(timers)]
+
+    def _is_reserved(self, timer: int) -> bool:
+        """Whether an object may give this number to a timer."""
+        return -(-timer >> TIMER_BITS << TIMER_BITS) in self._by_timer
+
+    def _owner_of(self, timer: int) -> tuple[ObjectMachine, int] | None:
+        """Returns the object that has a timer, and the object's own number for it. None if it is above all ranges."""
+        # An object with more than 2**TIMER_BITS timers continues in the unused numbers before the next object's.
+        highest = min((each for each in self._by_timer if each >= timer), default=None)
+        if highest is None:
+            return None
+        return self._by_timer[highest], VERSION if timer == highest else highest - timer
+
+    # ---- the whole state -----------------------------------------------------------------------------------
+
+    def snapshot(self) -> Slices:
+        """See KeyValueMachine. The objects come first."""
+        store = super().snapshot()
+        return Slices(chain(self.objects_snapshot(), store), store.close) if self._existing() else store
+
+    def objects_snapshot(self) -> Iterator[bytes]:
+        """See KeyValueMachine. Each object comes in parts after their length, and an empty part."""
+        parts = {name: machine.snapshot() for name, machine in self._existing().items()}
+        return _packed(parts) if parts else iter(())
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        for machine in self.objects.values():
+            machine.clear()
+        reader = SliceReader(chunks, "the objects and the key-value store")
+
+        def part() -> bytes:
+            return reader.read(int.from_bytes(reader.read(LENGTH_BYTES), "big"))
+
+        begins = reader.read(len(MAGIC_OBJECTS))
+        if begins == MAGIC_OBJECTS:
+            begins = b""
+            while name := part().decode(errors="replace"):
+                if name not in self.objects:
+                    raise MachineFailed(
+                        f"the cluster has the object {name[:100]!r}; name it with --object on this server, too"
+                    )
+                self.objects[name].restore(iter(part, b""))
+        super().restore(chain([begins], reader.rest()))
+
+    def digest(self) -> bytes:
+        digests = [machine.digest() for machine in self._existing().values()]
+        return (
+            blake2b(super().digest() + b"".join(digests), digest_size=16).digest()
+            if digests
+            else super().digest()
+        )
+
+    def running_digest(self) -> bytes:
+        hashes = [machine.running_digest() for machine in self._existing().values()]
+        return super().running_digest() + b"".join(hashes)
+
+
+def _timers_of(name: str) -> int:
+    """Returns the number from which the timers of an object count down."""
+    return -((crc32(name.encode()) >> 1) + 1 << TIMER_BITS)
+
+
+def _packed(objects: Mapping[str, Iterable[bytes]]) -> Iterator[bytes]:
+    yield MAGIC_OBJECTS
+    for name, parts in objects.items():
+        for part in chain([name.encode()], parts):
+            # An empty part is no end, but lets the server do other work.
+            yield framed(part) if part else part
+        yield bytes(LENGTH_BYTES)
+    yield bytes(LENGTH_BYTES)

@@ -1,0 +1,558 @@
+"""The collections in the state of a replicated object.
+
+They behave like those of Python, and can undo their changes. An attribute that is declared as ``dict[str,
+int]`` becomes a :class:`TrackedDict`, and so on. Values are checked against the declared type and copied when
+they are stored. The order of the elements is the same on every server, also in a set.
+"""
+
+from collections import deque
+from collections.abc import (
+    Callable,
+    ItemsView,
+    Iterable,
+    Iterator,
+    KeysView,
+    Mapping,
+    MutableMapping,
+    MutableSequence,
+    MutableSet,
+    ValuesView,
+)
+from typing import Any, Protocol
+
+import msgspec
+
+from paxos_rsm.objects.state.advice import advice
+from paxos_rsm.objects.state.journal import Journal
+
+ENCODE = msgspec.msgpack.Encoder(order="deterministic").encode
+"""Encodes equal sets as equal bytes."""
+
+GONE: Any = type("GONE", (), {})()
+"""The value of a deleted key until the end of the command, so that the key keeps its place."""
+MISSING: Any = type("MISSING", (), {})()
+
+
+class ValueShape(Protocol):
+    """The declared type of values."""
+
+    is_collection: bool
+    to_encode: Callable[[Any], Any] | None
+
+    def store(self, value: Any, journal: Journal) -> Any:
+        """Returns a value as the state keeps it. Raises TypeError if it has another type."""
+
+
+class Tracked:
+    """Common part of the collections. Subclasses call :meth:`_record` before each change."""
+
+    __slots__ = ("_journal", "content", "seen")
+    __hash__ = None  # type: ignore[assignment]
+
+    def __init__(self, journal: Journal, content: Any) -> None:
+        self._journal = journal
+        self.content = content
+        self.seen = journal.views_made
+
+    def _record(self, undo: Callable[..., object], *arguments: Any) -> None:
+        journal = self._journal
+        if self.seen < journal.views_made:
+            journal.leave_to_views(self)
+        journal.changes.append((undo, arguments))
+
+    def _replace(self, content: Any) -> None:
+        if self.seen < self._journal.views_made:
+            self._journal.leave_to_views(self)
+        self._journal.record(setattr, self, "content", self.content)
+        self.content = content
+
+    def settle(self) -> None:
+        """Finishes what was postponed until the end of the command."""
+
+    def plain(self) -> Any:
+        """Returns a copy as a collection of Python."""
+        return self.content.copy()
+
+    copy = plain
+
+    def __len__(self) -> int:
+        return len(self.content)
+
+    def __repr__(self) -> str:
+        return repr(self.plain())
+
+    def __eq__(self, other: object) -> bool:
+        return bool(self.plain() == (other.plain() if isinstance(other, Tracked) else other))
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        content = self.plain()  # pickled and deeply copied as a collection of Python
+        return type(content), (content,)
+
+
+class TrackedDict(Tracked, MutableMapping[Any, Any]):
+    """A dict. If a command raises, deleted keys are back in their places.
+
+    Until the end of a command, a deleted key stays in ``content`` with the value GONE. If it is set again,
+    ``_again`` has its value, and the values of all keys that are added later.
+    """
+
+    __slots__ = ("_again", "_gone", "_key", "_removed", "_value")
+
+    def __init__(self, journal: Journal, key: ValueShape, value: ValueShape) -> None:
+        super().__init__(journal, {})
+        self._key = key
+        self._value = value
+        self._again: dict[Any, Any] = {}
+        self._gone: dict[Any, None] = {}
+        """The keys whose value in ``content`` is GONE."""
+        self._removed = 0
+        """Number of keys that were taken out of ``content`` during commands."""
+
+    def __getitem__(self, key: Any) -> Any:
+        value = self.content[key]
+        return value if value is not GONE else self._again[key]
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        value = self.content.get(key, default)
+        return value if value is not GONE else self._again.get(key, default)
+
+    def __contains__(self, key: object) -> bool:
+        return self.get(key, MISSING) is not MISSING
+
+    def __setitem__(self, key: Any, value: Any) -> None:
+        shape, journal = self._value, self._journal
+        if shape.is_collection and self.get(key) is value:
+            return  # the end of `self.lists[key] += [item]`
+        value = shape.store(value, journal)
+        content = self.content  # after reading the elements, because a generator may have cleared this dict
+        old = content.get(key, MISSING)
+        if old is MISSING or old is GONE:
+            self._add(key, value, old)
+            return
+        if self.seen < journal.views_made:
+            journal.leave_to_views(self)
+        journal.changes.append((dict.__setitem__, (content, key, old)))
+        content[key] = value
+
+    def _add(self, key: Any, value: Any, old: Any) -> None:
+        if old is MISSING:
+            key = self._key.store(key, self._journal)
+            if not self._again:
+                self._record(self._put_back, "content", key, old)
+                self.content[key] = value
+                return
+            self._set_gone(key)
+        self._record(self._put_back, "_again", key, self._again.get(key, MISSING))
+        self._again[key] = value
+
+    def __delitem__(self, key: Any) -> None:
+        if self.content[key] is not GONE:
+            self._set_gone(key)
+        elif key in self._again:
+            self._record(setattr, self, "_again", self._again.copy())
+            del self._again[key]
+        else:
+            raise KeyError(key)
+
+    def _set_gone(self, key: Any) -> None:
+        self._record(self._bring_back, key, self.content.get(key, MISSING))
+        if not self._gone:
+            self._journal.settle_later(self)
+        self._gone[key] = None
+        self.content[key] = GONE
+
+    def _bring_back(self, key: Any, old: Any) -> None:
+        self._gone.pop(key, None)  # the stack may have run out before the change
+        self._put_back("content", key, old)
+
+    def _put_back(self, where: str, key: Any, old: Any) -> None:
+        values = getattr(self, where)
+        if old is MISSING:
+            values.pop(key, None)
+            self._removed += 1
+        else:
+            values[key] = old
+
+    def settle(self) -> None:
+        for key in self._gone:
+            self.content.pop(key, None)  # may be repeated
+        self.content |= self._again
+        self._gone, self._again = {}, {}
+
+    # ---- the whole dict ------------------------------------------------------------------------------------
+
+    def _settled(self) -> dict[Any, Any]:
+        if not self._gone:
+            return self.content  # type: ignore[no-any-return]
+        return {key: value for key, value in self.content.items() if value is not GONE} | self._again
+
+    def plain(self) -> dict[Any, Any]:
+        """Returns a copy as a dict."""
+        return self._settled().copy()
+
+    copy = plain
+
+    def __len__(self) -> int:
+        return len(self.content) - len(self._gone) + len(self._again)
+
+    def pairs(self, order: Callable[[Any], Iterator[Any]] = iter) -> Iterator[tuple[Any, Any]]:
+        """Yields keys with their values. ``order`` is ``iter`` or ``reversed``.
+
+        After keys were added and removed again, Python would continue at a place that depends on the memory layout of
+        the dict. That differs between servers, so it is an error, like a changed size.
+        """
+        removed = self._removed
+        for part in order((self.content, self._again)):
+            for pair in order(part.items()):
+                if self._removed != removed:
+                    break
+                if pair[1] is not GONE:
+                    yield pair
+        if self._removed != removed:
+            raise advice(RuntimeError("dictionary changed during iteration"))
+
+    def __iter__(self) -> Iterator[Any]:
+        return (key for key, _ in self.pairs())
+
+    def __reversed__(self) -> Iterator[Any]:
+        return (key for key, _ in self.pairs(reversed))
+
+    def keys(self) -> KeysView[Any]:
+        return Keys(self)
+
+    def values(self) -> ValuesView[Any]:
+        return Values(self)
+
+    def items(self) -> ItemsView[Any, Any]:
+        return Items(self)
+
+    # ---- what a MutableMapping does not do, or not as a dict ------------------------------------------------
+
+    def setdefault(self, key: Any, default: Any = None) -> Any:
+        if key not in self:
+            self[key] = default
+        return self[key]
+
+    def popitem(self) -> tuple[Any, Any]:
+        key = next(reversed(self), MISSING)
+        if key is MISSING:
+            raise KeyError("popitem(): dictionary is empty")
+        if self._gone:
+            return key, self.pop(key)
+        value = self.content[key]  # No key comes after it, so it needs no GONE to keep its place.
+        self._record(self._put_back, "content", key, value)
+        self.content.popitem()
+        self._removed += 1
+        return key, value
+
+    def clear(self) -> None:
+        self._replace({})
+        for name in ("_again", "_gone"):
+            self._journal.record(setattr, self, name, getattr(self, name))
+            setattr(self, name, {})
+
+    def __or__(self, other: Mapping[Any, Any]) -> dict[Any, Any]:
+        return self.plain() | dict(other)
+
+    def __ror__(self, other: Mapping[Any, Any]) -> dict[Any, Any]:
+        return dict(other) | self.plain()
+
+    def __ior__(self, other: Any) -> "TrackedDict":  # type: ignore[misc]
+        self.update(other)
+        return self
+
+
+class _Anything:
+    is_collection = False
+    to_encode: Callable[[Any], Any] | None = None
+
+    def store(self, value: Any, _journal: Journal) -> Any:
+        return value
+
+
+ANYTHING = _Anything()
+
+
+class TrackedSet(MutableSet[Any]):
+    """A set whose elements are in the order in which they were added."""
+
+    __slots__ = ("elements",)
+    __hash__ = None  # type: ignore[assignment]
+
+    def __init__(self, journal: Journal, element: ValueShape) -> None:
+        self.elements = TrackedDict(journal, element, ANYTHING)
+
+    @classmethod
+    def _from_iterable(cls, elements: Iterable[Any]) -> "TrackedSet":
+        """Makes the results of ``&``, ``|``, ``-`` and ``^``, which must have an order, too."""
+        made = cls(Journal(), ANYTHING)
+        made.update(elements)
+        return made
+
+    def __contains__(self, element: object) -> bool:
+        return element in self.elements
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter(self.elements)
+
+    def __len__(self) -> int:
+        return len(self.elements)
+
+    def __repr__(self) -> str:
+        return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return set, (list(self),)
+
+    def add(self, element: Any) -> None:
+        if element not in self.elements:
+            self.elements[element] = None
+
+    def discard(self, element: Any) -> None:
+        self.elements.pop(element, None)
+
+    def pop(self) -> Any:
+        """Removes and returns the element that was added last."""
+        return self.elements.popitem()[0]
+
+    def clear(self) -> None:
+        self.elements.clear()
+
+    def copy(self) -> "TrackedSet":
+        return self._from_iterable(self)
+
+    # Each of these goes through the other set in an order that is the same on every server.
+
+    def update(self, *others: Iterable[Any]) -> None:
+        for other in others:
+            for element in in_order(other):
+                self.add(element)
+
+    def difference_update(self, *others: Iterable[Any]) -> None:
+        for other in others:
+            for element in list(in_order(other)):
+                self.discard(element)
+
+    def intersection_update(self, *others: Iterable[Any]) -> None:
+        self.difference_update(self.difference(self.intersection(*others)))
+
+    def symmetric_difference_update(self, other: Iterable[Any]) -> None:
+        changed = self.symmetric_difference(other)
+        self.intersection_update(changed)
+        self.update(changed)
+
+    def union(self, *others: Iterable[Any]) -> "TrackedSet":
+        made = self.copy()
+        made.update(*others)
+        return made
+
+    def difference(self, *others: Iterable[Any]) -> "TrackedSet":
+        made = self.copy()
+        made.difference_update(*others)
+        return made
+
+    def intersection(self, *others: Iterable[Any]) -> "TrackedSet":
+        wanted = [frozenset(other) for other in others]
+        return self._from_iterable(each for each in self if all(each in other for other in wanted))
+
+    def symmetric_difference(self, other: Iterable[Any]) -> "TrackedSet":
+        there = self._from_iterable(other)
+        return self.difference(there).union(there.difference(self))
+
+    def issubset(self, other: Iterable[Any]) -> bool:
+        return self <= frozenset(other)
+
+    def issuperset(self, other: Iterable[Any]) -> bool:
+        return self >= frozenset(other)
+
+    def __ior__(self, other: Any) -> "TrackedSet":  # type: ignore[misc]
+        self.update(other)
+        return self
+
+    def __ixor__(self, other: Any) -> "TrackedSet":  # type: ignore[misc]
+        self.symmetric_difference_update(other)
+        return self
+
+    __or__ = union
+    __and__ = __rand__ = intersection
+    __sub__ = difference
+    __xor__ = __rxor__ = symmetric_difference
+
+    def __ror__(self, other: Any) -> "TrackedSet":
+        return self._from_iterable(other).union(self)
+
+    def __rsub__(self, other: Any) -> "TrackedSet":
+        return self._from_iterable(other).difference(self)
+
+
+class Items(ItemsView[Any, Any]):
+    __slots__ = ()
+    _mapping: TrackedDict
+
+    def __iter__(self) -> Iterator[tuple[Any, Any]]:
+        return self._mapping.pairs()
+
+    def __reversed__(self) -> Iterator[tuple[Any, Any]]:
+        return self._mapping.pairs(reversed)
+
+
+class Values(ValuesView[Any]):
+    __slots__ = ()
+    _mapping: TrackedDict
+
+    def __iter__(self) -> Iterator[Any]:
+        return (value for _, value in self._mapping.pairs())
+
+    def __reversed__(self) -> Iterator[Any]:
+        return (value for _, value in self._mapping.pairs(reversed))
+
+
+class Keys(KeysView[Any]):
+    """The keys of a dict. Unlike with Python's, the results of ``&``, ``|``, ``-`` and ``^`` have an order."""
+
+    __slots__ = ()
+    _mapping: TrackedDict
+
+    def __reversed__(self) -> Iterator[Any]:
+        return reversed(self._mapping)
+
+    @classmethod
+    def _from_iterable(cls, elements: Iterable[Any]) -> Any:
+        return TrackedSet._from_iterable(elements)
+
+    def __and__(self, other: Iterable[Any]) -> Any:
+        return self._from_iterable(self) & other
+
+    def __or__(self, other: Iterable[Any]) -> Any:
+        return self._from_iterable(self) | other
+
+    def __sub__(self, other: Iterable[Any]) -> Any:
+        return self._from_iterable(self) - other
+
+    def __xor__(self, other: Iterable[Any]) -> Any:
+        return self._from_iterable(self) ^ other
+
+    __rand__ = __and__
+    __rxor__ = __xor__
+
+    def __ror__(self, other: Iterable[Any]) -> Any:
+        return self._from_iterable(other) | self
+
+    def __rsub__(self, other: Iterable[Any]) -> Any:
+        return self._from_iterable(other) - self
+
+
+def in_order(elements: Iterable[Any]) -> Iterable[Any]:
+    """Returns elements in an order that does not depend on the process, as that of Python's sets does."""
+    return sorted(elements, key=ENCODE) if isinstance(elements, set | frozenset) else elements
+
+
+class TrackedSequence(Tracked, MutableSequence[Any]):
+    """Common part of lists and deques."""
+
+    __slots__ = ("_item",)
+
+    def __init__(self, journal: Journal, item: ValueShape) -> None:
+        super().__init__(journal, self._made())
+        self._item = item
+
+    @staticmethod
+    def _made(items: Iterable[Any] = ()) -> Any:
+        """Returns a collection of Python."""
+        raise NotImplementedError
+
+    def __getitem__(self, index: Any) -> Any:
+        return self.content[index]
+
+    def __setitem__(self, index: Any, value: Any) -> None:
+        if isinstance(index, slice):
+            items = self.plain()
+            items[index] = [self._item.store(each, self._journal) for each in in_order(value)]
+            self._replace(items)
+        elif not isinstance(value, Tracked | TrackedSet) or self.content[index] is not value:
+            value = self._item.store(value, self._journal)
+            self._record(self.content.__setitem__, index, self.content[index])
+            self.content[index] = value
+
+    def __delitem__(self, index: Any) -> None:
+        if isinstance(index, slice):
+            items = self.plain()
+            del items[index]
+            self._replace(items)
+        else:
+            value = self.content[index]
+            self._record(self.content.insert, range(len(self.content))[index], value)
+            del self.content[index]
+
+    def insert(self, index: int, value: Any) -> None:
+        value = self._item.store(value, self._journal)
+        index = slice(index, None).indices(len(self.content))[0]
+        self._record(self.content.__delitem__, index)
+        self.content.insert(index, value)
+
+    def extend(self, values: Iterable[Any]) -> None:
+        super().extend(in_order(values))
+
+    def append(self, value: Any) -> None:
+        self.insert(len(self.content), value)
+
+    def __iter__(self) -> Iterator[Any]:
+        yield from self.content
+
+    def clear(self) -> None:
+        self._replace(self._made())
+
+    def reverse(self) -> None:
+        self._replace(self._made(reversed(self.content)))
+
+    def __add__(self, other: Iterable[Any]) -> Any:
+        return self.plain() + self._made(in_order(other))
+
+    def __radd__(self, other: Iterable[Any]) -> Any:
+        return self._made(in_order(other)) + self.plain()
+
+    def __mul__(self, times: int) -> Any:
+        return self.plain() * times
+
+    __rmul__ = __mul__
+
+    def __lt__(self, other: Iterable[Any]) -> bool:
+        return bool(self.plain() < self._made(other))
+
+
+class TrackedList(TrackedSequence):
+    """A list."""
+
+    __slots__ = ()
+
+    @staticmethod
+    def _made(items: Iterable[Any] = ()) -> Any:
+        return list(items)
+
+    def sort(self, *, key: Callable[[Any], Any] | None = None, reverse: bool = False) -> None:
+        self._replace(sorted(self.content, key=key, reverse=reverse))
+
+
+class TrackedDeque(TrackedSequence):
+    """A deque, whose both ends are equally fast."""
+
+    __slots__ = ()
+
+    @staticmethod
+    def _made(items: Iterable[Any] = ()) -> Any:
+        return deque(items)
+
+    def appendleft(self, value: Any) -> None:
+        self.insert(0, value)
+
+    def extendleft(self, values: Iterable[Any]) -> None:
+        for value in in_order(values):
+            self.appendleft(value)
+
+    def popleft(self) -> Any:
+        return self.pop(0)
+
+    def rotate(self, steps: int = 1) -> None:
+        items = self.plain()
+        items.rotate(steps)
+        self._replace(items)

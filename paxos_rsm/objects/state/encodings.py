@@ -1,0 +1,306 @@
+"""Encodes values whose types msgspec does not know: unions of dataclasses or texts, mixed enums, deques.
+
+A value of such a union is encoded as the name of its type and the value. Types that msgspec knows keep its encoding.
+"""
+
+import typing
+from abc import ABCMeta, abstractmethod
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import fields, is_dataclass
+from enum import Enum
+from functools import cache
+from operator import is_
+from types import NoneType, UnionType
+from typing import Any, ClassVar
+
+import msgspec
+from msgspec import inspect
+
+from paxos_rsm.objects.state.annotations import unaliased
+
+TO_BYTES = msgspec.msgpack.Encoder(order="deterministic").encode
+
+
+class _Accepted(ABCMeta):
+    """Lets msgspec accept what :func:`decode_hook` returns, which are no instances of these classes."""
+
+    def __instancecheck__(cls, _instance: object) -> bool:
+        return True
+
+
+class Encoding(metaclass=_Accepted):
+    """Stands for an annotation that msgspec does not know."""
+
+    annotation: ClassVar[Any]
+    cls: ClassVar[Any]
+    """The class of the values. For a union, the union."""
+    is_changeable: ClassVar[bool]
+
+    @classmethod
+    def parts(cls) -> tuple[tuple[str, Any], ...]:
+        """Returns the annotations in this one, each with the name of its field, if it has one."""
+        return tuple(("", each) for each in typing.get_args(cls.annotation) if each is not ...)
+
+    @classmethod
+    @abstractmethod
+    def encode(cls, value: Any) -> Any:
+        """Returns a value that msgspec can encode. Raises TypeError if ``value`` has another type."""
+
+    @classmethod
+    @abstractmethod
+    def decode(cls, content: Any) -> Any:
+        """Reverses :meth:`encode`. Raises TypeError or ValueError."""
+
+
+class _Enum(Encoding):
+    """An enum whose values are neither all texts nor all numbers."""
+
+    @classmethod
+    def encode(cls, value: Any) -> Any:
+        return _checked(value, cls.cls).name
+
+    @classmethod
+    def decode(cls, content: Any) -> Any:
+        if content not in cls.cls.__members__:
+            raise ValueError(f"Invalid name of a `{cls.cls.__name__}`")
+        return cls.cls[content]
+
+
+class _Elements(Encoding):
+    """A list, tuple, set, frozenset or deque."""
+
+    @classmethod
+    def _types(cls, elements: Any) -> list[Any]:
+        found = typing.get_args(cls.annotation)
+        if cls.cls is not tuple or found[-1] is ...:
+            return [found[0]] * len(elements)
+        if len(elements) != len(found):
+            raise ValueError(f"Expected {len(found)} elements, got {len(elements)}")
+        return list(found)
+
+    @classmethod
+    def encode(cls, value: Any) -> Any:
+        if isinstance(value, str | bytes | Mapping) or not isinstance(value, Collection):
+            raise _unexpected(value, cls.cls)
+        found = list(map(encoded, value, cls._types(value)))
+        return sorted(found, key=TO_BYTES) if cls.cls in (set, frozenset) else found
+
+    @classmethod
+    def decode(cls, content: Any) -> Any:
+        return cls.cls(map(decoded, _checked(content, list), cls._types(content)))
+
+
+class _DictEncoding(Encoding):
+    @classmethod
+    def encode(cls, value: Any) -> Any:
+        key, item = typing.get_args(cls.annotation)
+        return [(encoded(name, key), encoded(each, item)) for name, each in _checked(value, Mapping).items()]
+
+    @classmethod
+    def decode(cls, content: Any) -> Any:
+        key, item = typing.get_args(cls.annotation)
+        return {decoded(name, key): decoded(each, item) for name, each in _checked(content, list)}
+
+
+class _Record(Encoding):
+    """A class with typed fields."""
+
+    @classmethod
+    @cache
+    def parts(cls) -> tuple[tuple[str, Any], ...]:
+        hints = typing.get_type_hints(cls.cls, include_extras=True)
+        computed = [each.name for each in fields(cls.cls) if not each.init] if is_dataclass(cls.cls) else []
+        return tuple((name, hints[name]) for name in fields_of(cls.cls) if name not in computed)
+
+    @classmethod
+    def encode(cls, value: Any) -> Any:
+        _checked(value, cls.cls)
+        found = [(name, getattr(value, name), kind) for name, kind in cls.parts()]
+        # Fields that some servers do not know yet are not set (narrowing.py).
+        return {name: encoded(each, kind) for name, each, kind in found if each is not msgspec.UNSET}
+
+    @classmethod
+    def decode(cls, content: Any) -> Any:
+        _checked(content, dict)
+        return cls.cls(
+            **{name: decoded(content[name], kind) for name, kind in cls.parts() if name in content}
+        )
+
+
+class _Union(Encoding):
+    @classmethod
+    @cache
+    def _types(cls) -> dict[str, tuple[Any, Any]]:
+        """Returns the annotations and their classes by the names that are encoded."""
+        classes = [(each, _class_of(each)) for _, each in cls.parts()]
+        found = {each[1].__name__: each for each in classes}
+        if len(found) < len(cls.parts()):
+            raise TypeError(f"two types of `{cls.annotation}` have the same name; put them into dataclasses")
+        return found
+
+    @classmethod
+    def encode(cls, value: Any) -> Any:
+        types = cls._types()
+        fitting = [name for name, (_, each) in types.items() if isinstance(value, each)]
+        exact = [name for name in fitting if type(value) is types[name][1]]
+        for name in exact or fitting or (["float"] if type(value) is int and "float" in types else []):
+            return name, encoded(value, types[name][0])
+        raise _unexpected(value, cls.annotation)
+
+    @classmethod
+    def decode(cls, content: Any) -> Any:
+        match content:
+            case [str(name), value] if name in cls._types():
+                return decoded(value, cls._types()[name][0])
+        raise ValueError(f"Expected `{cls.annotation}`")
+
+
+def encoded(value: Any, annotation: Any) -> Any:
+    """Returns a value that msgspec can encode, for one with the type ``annotation``."""
+    encoding = encoding_of(annotation)
+    return value if encoding is None else encoding.encode(value)
+
+
+def decoded(content: Any, annotation: Any) -> Any:
+    """Reverses :func:`encoded`, after msgspec has decoded the content without a type."""
+    return msgspec.convert(content, known(annotation), dec_hook=decode_hook)
+
+
+def decode_hook(encoding: type[Encoding], content: Any) -> Any:
+    """The ``dec_hook`` of all decoders for :func:`known` annotations."""
+    return encoding.decode(content)
+
+
+def encoding_of(annotation: Any) -> type[Encoding] | None:
+    """Returns what stands for an annotation. None: msgspec knows it, or its values cannot be encoded."""
+    found = known(annotation)
+    has_encoding = type(found) is _Accepted  # faster than issubclass()
+    return found if has_encoding else None
+
+
+_KNOWN: dict[Any, Any] = {}
+
+
+def known(annotation: Any) -> Any:
+    """Returns an annotation that msgspec accepts, if there is one."""
+    try:
+        if annotation in _KNOWN:
+            return _KNOWN[annotation]
+    except TypeError:  # not hashable
+        return annotation
+    found = _without_stand_ins(annotation)
+    if not _is_known(found) and (kind := _kind_of(unaliased(found))):
+        found = unaliased(found)
+        cls = _class_of(found)
+        named = {"annotation": found, "cls": cls, "is_changeable": cls in CHANGEABLE}
+        found = _Accepted(kind.__name__, (kind,), named)
+    _KNOWN[annotation] = found
+    return found
+
+
+ELEMENTS = (list, tuple, set, frozenset, deque)
+CHANGEABLE = (list, set, deque, dict)
+
+
+def _without_stand_ins(annotation: Any) -> Any:
+    """Replaces the ``datetime`` of simulations by the real one, which msgspec knows."""
+    parts = typing.get_args(annotation)
+    replaced = tuple(map(_without_stand_ins, parts))
+    if all(map(is_, parts, replaced)):
+        return getattr(annotation, "stands_for", annotation)
+    origin = typing.get_origin(annotation)
+    if origin is typing.Annotated:
+        return typing.Annotated[replaced]
+    return typing.Union[replaced] if origin is UnionType else origin[replaced]  # noqa: UP007
+
+
+def _is_known(annotation: Any) -> bool:
+    try:
+        msgspec.msgpack.Decoder(annotation)
+    except TypeError:
+        return False
+    return not any(
+        isinstance(kind, inspect.CustomType) and (kind.cls is deque or hasattr(kind.cls, "stands_for"))
+        for kind, _ in fields_in(annotation)
+    )
+
+
+def _kind_of(annotation: Any) -> type[Encoding] | None:
+    origin = typing.get_origin(annotation)
+    if origin in (typing.Union, UnionType):
+        return _Union
+    if origin is dict:
+        return _DictEncoding
+    if origin in ELEMENTS:
+        return _Elements
+    if not isinstance(annotation, type):
+        return None
+    if issubclass(annotation, Enum):
+        return _Enum
+    return _Record if fields_of(annotation) else None
+
+
+def _class_of(annotation: Any) -> Any:
+    """Returns the class of the values with an annotation."""
+    origin = typing.get_origin(annotation)
+    if origin is typing.Annotated:
+        return _class_of(typing.get_args(annotation)[0])
+    if origin is typing.Literal:
+        return type(typing.get_args(annotation)[0])
+    return NoneType if annotation is None else origin or annotation
+
+
+def fields_of(cls: Any) -> tuple[str, ...]:
+    """Returns the names of the fields of a dataclass, attrs class, struct or named tuple, or of an instance."""
+    if is_dataclass(cls):
+        return tuple(field.name for field in fields(cls))
+    if hasattr(cls, "__attrs_attrs__"):
+        return tuple(field.name for field in cls.__attrs_attrs__)
+    return tuple(getattr(cls, "__struct_fields__", getattr(cls, "_fields", ())))
+
+
+def fields_in(
+    annotation: Any, name: str = "", *, repeats: bool = False
+) -> Iterator[tuple[inspect.Type, str]]:
+    """Yields the type of an annotation and, at any depth, those of its parts.
+
+    Each comes with the name of the field that declares it, or ``name``. With ``repeats``, a class also comes at each
+    further occurrence, without its parts.
+    """
+    waiting: list[tuple[Any, str]] = [(inspect.type_info(annotation), name)]
+    seen: set[type] = set()
+    while waiting:
+        kind, name = waiting.pop()
+        cls = getattr(kind, "cls", None)
+        if isinstance(kind, inspect.Type):
+            if cls in seen:
+                if repeats:
+                    yield kind, name
+                continue
+            if cls is not None:
+                seen.add(cls)
+            yield kind, name
+        if isinstance(kind, inspect.DataclassType | inspect.StructType):
+            waiting += [(field, f"{kind.cls.__name__}.{field.name}") for field in kind.fields]
+        elif isinstance(kind, inspect.CustomType) and issubclass(kind.cls, Encoding):
+            owner = kind.cls.cls
+            waiting += [
+                (inspect.type_info(known(part)), f"{owner.__name__}.{field}" if field else name)
+                for field, part in kind.cls.parts()
+            ]
+        elif isinstance(kind, inspect.Type | inspect.Field):
+            waiting += [(getattr(kind, part), name) for part in kind.__struct_fields__]
+        elif isinstance(kind, tuple):
+            waiting += [(part, name) for part in kind]
+
+
+def _checked(value: Any, cls: type) -> Any:
+    if not isinstance(value, cls):
+        raise _unexpected(value, cls)
+    return value
+
+
+def _unexpected(value: Any, expected: Any) -> TypeError:
+    name = expected.__name__ if isinstance(expected, type) else expected
+    return TypeError(f"Expected `{name}`, got `{type(value).__name__}`")

@@ -1,0 +1,88 @@
+"""Events of an object, which its commands send to the programs that watch it."""
+
+from collections.abc import Iterator
+from typing import Any, Generic, TypeVar
+
+from paxos_rsm.objects.state.containers import ANYTHING, ENCODE, TrackedDict, ValueShape
+from paxos_rsm.objects.state.journal import Journal
+
+E = TypeVar("E")
+
+BATCH_MAX = 100
+"""Maximum number of events in one answer."""
+BATCH_BYTES = 1024 * 1024
+"""Size of the events after which an answer has no more of them. One event may be larger."""
+
+DECLARED = Journal()
+"""The journal of declarations, which no command can change."""
+DECLARED.end(-1)
+
+
+class Events(Generic[E]):
+    """Events of one type. The state contains the last ones, for programs that were disconnected.
+
+    ::
+
+        class Inventory(Replicated):
+            sold: Events[Sold] = Events()
+
+            @command
+            def sell(self, item: str) -> None:
+                self.sold.send(Sold(item))
+
+        async for event in client.object(Inventory).watch(Inventory.sold):
+            print(event.item)
+
+    :param keep: number of events that the state contains.
+    """
+
+    def __init__(self, keep: int = 1_000) -> None:
+        if keep < 1:
+            raise ValueError(f"keep={keep!r} is no number of events")
+        self.name = ""
+        """The name of the attribute, in a declaration."""
+        self.keep = keep
+        self.store_in(DECLARED, ANYTHING, ANYTHING)
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self.name = name
+
+    def store_in(self, journal: Journal, position: ValueShape, event: ValueShape) -> None:
+        """Makes them part of the state of an object."""
+        self.elements = TrackedDict(journal, position, event)
+        """The last events by position."""
+
+    def send(self, event: E) -> None:
+        """Sends an event when the command has ended. If the command raises an exception, nothing is sent."""
+        events, position = self.elements, self.position + 1
+        events[position] = event
+        while len(events) > self.keep:
+            del events[position - len(events) + 1]
+
+    @property
+    def position(self) -> int:
+        """The number of events that were ever sent. The first one has the position 1."""
+        return next(reversed(self.elements), 0)
+
+    def __iter__(self) -> Iterator[E]:
+        """Iterates over the events in the state, oldest first."""
+        return iter(self.elements.values())
+
+    def after(self, position: int | None) -> tuple[int, list[Any]] | None:
+        """Returns the next events after a position, and the position before the first of them.
+
+        That is higher than the given one if events are missing. None: there are no later events yet. Without a
+        position, returns the present one and no events.
+        """
+        last = self.position
+        if position is None:
+            return last, []
+        if position >= last:
+            return None
+        start = max(position, last - len(self.elements))
+        events: list[Any] = []
+        size = 0
+        while start + len(events) < last and len(events) < BATCH_MAX and size < BATCH_BYTES:
+            events.append(self.elements[start + len(events) + 1])
+            size += len(ENCODE(events[-1]))
+        return start, events

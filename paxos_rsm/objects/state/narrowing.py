@@ -1,0 +1,61 @@
+"""Leaves out what is new in the classes of values, while some servers do not know it yet."""
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from copy import copy
+from enum import Enum
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from paxos_rsm.objects.state.encodings import fields_of
+
+
+class NotYet(ValueError):
+    """A value uses what some servers do not have."""
+
+
+class Narrowing:
+    """Makes values as servers with the earlier classes have them."""
+
+    def __init__(self, more_fields: Mapping[type, list[str]], members: Mapping[type, set[str]]) -> None:
+        """``more_fields``: the new fields of classes. ``members``: the earlier members of enums."""
+        self._more_fields = more_fields
+        self._members = members
+
+    def __call__(self, value: Any, prepared: Callable[[Any], Any] = lambda value: value) -> Any:
+        """Returns a value to encode, without new fields. Raises NotYet if it has a new member of an enum.
+
+        ``prepared`` is called with each part first.
+        """
+        value = prepared(value)
+        cls, narrowed = type(value), partial(self, prepared=prepared)
+        if cls in (list, set, frozenset, deque, tuple):
+            return cls(map(narrowed, value))
+        if cls is dict:
+            return {narrowed(key): narrowed(each) for key, each in value.items()}
+        if isinstance(value, Enum):
+            if value.name not in self._members.get(cls, (value.name,)):
+                raise NotYet(f"not all servers have {cls.__qualname__}.{value.name}")
+            return value
+        names, left_out = fields_of(value), self._more_fields.get(cls, ())
+        if not names:
+            return value
+        if isinstance(value, tuple):
+            return tuple.__new__(cls, map(narrowed, value))
+        put: Callable[[Any, str, Any], None] = object.__setattr__
+        if isinstance(value, msgspec.Struct):
+            if value.__struct_config__.array_like:
+                tag = value.__struct_config__.tag
+                given = [narrowed(getattr(value, name)) for name in names if name not in left_out]
+                return given if tag is None else [tag, *given]
+            put = msgspec.structs.force_setattr
+        made = copy(value)
+        # msgspec leaves a field with a default out of __dict__ if it decodes a value without it, and out of what it
+        # encodes. All servers must do so.
+        for name in getattr(value, "__dict__", names):
+            put(made, name, narrowed(getattr(value, name)))
+        for name in left_out:
+            put(made, name, msgspec.UNSET)
+        return made

@@ -1,0 +1,60 @@
+"""Limits how deep arguments, results and stored values are nested. The encoders' own limits differ between servers."""
+
+from gc import get_referents
+from typing import Any
+
+import msgspec
+from msgspec import inspect
+
+from paxos_rsm.objects.state.advice import advice
+from paxos_rsm.objects.state.encodings import fields_in, known
+from paxos_rsm.objects.state.stack import is_on_own_stack
+
+NESTING_MAX = 1_000
+"""Maximum levels of arrays and maps in an encoded value. A constant of the replicated state.
+
+It is more than Python's default recursion limit allows. Each level takes a byte, so shorter values need no check.
+"""
+TOO_DEEP = f"a value may be nested {NESTING_MAX} levels deep at most; keep its parts in a list or dict"
+
+NO_CONTAINERS = bytes(each for each in range(256) if not (0x81 <= each <= 0x9F or 0xDC <= each <= 0xDF))
+"""The bytes that do not begin a filled array or map in MessagePack."""
+UNTYPED = (inspect.AnyType, inspect.RawType)
+
+
+def has_any_depth(annotation: Any) -> bool:
+    """Whether the values of a type may be too deep: a part has no type, or a class occurs again."""
+    seen = set()
+    for kind, _ in fields_in(known(annotation), repeats=True):
+        if isinstance(kind, UNTYPED) or getattr(kind, "cls", None) is object:
+            return True
+        if hasattr(kind, "cls") and not isinstance(kind, inspect.EnumType):
+            if kind.cls in seen:
+                return True
+            seen.add(kind.cls)
+    return False
+
+
+def is_too_deep(data: bytes, levels_max: int = NESTING_MAX) -> bool:
+    """Whether an encoded value has too many levels. Raises RecursionError if the caller's stack has no room to tell."""
+    if len(data.translate(None, NO_CONTAINERS)) <= levels_max:
+        return False
+    try:
+        level = [msgspec.msgpack.decode(data)]
+    except RecursionError:
+        if is_on_own_stack():
+            return True
+        raise
+    except (TypeError, ValueError):  # only its type can say what it is
+        return False
+    for _ in range(levels_max + 1):
+        level = get_referents(*level)  # the elements of all lists and dicts, without a loop in Python
+        if not level:
+            return False
+    return True
+
+
+def check_nesting(data: bytes, levels_max: int = NESTING_MAX) -> None:
+    """Raises ValueError if an encoded value has too many levels."""
+    if is_too_deep(data, levels_max):
+        raise advice(ValueError(TOO_DEEP))

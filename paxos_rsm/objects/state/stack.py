@@ -1,0 +1,205 @@
+"""Runs code on a stack whose room does not depend on the caller, the application, or the version of Python.
+
+Python's recursion limit counts the caller's frames, too, and each version counts C code in another way. So a
+RecursionError says nothing about a command. Calls first run where they are, which costs nothing. A call that runs out
+of stack there is repeated on a thread of this module, while the caller waits. No signal handler runs on that thread.
+
+:func:`counted` sets the limit that holds on every server. A call that succeeds in place is within it, provided that
+Python's own limit is not higher.
+"""
+
+import gc
+import os
+import sys
+from _thread import allocate_lock, get_ident, get_native_id, stack_size, start_new_thread
+from collections.abc import Callable
+from contextvars import copy_context
+from queue import SimpleQueue
+from types import FrameType
+from typing import Any, TypeVar, TypeVarTuple
+
+from paxos_rsm.objects.state.advice import advice
+
+T = TypeVar("T")
+Ts = TypeVarTuple("Ts")
+
+CALLS_MAX = 10_000
+"""Maximum depth of the calls in a command. A constant of the replicated state."""
+ROOM = 10 * CALLS_MAX
+"""Levels of recursion on the large stack. Most are for frames and C code that :func:`counted` does not count."""
+LARGE_STACK_BYTES = 512 << 20
+"""Address space for ROOM levels. Only the pages that a call reaches take memory."""
+USUAL_STACK_BYTES = 16 << 20
+INTERRUPTED_WAIT_S = 10
+"""Seconds that an exception of a signal handler waits for the running call."""
+
+NOT_COUNTED = frozenset([*sys.stdlib_module_names, "paxos_rsm"])
+"""Packages whose frames differ between versions."""
+INLINED = frozenset(["<listcomp>", "<setcomp>", "<dictcomp>", "<genexpr>"])
+"""Expressions that have a frame only in some versions of Python."""
+
+
+class Stack:
+    """A thread that runs calls from its first frame on. It starts with the first call."""
+
+    _one_at_a_time = allocate_lock()
+    """Held during a call on any stack, because the recursion limit belongs to the whole process."""
+
+    def __init__(self, size_bytes: int, room: int) -> None:
+        """``room``: levels of recursion in addition to Python's limit."""
+        self._size_bytes = size_bytes
+        self._room = room
+        self.uses = 0
+        """Counts the beginnings and ends of calls. While it is odd, Python's limit may be raised for all threads."""
+        self._limit, self._collects = 0, False
+        """The application's recursion limit and garbage collection, during a call."""
+        self._forget_thread()
+        os.register_at_fork(after_in_child=self._forget_thread)
+
+    def _forget_thread(self) -> None:
+        Stack._one_at_a_time = allocate_lock()
+        self._jobs: SimpleQueue[Callable[[], None]] | None = None
+        self.thread = 0
+        self.uses += self.uses % 2
+
+    def run(self, function: Callable[[*Ts], T], *arguments: *Ts) -> T:
+        """Returns the result of a call on this stack, or raises its exception.
+
+        An exception of a signal handler is raised when the call has ended.
+        """
+        if is_on_own_stack():
+            return function(*arguments)
+        results: list[T] = []
+        errors: list[BaseException] = []
+        context, done = copy_context(), allocate_lock()
+
+        def job() -> None:
+            try:
+                with Stack._one_at_a_time, self:
+                    results.append(context.run(function, *arguments))
+            except BaseException as error:
+                errors.append(error)
+            done.release()
+
+        jobs = self._jobs or self._start()
+        done.acquire()
+        try:
+            jobs.put(job)
+            done.acquire()
+        except BaseException:
+            if not (results or errors):
+                done.acquire(timeout=INTERRUPTED_WAIT_S)
+            raise
+        if errors:
+            raise errors.pop()
+        return results[0]
+
+    def _start(self) -> SimpleQueue[Callable[[], None]]:
+        with Stack._one_at_a_time:
+            if self._jobs is None:
+                jobs = SimpleQueue[Callable[[], None]]()
+                before = stack_size(self._size_bytes)
+                try:
+                    # Not `threading`, which simulated worlds replace.
+                    self.thread = start_new_thread(self._serve, (jobs, get_native_id()))
+                except RecursionError:
+                    raise
+                except RuntimeError as error:
+                    raise MemoryError(f"a thread for deep calls could not be started: {error}") from None
+                finally:
+                    stack_size(before)
+                self._jobs = jobs
+            return self._jobs
+
+    def _serve(self, jobs: SimpleQueue[Callable[[], None]], caller: int) -> None:
+        # Later versions measure the stack instead. In a client with gevent, this is a greenlet on the caller's stack.
+        if self._room and sys.version_info < (3, 14) and get_native_id() != caller:
+            _add_levels(self._room)
+        while True:
+            jobs.get()()
+
+    def __enter__(self) -> None:
+        self._limit, self._collects = sys.getrecursionlimit(), gc.isenabled()
+        self.uses += 1
+        gc.disable()  # finalizers of the application must not add to the depth
+        if self._room > self._limit and sys.version_info >= (3, 12):
+            sys.setrecursionlimit(self._room)
+
+    def __exit__(self, *_: object) -> None:
+        if sys.getrecursionlimit() == self._room:
+            sys.setrecursionlimit(self._limit)
+        if self._collects:
+            gc.enable()
+        self.uses += 1
+
+
+def _add_levels(count: int) -> None:
+    """Lets C code recurse deeper on this thread only. With Python 3.11, this holds for Python code, too."""
+    import ctypes  # few servers ever need it
+
+    leave = ctypes.PYFUNCTYPE(None)(("Py_LeaveRecursiveCall", ctypes.pythonapi))
+    for _ in range(count):
+        leave()
+
+
+LARGE = Stack(LARGE_STACK_BYTES, ROOM)
+USUAL = Stack(USUAL_STACK_BYTES, 0)
+"""Has Python's own limits, under which earlier releases executed commands, and slightly more room than they had."""
+
+
+def is_on_own_stack() -> bool:
+    """Whether the caller runs on a stack of this module, so that more room is not to be had."""
+    return get_ident() in (LARGE.thread, USUAL.thread)
+
+
+def with_room(function: Callable[[*Ts], T], *arguments: *Ts) -> T:
+    """Calls a function that may be repeated, such as an encoder. If the stack runs out, uses the large one."""
+    try:
+        return function(*arguments)
+    except RecursionError:
+        if is_on_own_stack():
+            raise
+    return LARGE.run(function, *arguments)
+
+
+def roomy(function: Callable[[Any], T]) -> Callable[[Any], T]:
+    """Returns a function that calls this one :func:`with_room`."""
+    return lambda value: with_room(function, value)
+
+
+def counted(function: Callable[[*Ts], T], *arguments: *Ts) -> T:
+    """Calls a function on the large stack. Raises RecursionError if its calls go deeper than CALLS_MAX.
+
+    It raises this error and a MemoryError even if the function has caught them.
+    """
+    depth = 0
+    fatal: list[BaseException] = []
+
+    def on_call(frame: FrameType, _event: str, _argument: Any) -> Any:
+        nonlocal depth
+        package = str(frame.f_globals.get("__name__")).partition(".")[0]
+        if package in NOT_COUNTED or frame.f_code.co_name in INLINED:
+            return None
+        depth += 1
+        if depth > CALLS_MAX:
+            fatal.append(advice(RecursionError(f"calls may be nested {CALLS_MAX} deep at most; use a loop")))
+            raise fatal[-1]  # also ends the tracing
+        frame.f_trace_lines = False
+        return in_call
+
+    def in_call(_frame: FrameType, event: str, argument: Any) -> Any:
+        nonlocal depth
+        if event == "return":
+            depth -= 1
+        elif event == "exception" and isinstance(argument[1], MemoryError):
+            fatal.append(argument[1])
+        return in_call
+
+    before = sys.gettrace()
+    sys.settrace(on_call)
+    try:
+        return function(*arguments)
+    finally:
+        sys.settrace(before)
+        if fatal:
+            raise fatal[0]

@@ -1,0 +1,251 @@
+"""``--force-new-cluster``: one server continues alone after the majority of its cluster is lost for good.
+
+Before it starts, the server decides like a leader whose own promise is a quorum (rule 5): every entry that was accepted
+here counts as decided, and a slot without one becomes a no-op. The result is the initial state of a new cluster:
+
+- *Kept*: all accepted entries, even if their clients got an unknown outcome. etcd does the same.
+- *Lost*: entries that the others decided without this server. They may have been acknowledged.
+- *Ended*: all sessions, because their last commands may be missing. Leases stay and get their full time again.
+
+The new cluster has another id, and this server a new incarnation, so old members and this server refuse each other.
+Slots continue to count. ``core/datadir/replacement.py`` writes the result and survives power failures.
+"""
+
+import contextlib
+from collections.abc import Iterator
+from typing import Self
+
+from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.codec.frames import decode_frame, expire_frame
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.etcd_directory import refuse_etcd_directory
+from paxos_rsm.core.datadir.identity import Identity, coming_identity
+from paxos_rsm.core.datadir.replacement import decide_replacement, finish_replacement, stage_snapshot
+from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.core.paxos.types import Batch, ConfigChange, Entry, Slot, split_frames
+from paxos_rsm.core.replica.founding import restore_initial
+from paxos_rsm.core.replica.snapshot_keeper import sound_snapshot
+from paxos_rsm.core.wal.base import DrawBits
+from paxos_rsm.core.wal.files import FileSystem, storage_error
+from paxos_rsm.errors import DirectoryUnusable, SnapshotDamaged
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.server.bootstrap.joining import check_name, renamed
+from paxos_rsm.util.structs import frozen
+
+_NAMED = 5
+
+
+@frozen
+class Loss:
+    """What a forced server keeps, and what it may lose."""
+
+    decided_slot: Slot
+    """Last slot that is known to be decided."""
+    accepted_slots: tuple[Slot, ...]
+    """Later slots with accepted entries, which are kept."""
+    holes: tuple[Slot, ...]
+    """Slots between them without an accepted entry."""
+    others: tuple[Member, ...]
+    """Members that are removed."""
+
+    def describe(self, directory: str) -> list[str]:
+        names = ", ".join(sorted(member.name or member.peer_url for member in self.others))
+        kept = f"It keeps every slot up to {self.decided_slot}, which it knows to be decided"
+        if self.accepted_slots:
+            kept += (
+                f", and {len(self.accepted_slots)} more that it has accepted ({_listed(self.accepted_slots)}), whose "
+                "clients may have been told that the outcome is unknown"
+            )
+        sentences = [
+            f"{directory} will continue as a new cluster with one member, without {names}.",
+            f"{kept}.",
+        ]
+        if self.holes:
+            sentences.append(
+                f"In slots {_listed(self.holes)} it has nothing, so entries that the others had there are lost."
+            )
+        sentences.append(
+            "Lost is everything that the others decided without it, acknowledged or not. How much that is cannot be "
+            "determined here. All sessions end, so clients open new ones. The other servers are refused from now "
+            "on. Never start them on their old directories again: two of them may still be a majority of the old "
+            "cluster."
+        )
+        return sentences
+
+
+class Survivor:
+    """The data directory of the remaining server. Use it in a ``with`` block, which holds the directory's lock."""
+
+    def __init__(self, config: ServerConfig, files: FileSystem, draw_bits: DrawBits) -> None:
+        """Opens the directory as a server does, which counts as a start. ``DryFiles`` prevent that.
+
+        Raises DirectoryUnusable, SnapshotDamaged, or another StorageError of :meth:`DataDirectory.open`.
+        """
+        self._files = files
+        self._draw_bits = draw_bits
+        path = str(config.directory)
+        try:
+            refuse_etcd_directory(files, path)
+            identity = coming_identity(files, path)
+        except OSError as error:
+            raise storage_error(error, f"reading the data directory {path}") from error
+        if identity is None:
+            raise DirectoryUnusable(
+                f"there is no data directory at {path}, so there is nothing to continue with. Use the directory of "
+                "the remaining server (--data-dir), or restore a backup (`paxos-rsm snapshot restore`)"
+            )
+        self._config = renamed(config, identity.name)
+        self._directory = DataDirectory.open(
+            path,
+            files,
+            cluster_id=identity.cluster_id,
+            member_id=identity.member_id,
+            name=identity.name,
+            draw_bits=draw_bits,
+            segment_bytes=config.tuning.log_segment_bytes,
+        )
+        try:
+            self._base = self._find_base()
+            self.configuration = self._last_configuration()
+            check_name(config.name, self._directory, self.configuration)
+        except BaseException:
+            self._directory.close()
+            raise
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._directory.close()
+
+    def _find_base(self) -> SnapshotMeta | None:
+        base = sound_snapshot(self._directory.snapshots, self._directory.recovered.compacted_through)
+        if base is None and self._directory.recovered.compacted_through:
+            raise SnapshotDamaged(
+                f"the log in {self._directory.path} is compacted, but the snapshot with the compacted part is "
+                "missing or damaged, so the state is not here. Use the directory of another remaining server, or "
+                "restore a backup (`paxos-rsm snapshot restore`)"
+            )
+        return base
+
+    def _last_configuration(self) -> Configuration:
+        found = self._base.configuration if self._base is not None else None
+        for _, entry in self._entries():
+            if isinstance(entry, ConfigChange):
+                found = entry.configuration
+        if found is None:
+            raise DirectoryUnusable(
+                f"the server of {self._directory.path} has never been part of a cluster that had formed, so there is "
+                "nothing to continue with. Start it without --force-new-cluster, or give it an empty directory"
+            )
+        return found
+
+    def _entries(self) -> Iterator[tuple[Slot, Entry | None]]:
+        """Yields the slots after the base, up to the last accepted one, with None for those without an entry."""
+        recovered = self._directory.recovered
+        based_on = self._base.slot if self._base is not None else 0
+        last = max(recovered.decided_through, max(recovered.slots, default=0))
+        for slot in range(based_on + 1, last + 1):
+            held = recovered.slots.get(slot)
+            yield slot, held.entry if held is not None else None
+
+    @property
+    def path(self) -> str:
+        return self._directory.path
+
+    @property
+    def is_alone(self) -> bool:
+        return {m.incarnation for m in self.configuration.members} == {self._directory.identity.incarnation}
+
+    @property
+    def loss(self) -> Loss:
+        decided = self._directory.recovered.decided_through
+        beyond = [(slot, entry) for slot, entry in self._entries() if slot > decided]
+        me = self._directory.identity
+        return Loss(
+            decided,
+            tuple(slot for slot, entry in beyond if entry is not None),
+            tuple(slot for slot, entry in beyond if entry is None),
+            tuple(
+                m
+                for m in self.configuration.members
+                if m.incarnation != me.incarnation and m.member_id != me.member_id
+            ),
+        )
+
+    def warnings(self) -> Iterator[str]:
+        """Yields the signs that this is the wrong server, or that it has the wrong settings."""
+        identity, config = self._directory.identity, self._config
+        if identity.refusal:
+            yield (
+                "Warning: the cluster has refused this directory as a copy, so another member had newer data. "
+                "Continue with that member if its disk can be read."
+            )
+        me = self.configuration.by_member_id(identity.member_id)
+        if me is not None and me.peer_url != config.peer_url:
+            yield (
+                f"Warning: the peer URL of this member changes from {me.peer_url} to {config.peer_url}. To keep it, "
+                "give the server's usual settings."
+            )
+
+    def force(self, machine: StateMachine) -> Identity:
+        """Starts a new cluster in the directory. Raises MachineFailed, LogIOError or DiskFull."""
+        directory, files = self._directory, self._files
+        replayed = self._replay(machine)
+        cluster_id, incarnation = (self._draw_bits(63) or 1 for _ in range(2))
+        identity = Identity(
+            cluster_id,
+            directory.identity.member_id,
+            self._config.name,
+            incarnation,
+            joined=True,
+            restored_from=directory.identity.restored_from,
+        )
+        slot = replayed.applied_slot
+        meta = SnapshotMeta(identity.cluster_id, slot, slot, self._alone(identity))
+        directory.log.close()
+        try:
+            try:
+                stage_snapshot(files, directory.path, meta, replayed.snapshot())
+            except BaseException:
+                with contextlib.suppress(OSError):  # the next start removes it
+                    finish_replacement(files, directory.path)
+                raise
+            decide_replacement(files, directory.path, identity)
+            finish_replacement(files, directory.path)
+        except OSError as error:
+            raise storage_error(error, f"making {directory.path} the directory of a new cluster") from error
+        return identity
+
+    def _replay(self, machine: StateMachine) -> SessionMachine:
+        """Applies all entries, and ends all sessions in one more slot."""
+        sessions = SessionMachine(machine, decode_frame)
+        if self._base is not None:
+            sessions.restore(self._directory.snapshots.read(self._base.slot)[1])
+        elif not restore_initial(self._directory, machine):
+            raise SnapshotDamaged(
+                f"the initial state in {self._directory.path} is missing or damaged, so the state is not here. Use "
+                "the directory of another remaining server, or restore a backup (`paxos-rsm snapshot restore`)"
+            )
+        for slot, entry in self._entries():
+            sessions.apply_slot(slot, split_frames(entry.data) if isinstance(entry, Batch) else ())
+        ends = [expire_frame(each.session, each.last_seq) for each in sessions.sessions()]
+        sessions.apply_slot(sessions.applied_slot + 1, ends)
+        return sessions
+
+    def _alone(self, identity: Identity) -> Configuration:
+        before, config = self.configuration, self._config
+        me = Member(
+            identity.incarnation, identity.member_id, identity.name, config.peer_url, config.client_urls
+        )
+        # No old incarnation is listed, not even as removed: clients could then continue sessions of the old cluster.
+        return Configuration(identity.cluster_id, (me,), QuorumSizes.majority(1), changes=before.changes)
+
+
+def _listed(slots: tuple[Slot, ...]) -> str:
+    if len(slots) <= _NAMED:
+        return ", ".join(map(str, slots))
+    return f"{', '.join(map(str, slots[: _NAMED - 1]))} ... {slots[-1]}"

@@ -1,0 +1,180 @@
+"""How a joining server finds its identity and its peers.
+
+The ids of initial members follow from their flags (ServerConfig). A later member gets its ids from the running cluster,
+where an operator has added it with its peer URL, and stores them. Until it knows the configuration, it connects to the
+members that others name.
+
+A member with a new name or new client addresses changes the configuration. Earlier versions do not know this entry and
+would stop (rule 12). So in a cluster whose members never changed, it waits until all members are connected and support
+it (:data:`CHANGES_LEVEL`).
+"""
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.identity import Identity, coming_identity
+from paxos_rsm.core.paxos.configuration_changes import UpdateMember
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.transport.describe import Description, describe, join_identity
+from paxos_rsm.core.transport.options import TransportOptions
+from paxos_rsm.core.wal.files import FileSystem, storage_error
+from paxos_rsm.errors import IdentityMismatch, MembershipRefused, Unavailable
+from paxos_rsm.server.tls_setup import peer_tls
+from paxos_rsm.util.logging import waiting_for
+from paxos_rsm.wire.channel import Channel
+
+log = logging.getLogger(__name__)
+
+LOOK_S = 1.0
+CHANGE_S = 10.0
+
+CHANGES_LEVEL = 1
+"""Protocol level (core/transport/handshake.py) from which servers support changes of the members."""
+
+
+async def stored_identity(config: ServerConfig, files: FileSystem) -> Identity | None:
+    """Returns the identity in the data directory, if it has one. Raises StorageError."""
+    try:
+        return await asyncio.to_thread(coming_identity, files, str(config.directory))
+    except OSError as error:
+        raise storage_error(error, f"reading the data directory {config.directory} (--data-dir)") from error
+
+
+async def identified(config: ServerConfig, files: FileSystem) -> ServerConfig:
+    """Returns ``config`` with the ids of this server. Raises ConfigError, RefusedByCluster or StorageError."""
+    identity = await stored_identity(config, files)
+    if identity is not None:
+        config = renamed(config, identity.name)
+        if identity.restored_from:
+            config = replace(config, restored_from=identity.restored_from)
+        # A cluster keeps its ids when members or addresses change, so --initial-cluster may now give others.
+        ours = (identity.cluster_id, identity.member_id) == (config.cluster_id, config.member_id)
+        if identity.joined or not ours:
+            return config.joined_as(identity.cluster_id, identity.member_id)
+        return config
+    if not config.joins:
+        return config
+
+    def mine(description: Description) -> tuple[int, int]:
+        return join_identity(description, config.name, config.peer_url)
+
+    return config.joined_as(*mine(await _describe(config, check=mine)))
+
+
+def renamed(config: ServerConfig, first_name: str) -> ServerConfig:
+    """Returns the settings of a server whose data has ``first_name``. Raises ConfigError.
+
+    As in etcd, a server with data does not need its new name in --initial-cluster.
+    """
+    config = replace(config, first_name=first_name)
+    members = config.members
+    if config.name in members:
+        return config
+    own = members.get(first_name) or (config.initial_advertise_peer_urls or config.listen_peer_urls)[0]
+    others = [f"{name}={url}" for name, url in members.items() if url != own.rstrip("/")]
+    config = replace(config, initial_cluster=",".join([*others, f"{config.name}={own}"]))
+    config.validate()
+    return config
+
+
+def check_name(name: str, directory: DataDirectory, configuration: Configuration | None) -> None:
+    """Raises IdentityMismatch if the directory belongs to another member than the one with this name.
+
+    Once the cluster has formed, a member may have a new name that no other one has.
+    """
+    identity = directory.identity
+    others = () if configuration is None else configuration.members
+    if configuration is None or any(m.name == name and m.member_id != identity.member_id for m in others):
+        identity.check(
+            directory.path, cluster_id=identity.cluster_id, member_id=identity.member_id, name=name
+        )
+
+
+async def _describe(
+    config: ServerConfig, check: Callable[[Description], object] = lambda _: None
+) -> Description:
+    urls, tls = config.urls_to_ask, peer_tls(config, accepts=False)
+
+    def open_channel(url: str) -> Channel:
+        return tls.open_channel(url, urls[url], TransportOptions())
+
+    with waiting_for(
+        f"a running member at {', '.join(urls)}, because this server joins a cluster that exists"
+    ):
+        return await describe(list(urls), check=check, open_channel=open_channel)
+
+
+def check_founder(
+    config: ServerConfig, directory: DataDirectory, configuration: Configuration | None
+) -> None:
+    """Raises IdentityMismatch if the cluster has not formed and its description has changed since the last start."""
+    check_name(config.name, directory, configuration)
+    if config.joined_ids is None or directory.identity.joined:
+        return
+    if config.joins and directory.identity.restored_from and configuration is None:
+        raise IdentityMismatch(
+            f"{directory.path} was restored for another cluster than --initial-cluster ({config.initial_cluster}), "
+            "--initial-cluster-token and --name describe, perhaps because they are from an earlier `member add`. Start "
+            "this server with the values that `paxos-rsm snapshot restore` was given, which are the same on all members"
+        )
+    if config.joins:
+        return
+    if configuration is not None:
+        log.info("--initial-cluster or its token differ from those of the first start, and are ignored")
+        return
+    described = replace(config, joined_ids=None)
+    directory.identity.check(
+        directory.path, cluster_id=described.cluster_id, member_id=described.member_id, name=described.name
+    )
+
+
+async def first_members(config: ServerConfig, *, formed: bool) -> Sequence[Member]:
+    """Returns the members that this server looks for first. Later the configuration determines them."""
+    if config.joined_ids is None:
+        ids = config.member_ids
+        return [Member(0, ids[name], name, url) for name, url in config.members.items()]
+    if formed:
+        return ()
+    configuration = (await _describe(config)).configuration
+    return configuration.members if configuration is not None else ()
+
+
+async def publish_addresses(replica: ReplicaLoop, config: ServerConfig) -> None:
+    """Publishes the name and the client addresses of this member, as soon as all members support it."""
+    waits = False
+    while True:
+        configuration = replica.status().configuration
+        me = configuration.by_member_id(config.member_id) if configuration is not None else None
+        if configuration is not None and me is not None and me.incarnation:
+            if (me.name, me.client_urls) == (config.name, config.client_urls):
+                return
+            # After the first change, all members are known to support them.
+            if configuration.changes or replica.network.least_level() >= CHANGES_LEVEL:
+                change = UpdateMember(me.member_id, client_urls=config.client_urls, name=config.name)
+                if await _is_refused(replica, change):
+                    return
+            elif not waits:
+                waits = True
+                log.info(
+                    "the new name or client URLs of this server are published when all members are connected and their "
+                    "versions support such a change"
+                )
+        await asyncio.sleep(LOOK_S)
+
+
+async def _is_refused(replica: ReplicaLoop, change: UpdateMember) -> bool:
+    """Requests the change. Leaders of earlier versions ignore the name, so look whether it was made."""
+    try:
+        async with asyncio.timeout(CHANGE_S):
+            await replica.change(change)
+    except MembershipRefused as refusal:
+        log.warning("the members refuse this server's new name or client URLs: %s", refusal)
+        return True
+    except (TimeoutError, Unavailable):
+        log.info("the name and client URLs of this server could not be published yet; trying again")
+    return False

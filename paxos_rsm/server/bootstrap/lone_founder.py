@@ -1,0 +1,70 @@
+"""A server that has founded a cluster of one without ``--initial-cluster``, and is given other members later.
+
+Such a server was usually started before its settings were written. If it ignored the new ones, three machines would
+stay three clusters. For every other data directory, ``--initial-cluster`` matters only at the first start.
+"""
+
+import logging
+from collections.abc import Iterator
+
+from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.codec.frames import decode_frame
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.set_aside import set_aside
+from paxos_rsm.core.paxos.membership import Configuration
+from paxos_rsm.core.paxos.types import Batch, ConfigChange, split_frames
+from paxos_rsm.core.wal.files import FileSystem
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.frames import Frame
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import Compact, SetQuota, SetRules
+
+log = logging.getLogger(__name__)
+
+
+def must_give_way(config: ServerConfig, directory: DataDirectory, machine: StateMachine) -> bool:
+    """Whether the directory has such a cluster of one. Raises ConfigError if that cluster has data."""
+    if not directory.identity.may_give_way(config):
+        return False
+    if any(len(each.members) > 1 or each.removed for each in _configurations(directory)):
+        return False
+    if _may_have_data(directory, machine):
+        raise ConfigError(
+            f"--initial-cluster names {len(config.members)} members, but {directory.path} belongs to a cluster of one "
+            "that was founded without this setting and has data. To go on alone, start without "
+            "--initial-cluster; `paxos-rsm member add` can add the others then. To found the cluster of "
+            "--initial-cluster with this data, start without the setting, run `paxos-rsm snapshot save`, and restore "
+            "that file on all members (`paxos-rsm snapshot restore`). To do without the data, use an empty --data-dir"
+        )
+    return True
+
+
+def give_way(directory: DataDirectory, files: FileSystem) -> None:
+    """Closes the directory and sets its files aside. Raises StorageError."""
+    directory.close()
+    log.warning(
+        "this server had founded a cluster of one, which has no data. It was set aside, and --initial-cluster counts",
+        extra={"old_data": set_aside(files, directory.path)},
+    )
+
+
+def _configurations(directory: DataDirectory) -> Iterator[Configuration]:
+    yield from (each.meta.configuration for each in directory.snapshots.infos())
+    entries = (held.entry for held in directory.recovered.slots.values())
+    yield from (entry.configuration for entry in entries if isinstance(entry, ConfigChange))
+
+
+def _may_have_data(directory: DataDirectory, machine: StateMachine) -> bool:
+    """Returns False only if the whole log is there, and has no command of a client."""
+    recovered = directory.recovered
+    if directory.identity.restored_from or recovered.compacted_through or recovered.unreadable:
+        return True
+    batches = (held.entry for held in recovered.slots.values() if isinstance(held.entry, Batch))
+    frames = (decode_frame(each) for batch in batches for each in split_frames(batch.data))
+    commands = (command for frame in frames if isinstance(frame, Frame) for command in frame.commands)
+    codec, has_store = KvCodec(), isinstance(machine, KeyValueMachine)
+    # The server of a store sends these itself (etcd/housekeeping.py).
+    own = SetQuota | SetRules | Compact
+    return not all(has_store and isinstance(codec.decode(each), own) for each in commands)

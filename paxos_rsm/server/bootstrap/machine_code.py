@@ -1,0 +1,270 @@
+"""Notices when the code of a user's state machine has changed, and refuses it if commands must be repeated.
+
+The log contains commands, not their effects. A server that starts executes the commands since its last snapshot again.
+With changed code, its state would then differ from that of the others. So a server takes a snapshot when it stops, and
+records a hash of the code in the file ``machine``. After a crash, there may be commands to repeat, and changed code is
+refused. New members must not execute the old commands either. So a server with changed code removes them from its log.
+The hashes are those of bytecode. After an upgrade of Python, hashes of the source decide instead.
+
+For replicated objects, the log itself says which form of the class counts (``objects/machine/object_machine.py``). The
+record only matters if the log comes from an earlier release and does not say it yet. Then a command that changed
+without a new version is always refused, because the other servers may still execute its earlier form.
+"""
+
+import contextlib
+import inspect
+import json
+import logging
+import platform
+import sys
+from collections.abc import Collection, Iterator, Mapping
+from dis import get_instructions
+from hashlib import blake2b
+from itertools import pairwise
+from types import CodeType
+from typing import TYPE_CHECKING, Any
+
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.wal.files import FileSystem
+from paxos_rsm.core.wal.small_files import payload_of, replace_file
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.machines.base import VERSION, StateMachine
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.server.bootstrap.machine_loading import is_replicated
+
+if TYPE_CHECKING:
+    from paxos_rsm.objects.methods import Method
+
+NAME = "machine"
+CONSTANTS = (int, float, str, bytes)
+ANNOTATING = "__annotate_func__"
+"""The method into which Python compiles the annotations of a class since 3.14. An earlier release recorded it."""
+MAGIC = b"paxos_rsm machine\n\0"
+
+Hashes = Mapping[str, Mapping[str, str]]
+"""By class, and by method or constant."""
+
+log = logging.getLogger(__name__)
+
+
+class MachineCode:
+    """The code of a machine, and the record of the code that ran before."""
+
+    def __init__(self, directory: DataDirectory, files: FileSystem, machines: Collection[Any]) -> None:
+        self._directory = directory
+        self._path = directory.path
+        self._files = files
+        self._objects = {_title(type(each.object)): each for each in machines if hasattr(each, "object")}
+        self._code = {title: code_of(type(each.object)) for title, each in self._objects.items()}
+        self._code |= {
+            _title(type(each)): code_of(type(each)) for each in machines if not hasattr(each, "object")
+        }
+        self._sources = {
+            _title(type(each)): code_of(type(each), by_source=True)
+            for each in machines
+            if not hasattr(each, "object")
+        }
+        self._earlier: Mapping[str, Collection[str]] = {}
+        """The names in the classes that ran before, until the log says their form."""
+
+    def check(self) -> bool:
+        """Compares the code with that of the last run. Returns whether it is known to be the same.
+
+        Raises ConfigError if the state could differ from others.
+        """
+        try:
+            payload = payload_of(self._files.read(f"{self._path}/{NAME}"), MAGIC)
+        except FileNotFoundError:
+            # The operator has deleted it, or has restored a backup.
+            identity = self._directory.identity
+            self._accept_changes(identity.boot_count > 1 or bool(identity.restored_from))
+            return False
+        before = json.loads(payload or b"{}")
+        self._accept_changes(before.get("accepts_changes", False) and before["classes"] == self._code)
+        self._earlier = before.get("earlier", before.get("classes", {}))
+        for title, machine in self._objects.items():
+            machine.withheld = self._code[title].keys() - self._earlier.get(title, self._code[title])
+        changed = _changed(before.get("classes", {}), self._code)
+        for title, number in before.get("forms", {}).items():
+            if not before["stopped"] and title in self._objects and number != self._forms()[title]:
+                changed[title] = changed[title] or [title]  # such as a new field
+        is_same = not any(changed.values())
+        if before.get("python") != _python():
+            changed = {}
+        if before.get("release") != platform.python_version() and "sources" in before:
+            # Even a patch of Python may compile otherwise. So bytecode counts only where there is no source.
+            for title, found in _changed(before["sources"], self._sources).items():
+                known = {f"{title}.{name}" for name in before["sources"].get(title, ())}
+                changed[title] = found + [each for each in changed.get(title, ()) if each not in known]
+        if names := [name for each in changed.values() for name in each]:
+            for title, machine in self._objects.items():
+                if changed.get(title):
+                    machine.changed = self._refusal(changed[title], machine, stopped=before["stopped"])
+            others = [name for title, each in changed.items() if title not in self._objects for name in each]
+            if others and not before["stopped"]:
+                raise ConfigError(self._refusal(others, None, stopped=False))
+            log.info("the code of the state machine has changed", extra={"changed": ",".join(names)})
+        return is_same and not names
+
+    def _forms(self) -> dict[str, int]:
+        return {title: machine.forms[VERSION] for title, machine in self._objects.items()}
+
+    def _accept_changes(self, accepts: bool) -> None:
+        for machine in self._objects.values():
+            machine.accepts_changes = accepts
+
+    def _refusal(self, changed: list[str], machine: Any, *, stopped: bool) -> str:
+        """Returns why this code cannot continue the state. Empty: it can."""
+        if not stopped:
+            return (
+                f"{', '.join(changed)} changed since this server was killed. It must execute the last commands "
+                "of its log again, and the new code could give other results. Start the server once with the "
+                f"earlier code, and stop it. If the results are the same, delete {self._path}/{NAME} instead"
+            )
+        cls = type(machine.object)
+        commands = {f"{_title(cls)}.{each.sent_as}" for each in _methods_of(cls).values() if each.is_command}
+        if not (wrong := [each for each in changed if each in commands]):
+            return ""
+        return (
+            f"{', '.join(wrong)} changed without a new version, or calls a changed method. Other "
+            "servers may have the earlier code. Declare the new form with @command(since=...), and keep "
+            "the earlier one (docs/STATE_MACHINE.md, Changing the class). If the results are the same, "
+            f"delete {self._path}/{NAME} instead"
+        )
+
+    def write(self, *, stopped: bool) -> None:
+        """Records the code. ``stopped``: a snapshot contains everything that it has executed."""
+        record = {
+            "python": _python(),
+            "release": platform.python_version(),
+            "classes": self._code,
+            "sources": self._sources,
+            "stopped": stopped,
+            "forms": self._forms(),
+            "accepts_changes": any(each.accepts_changes for each in self._objects.values()),
+            "earlier": {
+                title: list(names)
+                for title, names in self._earlier.items()
+                if title in self._objects and not self._objects[title].has_form
+            },
+        }
+        content = json.dumps(record).encode()
+        try:
+            replace_file(self._files, self._path, NAME, (MAGIC, content), temporary=f"{NAME}.new")
+        except OSError as error:  # a full disk must not keep a server from starting
+            log.warning("cannot record the code of the state machine: %s", error)
+
+
+def accept_new_code(files: FileSystem, directory: str) -> None:
+    """Lets a server start with changed commands if it was stopped. All servers must get the same code at once."""
+    path = f"{directory}/{NAME}"
+    with contextlib.suppress(FileNotFoundError):
+        if json.loads(payload_of(files.read(path), MAGIC) or b"{}").get("stopped"):
+            files.remove(path)
+
+
+def users_machines(machine: StateMachine) -> list[Any]:
+    """Returns the machines in a state machine that run code of users. The key-value store alone has none."""
+    return (
+        list(getattr(machine, "objects", {}).values()) if isinstance(machine, KeyValueMachine) else [machine]
+    )
+
+
+def _changed(before: Hashes, now: Hashes) -> dict[str, list[str]]:
+    """Returns the methods and constants that have changed or are gone, by class."""
+    return {
+        title: [
+            f"{title}.{name}"
+            for name, digest in before.get(title, {}).items()
+            if code.get(name) != digest and name != ANNOTATING
+        ]
+        for title, code in now.items()
+    }
+
+
+def code_of(cls: type, *, by_source: bool = False) -> dict[str, str]:
+    """Returns a hash of each method and constant of a class, by name.
+
+    Comments, docstrings and other lines make no difference. The commands and queries of replicated objects have their
+    names in calls, and their hashes include the methods that they call. ``by_source``: the version of Python
+    makes no difference, but the comments in a method do.
+    """
+    methods = _methods_of(cls)
+    names = {name: method.sent_as.partition("@")[0] for name, method in methods.items()}
+    code: dict[str, str] = {}
+    used: dict[str, dict[str, None]] = {}
+    for each in reversed(cls.__mro__):
+        if each.__module__.partition(".")[0] in ("builtins", "typing", "paxos_rsm"):
+            continue
+        for name, value in vars(each).items():
+            function = inspect.unwrap(getattr(value, "fget", value))
+            if inspect.isfunction(function) and name != ANNOTATING:
+                if by_source and not _source_of(function):
+                    continue
+                defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+                constants = [each for each in defaults if isinstance(each, CONSTANTS)]
+                code[name] = (
+                    f"{_source_of(function)} {constants!a}"
+                    if by_source
+                    else f"{_described(function.__code__, names, function.__doc__)} {constants}"
+                )
+                used[name] = dict.fromkeys(_used_by(function.__code__))
+            elif isinstance(value, CONSTANTS) and not name.startswith("__"):
+                code[name] = ascii(value) if by_source else repr(value)
+    found = {}
+    for name in code:
+        parts = [name]
+        for part in parts if name in methods else ():  # also goes through those that it adds
+            parts += [each for each in used[part] if each in used and each not in parts]
+        described = "".join(code[part] for part in parts)
+        called = methods[name].sent_as if name in methods else name
+        found[called] = blake2b(described.encode(), digest_size=8).hexdigest()
+    return found
+
+
+def _source_of(function: Any) -> str:
+    """Returns the source of a function. Empty: there is none, or it is a part of Python."""
+    package = (function.__module__ or "").partition(".")[0]
+    if package in sys.stdlib_module_names or function.__code__.co_filename.startswith("<"):
+        return ""
+    try:
+        return inspect.getsource(function)
+    except OSError:
+        return ""
+
+
+def _methods_of(cls: type) -> "Mapping[str, Method]":
+    """Returns the commands and queries of a replicated object, by attribute."""
+    if not is_replicated(cls):
+        return {}
+    from paxos_rsm.objects.definition import definition_of
+
+    return definition_of(cls).methods
+
+
+def _title(cls: type) -> str:
+    return f"{cls.__module__}.{cls.__qualname__}"
+
+
+def _used_by(code: CodeType) -> Iterator[str]:
+    """Yields the attributes of ``self`` that a function reads."""
+    for before, each in pairwise(get_instructions(code)):
+        if each.opname in ("LOAD_ATTR", "LOAD_METHOD") and before.argrepr.split(", ")[-1] == "self":
+            yield each.argval
+    for part in code.co_consts:
+        if isinstance(part, CodeType):
+            yield from _used_by(part)
+
+
+def _described(part: Any, names: Mapping[str, str], doc: str | None = None) -> str:
+    if isinstance(part, CodeType):
+        constants = [_described(each, names) for each in part.co_consts if each != doc or doc is None]
+        used = tuple(names.get(each, each) for each in part.co_names)
+        return f"{part.co_code!r} {used} {part.co_varnames} {part.co_freevars} {constants}"
+    if isinstance(part, frozenset):
+        return f"{sorted(_described(each, names) for each in part)}"
+    return repr(part)
+
+
+def _python() -> str:
+    return ".".join(platform.python_version_tuple()[:2])

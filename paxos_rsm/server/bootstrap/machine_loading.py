@@ -1,0 +1,156 @@
+"""Loads the state machine that ``--machine`` names.
+
+This is the first contact with a user's code, so every possible error has a message that says what to do. The key-value
+store is imported only if it is used, because simulations load machines in many short processes.
+"""
+
+import importlib
+import inspect
+import logging
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.machines.base import StateMachine
+
+if TYPE_CHECKING:
+    from paxos_rsm.machines.kv.machine import KeyValueMachine
+
+log = logging.getLogger(__name__)
+
+METHODS = ("apply", "query", "snapshot", "restore", "digest")
+
+
+def load_machine(name: str) -> StateMachine:
+    """Creates a ``package.module:Class``, also from the working directory. Raises ConfigError."""
+    module_name, _, class_name = name.partition(":")
+    module = import_named(f"--machine {name}", module_name)
+    found = getattr(module, class_name, None)
+    if found is None:
+        classes = [
+            each
+            for each, what in vars(module).items()
+            if inspect.isclass(what) and what.__module__ == module.__name__
+        ]
+        there = f"; there are {', '.join(sorted(classes))}" if classes else ""
+        raise ConfigError(f"--machine {name}: the module {module_name} has no {class_name!r}{there}")
+    if not inspect.isclass(found):
+        raise ConfigError(f"--machine {name}: {class_name} is a {type(found).__name__}, not a class")
+    try:
+        machine = found()
+    except Exception as error:
+        remedy = "; the class must work without arguments" if " required " in str(error) else ""
+        raise ConfigError(
+            f"--machine {name}: {class_name}() raised {type(error).__name__}: {error}{remedy}"
+        ) from error
+    return check_machine(machine, f"--machine {name}")
+
+
+def is_replicated(cls: Any) -> bool:
+    """Whether ``cls`` is a class of replicated objects (``paxos_rsm.objects``)."""
+    # A program that defines such a class has imported the module, which needs an extra.
+    objects = sys.modules.get("paxos_rsm.objects")
+    return objects is not None and isinstance(cls, type) and issubclass(cls, objects.Replicated)
+
+
+def as_machine(made: Any) -> Any:
+    """Returns the state machine of a replicated object, and anything else as it is."""
+    if not is_replicated(type(made)):
+        return made
+    from paxos_rsm.objects.machine.object_machine import ObjectMachine
+
+    # Messages and backups name the user's class.
+    cls = type(made)
+    named = {"__module__": cls.__module__, "__qualname__": cls.__qualname__}
+    return type(cls.__name__, (ObjectMachine,), named)(made)
+
+
+def load_store(objects: Mapping[str, Callable[[], Any] | str]) -> "KeyValueMachine":
+    """Creates the key-value store with replicated objects: classes or their ``package.module:Class``, by name.
+
+    Raises ConfigError.
+    """
+    from paxos_rsm.core.codec.kv import KvCodec
+    from paxos_rsm.machines.kv.machine import KeyValueMachine
+
+    if not objects:
+        return KeyValueMachine(KvCodec())
+    found = {}
+    for name, cls in objects.items():
+        # Before the import below, since its errors name a missing package.
+        machine = load_machine(cls) if isinstance(cls, str) else check_machine(cls(), f"the object {name}")
+        from paxos_rsm.objects.machine.object_folder import ObjectFolder
+        from paxos_rsm.objects.machine.object_machine import ObjectMachine
+
+        if not isinstance(machine, ObjectMachine):
+            raise ConfigError(
+                f"--object {name}={cls}: {cls} is not derived from paxos_rsm.objects.Replicated; use --machine"
+            )
+        found[name] = machine if not name.endswith("/") else ObjectFolder(machine.object)
+    from paxos_rsm.objects.machine.with_objects import StoreWithObjects
+
+    return StoreWithObjects(KvCodec(), found)
+
+
+def check_machine(machine: Any, name: str) -> StateMachine:
+    """Returns a state machine that has the required methods. Raises ConfigError that names the missing ones."""
+    try:
+        machine = as_machine(machine)
+    except TypeError as error:
+        raise ConfigError(f"{name}: {error}") from None
+    missing = [each for each in METHODS if not callable(getattr(machine, each, None))]
+    if missing:
+        raise ConfigError(
+            f"{name} is no state machine: {type(machine).__name__} has no {', '.join(missing)}; derive it from "
+            "paxos_rsm.objects.Replicated if it has typed methods, or from paxos_rsm.machines.base.SimpleMachine"
+        )
+    if any(inspect.iscoroutinefunction(getattr(machine, each)) for each in METHODS):
+        raise ConfigError(f"{name} is not a state machine: its methods must not be `async def`")
+    assured: StateMachine = machine
+    return assured
+
+
+def check_source(classes: Iterable[type], *, is_alone: bool) -> None:
+    """Logs what may be wrong in the commands of users' classes. Raises ConfigError for what surely is.
+
+    ``is_alone``: the cluster has one server, which cannot differ from others.
+    """
+    for cls in filter(is_replicated, classes):
+        from paxos_rsm.objects.analysis.determinism import differences
+        from paxos_rsm.objects.analysis.lost_changes import lost_changes
+        from paxos_rsm.objects.state.source_code import IGNORE
+
+        remedy = f"If a line is right, write `{IGNORE}` at its end"
+        try:
+            found = [(told, is_certain and not is_alone) for told, is_certain in differences(cls)]
+            found += lost_changes(cls)
+        except Exception as error:  # of the check, which must not keep a server from starting
+            log.warning("the source of %s could not be checked: %r", cls.__qualname__, error)
+            continue
+        if wrong := "; ".join(told for told, is_certain in found if is_certain):
+            raise ConfigError(f"{wrong}. {remedy}")
+        if possible := "; ".join(told for told, _ in found):
+            log.warning("%s. %s", possible, remedy)
+
+
+def import_named(option: str, module_name: str) -> Any:
+    """Imports a module, also from the working directory. Raises ConfigError, which starts with ``option``."""
+    if "" not in sys.path:
+        sys.path.insert(0, "")  # the working directory
+    try:
+        return importlib.import_module(module_name)
+    except ModuleNotFoundError as error:
+        if error.name is not None and (module_name + ".").startswith(error.name + "."):
+            raise ConfigError(
+                f"{option}: there is no module {error.name!r} in the working directory or where Python looks "
+                "(PYTHONPATH)"
+            ) from None
+        remedy = ": pip install 'paxos-rsm[objects]'" if error.name == "msgspec" else ""
+        raise ConfigError(
+            f"{option}: the module {module_name} needs {error.name!r}, which is not installed{remedy}"
+        ) from error
+    except Exception as error:
+        raise ConfigError(
+            f"{option}: importing {module_name} raised {type(error).__name__}: {error}"
+        ) from error

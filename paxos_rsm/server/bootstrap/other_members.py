@@ -1,0 +1,56 @@
+"""A file in the data directory with the URLs at which the other members accept clients, one in each line.
+
+The clients of a SharedServer use it while their own server is away (``client/transport/endpoints.py``).
+"""
+
+import asyncio
+import logging
+import os
+from typing import TYPE_CHECKING
+
+from paxos_rsm.util.addresses import is_loopback
+from paxos_rsm.util.system import open_private
+
+if TYPE_CHECKING:  # workers import this module, too
+    from paxos_rsm.core.datadir.directory import DataDirectory
+    from paxos_rsm.core.paxos.membership import Configuration
+    from paxos_rsm.core.replica.loop import ReplicaLoop
+
+OTHERS_NAME = "others"
+LOOK_S = 1.0
+
+log = logging.getLogger(__name__)
+
+
+async def record_others(replica: "ReplicaLoop", directory: "DataDirectory") -> None:
+    """Updates the file as long as the server runs.
+
+    Other machines cannot use the loopback addresses that a member may advertise.
+    """
+    path = f"{directory.path}/{OTHERS_NAME}"
+    recorded: Configuration | None = None
+    repairs = 0
+    while True:
+        configuration = replica.status().configuration
+        if configuration is not None and (
+            configuration is not recorded or repairs != replica.file_watch.repairs
+        ):
+            recorded, repairs = configuration, replica.file_watch.repairs
+            urls = [
+                url
+                for member in configuration.members
+                if member.member_id != directory.identity.member_id
+                for url in member.client_urls
+                if is_loopback(member.peer_url) or not is_loopback(url)
+            ]
+            try:
+                await asyncio.to_thread(_replace_text, path, "\n".join(urls))
+            except OSError as error:
+                log.warning("cannot write %s: %s", path, error.strerror or error)
+        await asyncio.sleep(LOOK_S)
+
+
+def _replace_text(path: str, text: str) -> None:
+    with open(f"{path}.new", "w", encoding="utf-8", opener=open_private) as file:
+        file.write(text)
+    os.replace(f"{path}.new", path)

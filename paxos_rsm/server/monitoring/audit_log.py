@@ -1,0 +1,195 @@
+"""The audit log: which user did what to which key, and whether it was allowed. It has no values and no secrets::
+
+    {"time": "2026-11-23T03:49:10.123Z", "member": "n1", "user": "ann", "action": "put", "key": "a/1",
+     "allowed": false, "error": "etcdserver: permission denied", "slot": 4711}
+
+Every member writes the same lines for commands, because the state machine checks them when it applies them. The server
+that a client uses writes the lines of reads, logins, and methods that need a role. Entries that are replayed at a start
+get no second line.
+
+A thread writes the file, which can be moved away at any time. The server never waits for it: a command is decided
+before its line exists, so a member that waited would only fall behind. If the thread cannot write, or more than
+:data:`WAITING_MAX` lines are waiting, lines are lost. The server logs an error, and the next line says how many.
+"""
+
+import json
+import logging
+import time
+from collections.abc import Callable, Iterable, Mapping
+from datetime import UTC, datetime
+from queue import Empty, SimpleQueue
+from threading import Thread
+from typing import Any
+
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.machines.base import Caller
+from paxos_rsm.machines.kv import access_commands as access
+from paxos_rsm.machines.kv import types as kv
+from paxos_rsm.util.home import with_home
+from paxos_rsm.util.outputs import AppendedFile
+
+WAITING_MAX = 100_000
+"""Maximum number of lines that wait for the disk."""
+BATCH_MAX = 1_000
+CLOSE_S = 3.0
+"""Seconds that a stopping server waits for the remaining lines."""
+
+ACTIONS: Mapping[type, str] = {
+    kv.Range: "get",
+    kv.Put: "put",
+    kv.DeleteRange: "delete",
+    kv.KvCompare: "compare",
+    kv.Txn: "txn",
+    kv.Compact: "compact",
+    kv.LeaseGrant: "lease grant",
+    kv.LeaseRevoke: "lease revoke",
+    access.SwitchAccessControl: "auth",
+    access.AddUser: "user add",
+    access.DeleteUser: "user delete",
+    access.ChangePassword: "user passwd",
+    access.GrantRole: "user grant-role",
+    access.RevokeRole: "user revoke-role",
+    access.AddRole: "role add",
+    access.DeleteRole: "role delete",
+    access.GrantPermission: "role grant-permission",
+    access.RevokePermission: "role revoke-permission",
+}
+"""The words of ``etcdctl``. Other commands have no lines: renewed leases, quotas, and logins, which servers write."""
+
+log = logging.getLogger(__name__)
+
+
+class AuditLog:
+    def __init__(self, path: str, member: str, clock: Callable[[], float] = time.time) -> None:
+        """Raises ConfigError if the file cannot be written."""
+        self._path = with_home(path)
+        self._member = member
+        self._clock = clock
+        self._waiting: SimpleQueue[dict[str, Any] | None] = SimpleQueue()
+        self._dropped = 0
+        """Number of lines that were not queued. Only the event loop changes it."""
+        self._is_dropping = False
+        """Whether lines were dropped since the queue was last empty."""
+        self._lost = 0
+        """Number of lines that were not written. Only the thread changes it."""
+        self._told = 0
+        """Number of missing lines that the file already reports."""
+        try:
+            self._file = AppendedFile(self._path)
+        except OSError as error:
+            raise ConfigError(f"--audit-log: cannot write {self._path}: {error.strerror}") from None
+        self._thread = Thread(target=self._run, name="audit log", daemon=True)
+        self._thread.start()
+
+    def command(self, caller: Caller, command: kv.Command, error: kv.KvError | None, slot: int) -> None:
+        """Adds a line for a command, or for a read, whose slot is 0."""
+        what = described(command)
+        if what is not None and not (caller.is_server and isinstance(command, kv.Compact)):
+            self._add(caller.user, what, "" if error is None else error.message, slot)
+
+    def login(self, user: str, error: str = "") -> None:
+        """Adds a line for a login with a password. ``error`` is empty if it succeeded."""
+        self._add(user, {"action": "login"}, error)
+
+    def call(self, user: str, method: str, error: str = "") -> None:
+        """Adds a line for ``/package.Service/Method``, which needs a role."""
+        self._add(user, {"action": method.rpartition(".")[2]}, error)
+
+    def close(self) -> None:
+        """Writes all waiting lines. Blocks for at most :data:`CLOSE_S`."""
+        self._waiting.put(None)
+        self._thread.join(CLOSE_S)
+        if self._thread.is_alive():
+            log.error("the audit log is blocked; its last lines are lost", extra={"path": str(self._path)})
+
+    def _add(self, user: str, what: Mapping[str, Any], error: str, slot: int = 0) -> None:
+        if self._waiting.qsize() >= WAITING_MAX:
+            if not self._is_dropping:
+                log.error(
+                    "the audit log is blocked; its lines are lost until it works again",
+                    extra={"path": str(self._path)},
+                )
+            self._is_dropping = True
+            self._dropped += 1
+            return
+        if self._is_dropping and self._waiting.empty():
+            self._is_dropping = False
+        line = {"time": self._clock(), "member": self._member, "user": user, **what, "allowed": not error}
+        if error:
+            line["error"] = error
+        if slot:
+            line["slot"] = slot
+        self._waiting.put(line)
+
+    # ---- in the thread -------------------------------------------------------------------------------------
+
+    def _run(self) -> None:
+        goes_on = True
+        while goes_on:
+            batch = [self._waiting.get()]
+            try:
+                while batch[-1] is not None and len(batch) < BATCH_MAX:
+                    batch.append(self._waiting.get_nowait())
+            except Empty:
+                pass
+            goes_on = batch[-1] is not None
+            self._write([line for line in batch if line is not None])
+        self._file.close()
+
+    def _write(self, lines: list[dict[str, Any]]) -> None:
+        missing = self._dropped + self._lost
+        if missing > self._told:
+            lines = [
+                {"time": self._clock(), "member": self._member, "lost_lines": missing - self._told},
+                *lines,
+            ]
+        try:
+            if lines:
+                self._file.write("".join(map(_encoded, lines)).encode("ascii"))
+        except OSError as error:
+            if self._lost == self._told:
+                log.error(
+                    "cannot write the audit log; its lines are lost until it works again",
+                    extra={"path": str(self._path), "reason": error.strerror},
+                )
+            self._lost += sum("lost_lines" not in line for line in lines)
+        else:
+            self._told = missing
+
+
+def described(command: kv.Command | kv.Operation | kv.KvCompare) -> dict[str, Any] | None:
+    """Describes a command without values. Returns None if it has no line."""
+    action = ACTIONS.get(type(command))
+    if action is None:
+        return None
+    if isinstance(command, kv.Txn):
+        parts: Iterable[kv.Operation | kv.KvCompare] = (*command.compare, *command.success, *command.failure)
+        return {"action": action, "operations": [what for what in map(described, parts) if what is not None]}
+    if isinstance(command, access.SwitchAccessControl):
+        return {"action": "auth enable" if command.enable else "auth disable"}
+    what: dict[str, Any] = {"action": action}
+    if isinstance(command, access.GrantRole | access.RevokeRole):
+        what["name"] = command.user
+    for field in ("name", "role", "id", "revision"):
+        value = getattr(command, field, None)
+        if value and (field != "revision" or isinstance(command, kv.Compact)):
+            what[field] = value
+    keys: Any = command.permission if isinstance(command, access.GrantPermission) else command
+    if isinstance(command, access.GrantPermission) and command.permission is not None:
+        right = command.permission.right
+        what["right"] = access.Right(right).name.lower() if right in list(access.Right) else right
+    for field in ("key", "range_end"):
+        value = getattr(keys, field, None)
+        if value:
+            what[field] = _text(value)
+    return what
+
+
+def _text(key: bytes) -> str:
+    """Decodes a key. Invalid UTF-8 becomes ``\\xff``, and a backslash is doubled."""
+    return key.replace(b"\\", b"\\\\").decode("utf-8", "backslashreplace")
+
+
+def _encoded(line: dict[str, Any]) -> str:
+    when = datetime.fromtimestamp(line["time"], UTC).isoformat(timespec="milliseconds")
+    return json.dumps({**line, "time": when.replace("+00:00", "Z")}) + "\n"

@@ -1,0 +1,147 @@
+"""Finds the busiest keys and clients of the last minute, from samples of the requests.
+
+One in :data:`EVERY` requests is sampled on average. The distances are random, because requests may follow a regular
+pattern. The other requests cost only a counter::
+
+    busiest.left -= len(commands)
+    if busiest.left <= 0:
+        busiest.take(commands, call, is_write=True)
+"""
+
+import random
+import time
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from heapq import nlargest
+from typing import Any, NamedTuple, TypeVar
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.core.api.identity import CallOrigin, address_of
+from paxos_rsm.core.codec.kv import decode_command
+from paxos_rsm.machines.kv.types import Txn
+from paxos_rsm.wire.server_call import ServerCall
+
+EVERY = 100
+"""Average number of requests for one sample."""
+SAMPLES_MAX = 10_000
+"""Maximum number of samples to keep. With more requests, they are from less than a minute."""
+MINUTE_S = 60
+SHOWN = 10
+SAMPLES_MIN = 5
+"""Minimum number of samples of a busy key or client. With fewer, the rate would be a guess."""
+KEY_BYTES_MAX = 1_000
+"""Maximum bytes of a key to keep."""
+HELD = ("request_bytes", "answer_bytes", "event_bytes")
+"""The fields of BusyClient for the ledgers of the account."""
+
+T = TypeVar("T")
+
+
+class _Sample(NamedTuple):
+    at: float
+    key: bytes
+    """Empty: the request has no key."""
+    client: CallOrigin
+    is_write: bool
+
+
+class Busiest:
+    def __init__(
+        self,
+        client_of: Callable[[ServerCall], CallOrigin],
+        *,
+        has_store: bool,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        """``has_store``: requests are those of the key-value store."""
+        self._client_of = client_of
+        self._has_store = has_store
+        self._clock = clock
+        self._began_at = clock()
+        self._samples: deque[_Sample] = deque(maxlen=SAMPLES_MAX)
+        self.left = _distance()
+        """Number of requests until the next sample. The caller that counts it below 1 must call :meth:`take`."""
+
+    def take(self, commands: Sequence[bytes], call: ServerCall, *, is_write: bool) -> None:
+        """Takes the samples that are due of encoded commands or queries, which have just been counted."""
+        client, now = self._client_of(call), self._clock()
+        while self.left <= 0:
+            key = _key_of(commands[self.left - 1]) if self._has_store else b""
+            self._samples.append(_Sample(now, key, client, is_write))
+            self.left += _distance()
+
+    def busy_keys(self) -> list[pb.BusyKey]:
+        """Returns the busiest keys, each with the client that uses it most."""
+        found = []
+        for key, samples in self._largest(lambda sample: sample.key):
+            clients = Counter(sample.client for sample in samples)
+            client = clients.most_common(1)[0][0]
+            found.append(
+                pb.BusyKey(
+                    key=key,
+                    client=pb.Client(**client._asdict()),
+                    more_clients=len(clients) - 1,
+                    **self._rates(samples),
+                )
+            )
+        return found
+
+    def busy_clients(
+        self, watches: Mapping[CallOrigin, int], held: Mapping[str, Sequence[int]]
+    ) -> list[pb.BusyClient]:
+        """Returns the clients with the most requests, then those in ``watches`` and ``held``.
+
+        ``watches`` has their numbers of watches, ``held`` the bytes of their requests, answers and events, by peer.
+        """
+        busy = dict(self._largest(lambda sample: sample.client))
+        known = {client.address: client for client in (*watches, *busy)}
+        sizes = {
+            known.get(address := address_of(peer), CallOrigin(address, "")): dict(
+                zip(HELD, each, strict=True)
+            )
+            for peer, each in held.items()
+        }
+        return [
+            pb.BusyClient(
+                client=pb.Client(**client._asdict()),
+                watches=watches.get(client, 0),
+                **self._rates(busy.get(client, ())),
+                **sizes.get(client, {}),
+            )
+            for client in dict.fromkeys((*busy, *watches, *sizes))
+        ]
+
+    def _largest(self, group_of: Callable[[_Sample], T]) -> list[tuple[T, list[_Sample]]]:
+        """Groups the samples of the last minute, and returns the largest groups."""
+        samples, since = self._samples, self._clock() - MINUTE_S
+        while samples and samples[0].at < since:
+            samples.popleft()
+        groups: dict[T, list[_Sample]] = defaultdict(list)
+        for sample in samples:
+            if group := group_of(sample):
+                groups[group].append(sample)
+        largest = nlargest(SHOWN, groups.items(), key=lambda each: len(each[1]))
+        return [each for each in largest if len(each[1]) >= SAMPLES_MIN]
+
+    def _rates(self, samples: Iterable[_Sample]) -> dict[str, Any]:
+        is_full = len(self._samples) == SAMPLES_MAX
+        since = self._samples[0].at if is_full else self._began_at
+        seconds = min(max(self._clock() - since, 1), MINUTE_S)
+        writes = Counter(sample.is_write for sample in samples)
+        return {
+            "writes_per_s": EVERY * writes[True] / seconds,
+            "reads_per_s": EVERY * writes[False] / seconds,
+        }
+
+
+def _distance() -> int:
+    return random.randrange(1, 2 * EVERY)
+
+
+def _key_of(command: bytes) -> bytes:
+    """Returns the key of a command or a query; of a transaction, the first key that it may change or read."""
+    decoded: Any = decode_command(command)
+    while isinstance(decoded, Txn):
+        decoded = next(iter((*decoded.success, *decoded.failure, *decoded.compare)), None)
+    key: bytes = getattr(decoded, "key", b"")
+    return key[:KEY_BYTES_MAX]

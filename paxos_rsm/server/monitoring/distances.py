@@ -1,0 +1,123 @@
+"""Finds the settings, and the place of the leader, that do not fit the round trips between the members."""
+
+import math
+import shlex
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import combinations
+
+from paxos_rsm._proto import admin_pb2 as pb
+
+ELECTION_ROUND_TRIPS = 3
+"""Minimum round trips in an election time-out. A shorter one expires if a packet is lost."""
+ADVISED_ROUND_TRIPS = 10
+"""Round trips in the time-outs that the remedies name."""
+EARLIER_ELECTION_MS = 500
+"""Default election time-out of earlier releases, which neither adapt nor report it."""
+FAR_LEADER_MS = 50
+"""Minimum milliseconds that another leader must save on each write to be recommended."""
+
+
+class ReportedDistances:
+    """The round trips that the servers report, in milliseconds."""
+
+    def __init__(self, servers: Iterable[pb.ServerOverview]) -> None:
+        self._servers = [server for server in servers if not server.error]
+        self._measured_ms = {
+            (server.status.member_id, member.member_id): member.round_trip_us / 1000
+            for server in self._servers
+            for member in server.status.members
+            if member.round_trip_us
+        }
+
+    def between_ms(self, one: pb.ServerOverview, other: pb.ServerOverview) -> float:
+        """Returns the shorter measurement of the two ends, because load only lengthens it. 0 if there is none."""
+        ids = one.status.member_id, other.status.member_id
+        return min(
+            (self._measured_ms[way] for way in (ids, ids[::-1]) if way in self._measured_ms), default=0
+        )
+
+    def pairs(self) -> Iterator[tuple[str, str, float]]:
+        """Yields the names of two members and their round trip, if it is known."""
+        for one, other in combinations(self._servers, 2):
+            if round_trip_ms := self.between_ms(one, other):
+                yield one.status.name, other.status.name, round_trip_ms
+
+    def problems(self) -> Iterator[pb.Problem]:
+        """Yields what does not fit."""
+        for server in self._servers:
+            yield from self._of_election_timeout(server)
+        leader = next((server for server in self._servers if server.status.role == "leader"), None)
+        if leader is None or (majority_ms := self._to_majority_ms(leader)) == math.inf:
+            return
+        for server in self._servers:
+            yield from _of_request_timeout(server, self.between_ms(server, leader) + majority_ms)
+        yield from _of_read_lease(leader, majority_ms)
+        yield from self._of_leader(leader, majority_ms)
+
+    def _voters(self) -> Sequence[pb.ServerOverview]:
+        return [server for server in self._servers if not server.status.learner]
+
+    def _to_majority_ms(self, server: pb.ServerOverview) -> float:
+        """Returns the time in which a voter gets the answers of a majority. Infinite if too few links are known."""
+        known_ms = sorted(filter(None, (self.between_ms(server, other) for other in self._voters())))
+        needed = server.voters // 2
+        return [0, *known_ms][needed] if needed <= len(known_ms) else math.inf
+
+    def _of_election_timeout(self, server: pb.ServerOverview) -> Iterator[pb.Problem]:
+        name = server.status.name
+        farthest = max(self._voters(), key=lambda other: self.between_ms(server, other), default=server)
+        round_trip_ms = self.between_ms(server, farthest)
+        if (server.election_timeout_ms or EARLIER_ELECTION_MS) >= ELECTION_ROUND_TRIPS * round_trip_ms:
+            return
+        distance = f"the round trip of {round_trip_ms:,.0f} ms to {farthest.status.name}"
+        flag = f"`--election-timeout {_rounded_up(ADVISED_ROUND_TRIPS * round_trip_ms)}`"
+        if server.election_timeout_ms:
+            timeout = f"an election time-out of {server.election_timeout_ms:,} ms"
+            text = f"{name} has {timeout}, too short for {distance}"
+            remedy = f"Check the network between them. If it is that slow, restart the servers with {flag}"
+        elif any(member.round_trip_us for member in server.status.members):
+            return  # the server adapts its time-out, but only its status is known
+        else:
+            text = f"{name} runs an earlier release, whose election time-out does not follow {distance}"
+            remedy = f"Upgrade it. Until then, run it with {flag}"
+        yield pb.Problem(member=name, text=text, remedy=remedy)
+
+    def _of_leader(self, leader: pb.ServerOverview, majority_ms: float) -> Iterator[pb.Problem]:
+        best = min(self._voters(), key=self._to_majority_ms, default=leader)
+        best_ms = self._to_majority_ms(best)
+        if majority_ms > max(2 * best_ms, best_ms + FAR_LEADER_MS):
+            name, better = leader.status.name, best.status.name
+            yield pb.Problem(
+                member=name,
+                text=f"the leader {name} needs {majority_ms:,.0f} ms to reach a majority for each write, and {better} "
+                f"would need {best_ms:,.0f} ms",
+                remedy=f"Unless most clients are near {name}, run `paxos-rsm move-leader {shlex.quote(better)}`",
+            )
+
+
+def _of_request_timeout(server: pb.ServerOverview, write_ms: float) -> Iterator[pb.Problem]:
+    """One lost packet about doubles the time of a write."""
+    if 0 < server.request_timeout_ms < 2 * write_ms:
+        name = server.status.name
+        yield pb.Problem(
+            member=name,
+            text=f"{name} ends requests after {server.request_timeout_ms:,} ms, and a write there needs "
+            f"{write_ms:,.0f} ms for the network alone",
+            remedy=f"Restart it with `--request-timeout-ms {_rounded_up(ADVISED_ROUND_TRIPS * write_ms)}`",
+        )
+
+
+def _of_read_lease(leader: pb.ServerOverview, majority_ms: float) -> Iterator[pb.Problem]:
+    """A lease counts from the start of its poll, and is renewed when half of it is over (core/paxos/read_leases.py)."""
+    if 0 < leader.read_lease_ms <= majority_ms:
+        yield pb.Problem(
+            member=leader.status.name,
+            text=f"the read lease of {leader.read_lease_ms:,} ms saves nothing, because the leader "
+            f"{leader.status.name} needs {majority_ms:,.0f} ms to have it confirmed",
+            remedy=f"Restart the servers with `--read-lease-ms {_rounded_up(3 * majority_ms)}` and an "
+            "`--election-timeout` that exceeds it by the permitted drift, or switch leases off",
+        )
+
+
+def _rounded_up(ms: float) -> int:
+    return 100 * math.ceil(ms / 100)

@@ -1,0 +1,272 @@
+"""The metrics of a server in Prometheus' text format.
+
+The parts of a server count in plain integers. Only a scrape reads them: what belongs to the event loop there, the disk
+and the text in a thread. Metrics that mean the same in etcd have etcd's names, types and labels, so its dashboards and
+alerts work. All others begin with ``paxos_rsm_``.
+"""
+
+import asyncio
+import os
+import shutil
+import time
+from collections.abc import Iterator, Mapping
+
+from prometheus_client import CollectorRegistry, Metric, ProcessCollector, generate_latest
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
+from prometheus_client.registry import Collector
+
+from paxos_rsm._version import __version__
+from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.api.admin_service import spare_voters
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.etcd.maintenance_service import ETCD_VERSION
+from paxos_rsm.etcd.services import EtcdServices
+from paxos_rsm.server.monitoring.slow_requests import WAITING, WITHOUT_RESULT
+from paxos_rsm.util.histogram import Histogram
+from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.rpc_server import RpcServer
+from paxos_rsm.wire.server_call import RpcMethod
+
+WRITES = ("KV/Put", "KV/DeleteRange", "KV/Txn", "KV/Compact", "Lease/LeaseGrant", "Lease/LeaseRevoke")
+
+CODES = {code: code.name.title().replace("_", "") for code in StatusCode} | {
+    StatusCode.OK: "OK",
+    StatusCode.CANCELLED: "Canceled",
+}
+"""The names of status codes in metrics of gRPC."""
+
+NO_CALLS = {StatusCode.OK: 0, StatusCode.UNAVAILABLE: 0}
+"""Codes that every method reports from the start. Otherwise panels of failed calls show "no data" until one fails."""
+
+SHOWN_ALWAYS = ("/etcdserverpb.KV/", "/etcdserverpb.Watch/", "/etcdserverpb.Lease/")
+"""Methods with metrics from the start, since dashboards subtract ended calls from started ones."""
+
+
+class Metrics(Collector):
+    """Collects the metrics of one server. Several servers may run in one process."""
+
+    def __init__(
+        self,
+        config: ServerConfig,
+        replica: ReplicaLoop,
+        clients: RpcServer,
+        etcd: EtcdServices,
+        certificate_ends: Mapping[str, float],
+    ) -> None:
+        """``certificate_ends`` has the expiry time of each certificate, by its file."""
+        self._directory = config.directory
+        self._replica = replica
+        self._clients = clients
+        self._etcd = etcd
+        self._certificate_ends = certificate_ends
+        self._on_loop: list[Metric] = []
+        self._registry = CollectorRegistry()
+        ProcessCollector(registry=self._registry)
+        self._registry.register(self)
+
+    async def text(self) -> bytes:
+        """Returns all metrics."""
+        self._on_loop = [*self._gauges(), *self._counters(), *self._calls(), *self._account(), *self._peers()]
+        return await asyncio.to_thread(generate_latest, self._registry)
+
+    def collect(self) -> Iterator[Metric]:
+        """Yields the metrics. Called by the registry, in a thread."""
+        yield from self._on_loop
+        try:
+            disk = shutil.disk_usage(self._directory)
+        except OSError:
+            return  # another program has deleted the directory; the operator needs the other metrics now
+        yield GaugeMetricFamily("paxos_rsm_disk_bytes", "Size of the disk of the data directory.", disk.total)
+        yield GaugeMetricFamily(
+            "paxos_rsm_disk_free_bytes", "Free bytes on the disk of the data directory.", disk.free
+        )
+
+    def _gauges(self) -> Iterator[Metric]:
+        etcd, replica = self._etcd, self._replica
+        status, state = etcd.maintenance.status(), replica.status()
+        store, configuration = etcd.store, state.configuration
+        leads = status.leader == status.header.member_id
+        rows: list[tuple[str, str, float]] = [
+            ("etcd_server_has_leader", "Whether this server knows a leader.", bool(status.leader)),
+            ("etcd_server_is_leader", "Whether this server is the leader.", leads),
+            ("etcd_server_is_learner", "Whether this server is a learner.", status.isLearner),
+            ("etcd_server_proposals_committed_total", "The last decided slot.", status.raftIndex),
+            ("etcd_server_proposals_applied_total", "The last applied slot.", status.raftAppliedIndex),
+            (
+                "etcd_server_proposals_pending",
+                "Frames of commands without a result.",
+                replica.replica.local.pending_frames(),
+            ),
+            ("paxos_rsm_log_bytes", "Size of the log on disk.", state.log_bytes),
+            ("paxos_rsm_disk_full", "Whether the log of this server waits for disk space.", state.disk_full),
+            (
+                "paxos_rsm_file_lost_timestamp_seconds",
+                "When a file of the data directory was last found deleted or changed; 0: not since the start.",
+                state.file_lost_at,
+            ),
+            (
+                "paxos_rsm_divergent_members",
+                "Members whose state differs from that of a majority.",
+                len(state.divergent),
+            ),
+            ("paxos_rsm_sessions", "Open sessions of clients and servers.", state.sessions),
+            ("paxos_rsm_time_seconds", "The clock of this server.", time.time()),
+            ("paxos_rsm_snapshot_slot", "Slot of the newest snapshot on disk; 0: none.", state.snapshot_slot),
+            (
+                "paxos_rsm_backup_timestamp_seconds",
+                "When a client last read a whole backup from this server; 0: not since its start.",
+                etcd.maintenance.backup_at,
+            ),
+        ]
+        if configuration is not None:
+            rows += [
+                ("paxos_rsm_voters", "Members that vote.", len(configuration.nodes)),
+                (
+                    "paxos_rsm_spare_voters",
+                    "Further voters that may fail before there is no quorum, as this server sees it.",
+                    spare_voters(state),
+                ),
+            ]
+        if store is not None:
+            rows += [
+                # Alerts compare the first one with the quota, so it must be what the quota counts.
+                ("etcd_mvcc_db_total_size_in_bytes", "Size of the state.", store.state_bytes),
+                ("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of the state.", store.state_bytes),
+                ("etcd_debugging_mvcc_keys_total", "Keys.", len(store)),
+                ("etcd_debugging_mvcc_current_revision", "The latest revision.", store.revision),
+                (
+                    "etcd_debugging_mvcc_compact_revision",
+                    "The latest compacted revision.",
+                    store.compacted_revision,
+                ),
+                ("etcd_debugging_mvcc_watcher_total", "Watches at this server.", etcd.watch_count),
+                ("paxos_rsm_leases", "Leases.", store.lease_count),
+            ]
+            if store.quota_bytes:
+                rows.append(
+                    ("etcd_server_quota_backend_bytes", "Maximum size of the state.", store.quota_bytes)
+                )
+        for name, meaning, value in rows:
+            yield GaugeMetricFamily(name, meaning, value)
+        for name, label, text in (
+            ("etcd_server_id", "server_id", f"{status.header.member_id:x}"),
+            ("etcd_server_version", "server_version", ETCD_VERSION),
+            ("etcd_cluster_version", "cluster_version", etcd.maintenance.cluster_version.removesuffix(".0")),
+            ("paxos_rsm_version", "version", __version__),
+        ):
+            family = GaugeMetricFamily(name, f"Always 1. The label has the {label}.", labels=[label])
+            family.add_metric([text], 1)
+            yield family
+        certificates = GaugeMetricFamily(
+            "paxos_rsm_certificate_expiry_timestamp_seconds",
+            "When a certificate of this server expires.",
+            labels=["file"],
+        )
+        for file, ends_at in self._certificate_ends.items():
+            certificates.add_metric([os.path.basename(file)], ends_at)
+        yield certificates
+
+    def _counters(self) -> Iterator[Metric]:
+        received, sent = self._clients.traffic()
+        failed = sum(
+            method.ended[code]
+            for path, method in self._clients.calls.methods.items()
+            if path.endswith(WRITES)
+            for code in WITHOUT_RESULT
+        )
+        for name, meaning, value in (
+            (
+                "etcd_server_leader_changes_seen",
+                "Leaders that this server has seen.",
+                self._replica.leader_changes,
+            ),
+            ("etcd_server_proposals_failed", "Writes whose clients got no result.", failed),
+            ("etcd_network_client_grpc_received_bytes", "Bytes received from clients.", received),
+            ("etcd_network_client_grpc_sent_bytes", "Bytes sent to clients.", sent),
+        ):
+            yield CounterMetricFamily(name, meaning, value)
+        if self._etcd.store is not None:
+            counts = self._etcd.store.counts
+            yield CounterMetricFamily("etcd_mvcc_put", "Puts that this server has applied.", counts.puts)
+            yield CounterMetricFamily(
+                "etcd_mvcc_delete", "Deletions that this server has applied.", counts.deletes
+            )
+            yield CounterMetricFamily("etcd_mvcc_range", "Ranges that this server has read.", counts.ranges)
+            yield CounterMetricFamily(
+                "etcd_mvcc_txn", "Transactions that this server has executed.", counts.txns
+            )
+        syncs = HistogramMetricFamily("etcd_disk_wal_fsync_duration_seconds", "Durations of the log's syncs.")
+        _add(syncs, [], self._replica.writer.syncs)
+        yield syncs
+
+    def _calls(self) -> Iterator[Metric]:
+        labels = ["grpc_type", "grpc_service", "grpc_method"]
+        started = CounterMetricFamily("grpc_server_started", "Calls that have begun.", labels=labels)
+        handled = CounterMetricFamily(
+            "grpc_server_handled", "Calls that have ended.", labels=[*labels, "grpc_code"]
+        )
+        seconds = HistogramMetricFamily(
+            "grpc_server_handling_seconds", "Durations of ended calls.", labels=labels
+        )
+        for path, method in self._clients.calls.methods.items():
+            if not (method.started or path.startswith(SHOWN_ALWAYS)):
+                continue
+            _, service, name = path.split("/")
+            values = [_type_of(method), service, name]
+            started.add_metric(values, method.started)
+            for code, count in (NO_CALLS | method.ended).items():
+                handled.add_metric([*values, CODES[code]], count)
+            # A client that waits for a lock would otherwise fire etcd's alert for slow requests.
+            if method.started and not path.endswith(tuple(WAITING)):
+                _add(seconds, values, method.seconds)
+        yield from (started, handled, seconds)
+
+    def _account(self) -> Iterator[Metric]:
+        held = GaugeMetricFamily(
+            "paxos_rsm_client_bytes", "Memory that is held for clients.", labels=["kind"]
+        )
+        waiting = GaugeMetricFamily(
+            "paxos_rsm_client_waiting", "Large items that wait for room.", labels=["kind"]
+        )
+        ended = CounterMetricFamily(
+            "paxos_rsm_client_refused", "Calls that were ended to make room.", labels=["kind"]
+        )
+        for kind, ledger in self._clients.calls.account or ():
+            held.add_metric([kind], ledger.size_bytes)
+            waiting.add_metric([kind], len(ledger.line))
+            ended.add_metric([kind], ledger.ended)
+        yield from (held, waiting, ended)
+
+    def _peers(self) -> Iterator[Metric]:
+        sent = CounterMetricFamily("etcd_network_peer_sent_bytes", "Bytes sent to a member.", labels=["To"])
+        received = CounterMetricFamily(
+            "etcd_network_peer_received_bytes", "Bytes received from a member.", labels=["From"]
+        )
+        failures = CounterMetricFamily(
+            "etcd_network_peer_sent_failures", "Messages to a member that was not connected.", labels=["To"]
+        )
+        seconds = HistogramMetricFamily(
+            "etcd_network_peer_round_trip_time_seconds", "Round trips to a member.", labels=["To"]
+        )
+        for member_id, traffic in self._replica.network.traffic().items():
+            who = [f"{member_id:x}"]
+            sent.add_metric(who, traffic.sent_bytes)
+            received.add_metric(who, traffic.received_bytes)
+            failures.add_metric(who, traffic.unsent)
+            _add(seconds, who, traffic.round_trips)
+        yield from (sent, received, failures, seconds)
+
+
+def _type_of(method: RpcMethod) -> str:
+    if method.takes_stream:
+        return "bidi_stream" if method.gives_stream else "client_stream"
+    return "server_stream" if method.gives_stream else "unary"
+
+
+def _add(family: HistogramMetricFamily, labels: list[str], histogram: Histogram) -> None:
+    """Adds a histogram. Its buckets are cumulative, as Prometheus expects."""
+    buckets, total = [], 0
+    for bound, count in zip((*histogram.bounds, "+Inf"), histogram.counts, strict=True):
+        total += count
+        buckets.append((str(bound), total))
+    family.add_metric(labels, buckets, histogram.sum)

@@ -1,0 +1,248 @@
+"""The overview of the cluster: all members, what is wrong, and who waits for which lock.
+
+::
+
+    client --- Admin.Overview, GET /overview ---> asked server --- Report, on the ports for peers ---> other members
+
+Each server reports only on itself. The asked server finds the problems in all reports (``problems.py``). It adds the
+locks and elections from its own copy of the store, and shows keys only to users who may read them.
+"""
+
+import asyncio
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import field
+from importlib import import_module
+from typing import Any
+
+from google.protobuf.message import DecodeError
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm._proto.paxos_pb2 import ReportRequest
+from paxos_rsm.core.api.admin_service import SERVICE, AdminService, spare_voters
+from paxos_rsm.core.api.identity import Identities
+from paxos_rsm.core.api.rpc import parse
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.transport.handshake import RefusalReason
+from paxos_rsm.core.transport.transport import TurnedAway
+from paxos_rsm.etcd.locks.queue_list import QueueList
+from paxos_rsm.etcd.services import EtcdServices
+from paxos_rsm.machines.base import Caller
+from paxos_rsm.machines.kv.machine import NOBODY
+from paxos_rsm.server.monitoring.busiest import Busiest
+from paxos_rsm.server.monitoring.problems import problems_of
+from paxos_rsm.server.monitoring.samples import Sampler
+from paxos_rsm.settings.definitions import Tuning
+from paxos_rsm.util import system
+from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.util.structs import mutable
+from paxos_rsm.wire.http1.http_responses import Response, json_response
+from paxos_rsm.wire.inner_channel import OpenChannel
+from paxos_rsm.wire.server_call import ServerCall
+
+PEER_TIMEOUT_S = 0.7
+"""Seconds for a near member to answer. Clients change to another server after one second of silence."""
+WATCHERS_SHOWN = 5
+"""Maximum number of clients that a server reports for their watches."""
+HOLDERS_SHOWN = 5
+"""Maximum number of clients that a server reports for the memory that they take."""
+CAUSES = {
+    RefusalReason.ROLLED_BACK: pb.RefusedServer.CAUSE_COPY,
+    RefusalReason.UNKNOWN_INCARNATION: pb.RefusedServer.CAUSE_UNKNOWN_DIRECTORY,
+    RefusalReason.IN_USE: pb.RefusedServer.CAUSE_IN_USE,
+}
+
+
+@mutable
+class OverviewBuilder:
+    _admin: AdminService
+    _replica: ReplicaLoop
+    _etcd: EtcdServices
+    _identities: Identities
+    _busiest: Busiest
+    _samples: Sampler
+    _certificate_ends: Mapping[str, float]
+    """The expiry time of each certificate, by its file."""
+    slow_requests: Callable[[], Iterable[pb.SlowRequest]]
+    """Returns the latest slow requests of this server."""
+    turned_away: Mapping[int, TurnedAway] = field(default_factory=dict)
+    revocation_list_ends: Mapping[str, float] = field(default_factory=dict)
+    """The expiry time of the lists of revoked certificates, by their file."""
+    _tuning: Tuning = field(default_factory=Tuning)
+    _started_at_ms: int = field(default_factory=lambda: _now_ms())
+    _queues: QueueList | None = None
+
+    def __post_init__(self) -> None:
+        if self._etcd.store is not None:
+            self._queues = QueueList(self._etcd.store)
+        self._replica.network.set_report(self._answer_peer)
+        self._admin.critical_alerts = self._critical_alerts
+
+    def _critical_alerts(self) -> list[str]:
+        return sorted({problem.alert for problem in problems_of([self.report()]) if problem.critical})
+
+    def _answer_peer(self, request: bytes) -> bytes:
+        return self.report(parse(ReportRequest, request).leases).SerializeToString()
+
+    def report(self, leases: Iterable[int] = ()) -> pb.ServerOverview:
+        """Returns what this server reports about itself, and the clients that it knows of these leases."""
+        etcd, samples, state = self._etcd, self._samples, self._replica.status()
+        store, configuration = etcd.store, state.configuration
+        ends_at, certificate = min(
+            ((at, file) for file, at in self._certificate_ends.items()), default=(0, "")
+        )
+        return pb.ServerOverview(
+            status=self._admin.status(),
+            samples=samples.columns(),
+            at_ms=_now_ms(),
+            started_at_ms=self._started_at_ms,
+            backup_at_ms=int(etcd.maintenance.backup_at * 1000),
+            certificate_ends_at_ms=int(ends_at * 1000),
+            certificate_file=certificate,
+            revocation_list_ends_at_ms={
+                file: int(at * 1000) for file, at in self.revocation_list_ends.items()
+            },
+            keys=0 if store is None else len(store),
+            leases=0 if store is None else store.lease_count,
+            watches=etcd.watch_count,
+            state_bytes=0 if store is None else store.state_bytes,
+            old_bytes=0 if store is None else store.old_bytes(),
+            quota_bytes=0 if store is None else store.quota_bytes,
+            disk_free_bytes=samples.disk_free_bytes,
+            disk_bytes=samples.disk_bytes,
+            disk_full=state.disk_full,
+            file_lost_at_ms=int(state.file_lost_at * 1000),
+            lost_file=state.lost_file.encode(errors="replace").decode(),
+            repair_error=state.repair_error.encode(errors="replace").decode(),
+            clock_is_synchronised=samples.clock_is_synchronised,
+            descriptors=samples.descriptors,
+            descriptors_max=system.descriptor_limit(),
+            voters=0 if configuration is None else len(configuration.nodes),
+            spare_voters=spare_voters(state),
+            divergent=[
+                member.member_id
+                for member in (() if configuration is None else configuration.members)
+                if member.incarnation in state.divergent
+            ],
+            sync_p99_us=samples.sync_p99_us,
+            leader_changes=samples.leader_changes,
+            oldest_write_ms=int(self._replica.replica.local.oldest_wait_s() * 1000),
+            revision=0 if store is None else store.revision,
+            election_timeout_ms=self._replica.election_timeout_ms,
+            request_timeout_ms=self._tuning.request_timeout_ms,
+            read_lease_ms=self._tuning.read_lease_ms,
+            refused=self._refused(),
+            slow_requests=self.slow_requests(),
+            busy_keys=self._busiest.busy_keys(),
+            busy_clients=self._busiest.busy_clients(
+                etcd.most_watches(WATCHERS_SHOWN), samples.account.largest_clients(HOLDERS_SHOWN)
+            ),
+            lease_clients=() if store is None else etcd.lease_clients.find(leases),
+        )
+
+    def _refused(self) -> list[pb.RefusedServer]:
+        now = asyncio.get_running_loop().time()
+        return [
+            pb.RefusedServer(
+                member_id=member_id,
+                cause=CAUSES[each.reason],
+                boot_count=each.boot_count,
+                age_ms=int(1000 * (now - each.at)),
+            )
+            for member_id, each in self.turned_away.items()
+            if each.reason in CAUSES
+        ]
+
+    async def Overview(self, request: pb.OverviewRequest, call: ServerCall) -> pb.OverviewResponse:
+        caller = self._identities.caller(call)
+        queues: list[pb.Queue] = []
+        more_queues = 0
+        if self._queues is not None:
+            queues, more_queues = await self._queues.read(lambda *keys: self._may_read(caller, *keys))
+        leases = [place.lease for queue in queues for place in queue.places]
+        own = self.report(leases)
+        servers = [own] if request.local else await self._with_others(own, leases)
+        # Rights may have changed while the others answered.
+        queues = [
+            each for each in queues if self._may_read(caller, each.name + b"/", prefix_end(each.name + b"/"))
+        ]
+        _name_clients(queues, servers)
+        for server in servers:
+            for slow in server.slow_requests:
+                if not self._may_read(caller, slow.key, slow.range_end):
+                    slow.ClearField("key")
+                    slow.ClearField("range_end")
+            readable = [busy for busy in server.busy_keys if self._may_read(caller, busy.key, b"")]
+            server.ClearField("busy_keys")
+            server.busy_keys.extend(readable)
+        return pb.OverviewResponse(
+            asked=own.status.name,
+            servers=servers,
+            problems=problems_of(servers),
+            queues=queues,
+            more_queues=more_queues,
+            user="" if caller is None else caller.user,
+        )
+
+    async def _with_others(self, own: pb.ServerOverview, leases: Iterable[int]) -> list[pb.ServerOverview]:
+        request = ReportRequest(leases=leases).SerializeToString()
+        reports = await self._replica.network.reports(request, PEER_TIMEOUT_S)
+        servers = [own]
+        for member in own.status.members:
+            # A substitute that catches up still lists the member that it has replaced, which has its name.
+            if member.member_id != own.status.member_id and member.name != own.status.name:
+                why = "there is no connection to it yet" if member.joined else "it has not started yet"
+                report = parse_report(reports.get(member.member_id, why) if member.joined else why)
+                # A server that is silent or just joins does not say who it is.
+                report.status.member_id, report.status.name = member.member_id, member.name
+                servers.append(report)
+        return sorted(servers, key=lambda server: (server.status.name, server.status.member_id))
+
+    def _may_read(self, caller: Caller | None, key: bytes, range_end: bytes) -> bool:
+        store = self._etcd.store
+        return store is None or store.access.may(caller or NOBODY, key, range_end) is None
+
+
+def _name_clients(queues: Iterable[pb.Queue], servers: Iterable[pb.ServerOverview]) -> None:
+    """Adds the client of its lease to each place. A client may have changed the server, so the latest use counts."""
+    latest: dict[int, pb.LeaseClient] = {}
+    for server in servers:
+        for each in server.lease_clients:
+            if each.lease not in latest or each.age_ms < latest[each.lease].age_ms:
+                latest[each.lease] = each
+    for queue in queues:
+        for place in queue.places:
+            if place.lease in latest:
+                place.client.CopyFrom(latest[place.lease].client)
+    for server in servers:
+        server.ClearField("lease_clients")
+
+
+def parse_report(report: bytes | str) -> pb.ServerOverview:
+    """Parses the report of a member, or the text that says why there is none."""
+    if isinstance(report, str):
+        return pb.ServerOverview(error=report or "the connection to it has ended")
+    if not report:
+        return pb.ServerOverview(error="it is starting")
+    try:
+        return pb.ServerOverview.FromString(report)
+    except DecodeError:
+        return pb.ServerOverview(error="its report is not valid")
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def over_http(open_channel: OpenChannel) -> Callable[..., Any]:
+    """Returns the function that answers ``GET /overview`` for a user, in JSON as below ``/v3/``."""
+
+    async def answer(authorization: str, certificate: Mapping[str, Any] | None = None) -> Response:
+        # In a thread, because the first import takes long.
+        gateway: Any = await asyncio.to_thread(import_module, "paxos_rsm.etcd.gateway.gateway_calls")
+        metadata = (("authorization", authorization),) if authorization else ()
+        with open_channel(None, certificate) as channel:
+            data = await channel.unary(f"/{SERVICE}/Overview", b"", metadata=metadata)
+        return json_response(gateway.to_json(pb.OverviewResponse, data))
+
+    return answer

@@ -1,0 +1,431 @@
+"""Says what is wrong with a cluster, and what to do, from the reports of its servers.
+
+The problems are those of the alerts for Prometheus (``deploy/prometheus/alerts.yml``), with the same names, limits and
+remedies. An alert waits some minutes before it fires; a problem is shown at once.
+"""
+
+import re
+import shlex
+import time
+from collections.abc import Container, Iterable, Iterator, Sequence
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm._version import describe_versions, source_of
+from paxos_rsm.core.wal.files import SMALL_DISK
+from paxos_rsm.server.monitoring.distances import ReportedDistances
+from paxos_rsm.util.units import human_bytes
+
+REMEDIES = {
+    "PaxosNoLeader": "`paxos-rsm status` shows which members answer. Start enough of them for a majority",
+    "PaxosLeaderChanges": "Look at the disks, processors and links of the members: the leader changes "
+    "if they answer too late",
+    "PaxosWritesWait": "A write needs a majority of the members and their disks. Find out which of them are slow "
+    "or missing",
+    "PaxosReplicasDiffer": "The member replaces its state by itself. If it happens again, check its memory",
+    "PaxosFilesLost": "Find the program that deletes or changes them, such as a job that cleans up `*.log` files, and "
+    "exclude the data directory. The server writes lost files anew only while it runs",
+    "PaxosDiskFillsUp": "Free some space. A server whose disk is full waits, and continues by itself. On a small disk, "
+    f"start the server with {SMALL_DISK}, and keep the store below a tenth of the disk (`--quota-backend-bytes`)",
+    "PaxosNoSpareVoter": "Start or repair the missing member, or replace it",
+    "PaxosMemberDown": "Start its server, or restart it if it hangs, and look at its log. If its disk is lost, "
+    "replace the member",
+    "PaxosQuotaReached": "Compact the history or delete keys, or raise the quota (`--quota-backend-bytes`)",
+    "PaxosQuotaNearlyReached": "Delete keys and compact the history, or raise the quota",
+    "PaxosMemberBehind": "The member is slower than the writes. Compare its processor and disk with those of the "
+    "others",
+    "PaxosSlowSyncs": "Each write waits for a majority of disks. Move other work off this disk, or use a faster one",
+    "PaxosClocksDiffer": "Synchronise the clocks by NTP: `timedatectl set-ntp true` does so on most systems. "
+    "Certificates, signed tokens and the times in logs depend on them",
+    "PaxosFewDescriptors": "Find the clients with many connections, or raise the limit (`LimitNOFILE` in systemd)",
+    "PaxosCertificateEnds": "Replace the file. The server reads it within a minute, without a restart",
+    "PaxosBackupOld": "Run `paxos-rsm backup --to DIR`, and find out why the regular backup has stopped",
+}
+"""What to do, by alert, the worst first."""
+START = "Start its server, or restart it if it hangs, and look at its log"
+WITHOUT_A_MAJORITY = (
+    f"{START}: then nothing is lost. Only if the disks of a majority are lost for good, restore a backup, or stop a "
+    "remaining server and run `paxos-rsm server --force-new-cluster` there. That shows what would be lost, and needs "
+    "the server's flags unless systemd runs it"
+)
+REPAIR_LINKS = "Check the network and the firewalls between the servers"
+RENEW = (
+    "Check the clocks. If they are right, issue new certificates where the authority is, and install them. "
+    "`paxos-rsm setup` renews those that it has made, and prints how to install them. No server needs a restart"
+)
+OUT_OF_DATE = re.compile(r"certificate (has expired|is not valid yet)")
+"""In the reason why a connection has failed (wire/handshake.py)."""
+CRITICAL = frozenset(
+    {
+        "PaxosNoLeader",
+        "PaxosLeaderChanges",
+        "PaxosWritesWait",
+        "PaxosReplicasDiffer",
+        "PaxosFilesLost",
+        "PaxosDiskFillsUp",
+        "PaxosNoSpareVoter",
+        "PaxosQuotaReached",
+    }
+)
+
+LEADER_CHANGES = 3
+"""Changes of the leader within a minute that are a problem."""
+WRITE_WAITS_MS = 10_000
+BEHIND_SLOTS = 10_000
+SLOW_SYNC_US = 250_000
+DISK_FREE_BYTES = 1_000_000_000
+"""Bytes that should be free besides twice the log. On a small disk, half of it is enough."""
+SHARE_MAX = 0.8
+"""Used share of the quota, or of the file descriptors, that is a problem."""
+OLD_SHARE = 0.1
+"""Share of the quota that old versions must use before a compaction is advised."""
+CLOCKS_S = 5
+DAY_MS = 86_400_000
+LOST_FILES_MS = DAY_MS
+"""Milliseconds for which lost files are a problem. A job that runs at night is still seen on the next day."""
+CERTIFICATE_DAYS = 14
+BACKUP_DAYS = 2
+TWIN_MS = 600_000
+"""Milliseconds for which a refused second server of a running member is a problem."""
+
+
+def problems_of(servers: Sequence[pb.ServerOverview], now_ms: int | None = None) -> list[pb.Problem]:
+    """Returns the problems, the worst first. ``now_ms`` is the time in milliseconds since 1970."""
+    if now_ms is None:  # the clock of this machine may be the wrong one
+        clocks = (server.at_ms for server in servers if server.at_ms)
+        now_ms = _common_time_ms(clocks) or time.time_ns() // 1_000_000
+    members = {member.member_id: member for server in servers for member in server.status.members}
+    has_leader = any(server.status.leader for server in servers)
+    found = [_problem(*each) for each in _of_cluster(servers, now_ms)]
+    refusals = _refusals(servers)
+    unasked: list[pb.Problem] = []
+    for server in sorted(servers, key=lambda server: not server.disk_full):
+        name, member = server.status.name, members.get(server.status.member_id)
+        refusal = refusals.get(server.status.member_id)
+        if not server.error:
+            found += [_problem(*each) for each in _of_server(server, now_ms)]
+            unasked += _expired_lists(server, now_ms)
+            unasked += [_twin(name)] if refusal is not None and refusal.age_ms < TWIN_MS else []
+        elif member is not None and not member.joined:
+            found.append(_never_started(member))
+        elif hearing := _hearing(server, servers):
+            unasked.append(_cut_off(server, hearing))
+        elif refusal is not None:
+            found.append(_refused(name, refusal, has_leader=has_leader))
+        elif not has_leader:
+            found.append(_down(server, _without_a_leader(servers, refusals)))
+        else:
+            command = "" if member is None else f": `paxos-rsm member replace {shlex.quote(name)}`"
+            found.append(_down(server, REMEDIES["PaxosMemberDown"] + command))
+    order = list(REMEDIES)
+    found.sort(key=lambda each: order.index(each.alert))
+    return [*found, *unasked, *differences(servers)]
+
+
+def _expired_lists(server: pb.ServerOverview, now_ms: int) -> Iterator[pb.Problem]:
+    """Lists are often valid for a few days only, so there is no warning in advance."""
+    name = server.status.name
+    for file, ends_at_ms in sorted(server.revocation_list_ends_at_ms.items()):
+        if ends_at_ms < now_ms:
+            yield pb.Problem(
+                member=name,
+                text=f"the revocation list {file} of {name} expired on {_utc(ends_at_ms)}, so certificates that were "
+                "revoked since are still accepted",
+                remedy="Replace the file with the authority's current list. A restart is not needed",
+            )
+
+
+def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
+    """Yields the problems that have no alert, because only a comparison of the members shows them."""
+    answering = [server for server in servers if not server.error]
+    if len({source_of(server.status.version) for server in answering}) > 1:
+        runs = describe_versions((server.status.name, server.status.version) for server in answering)
+        yield pb.Problem(
+            text=f"the servers run different versions ({runs})",
+            remedy="Upgrade the older ones, one after the other",
+        )
+    awaits_third = any(
+        each.learner and not each.joined for server in answering for each in server.status.members
+    )
+    if max((server.voters for server in answering), default=0) == 2 and not awaits_third:
+        yield pb.Problem(
+            text="the cluster has two voters, so it stops when either of them fails",
+            remedy="Add a third member: `paxos-rsm member add NAME --peer-urls URL` tells how to start its server",
+        )
+    running = {server.status.member_id for server in answering}
+    for server in answering:
+        for member in server.status.members:
+            if member.member_id in running - {server.status.member_id} and not member.connected:
+                yield pb.Problem(
+                    member=server.status.name,
+                    text=f"{server.status.name} does not hear {member.name}, although both run",
+                    remedy=f"Check the network and the firewalls between them, and whether {member.peer_url} is "
+                    f"the right address of {member.name}",
+                )
+    yield from ReportedDistances(answering).problems()
+
+
+def _problem(alert: str, member: str, text: str, remedy: str = "") -> pb.Problem:
+    is_critical = alert in CRITICAL
+    return pb.Problem(
+        alert=alert, critical=is_critical, member=member, text=text, remedy=remedy or REMEDIES[alert]
+    )
+
+
+def _hearing(silent: pb.ServerOverview, servers: Iterable[pb.ServerOverview]) -> list[str]:
+    """Returns the servers that hear a member which has not reported."""
+    return [
+        server.status.name
+        for server in servers
+        if not server.error
+        for member in server.status.members
+        if member.member_id == silent.status.member_id and member.connected
+    ]
+
+
+def _cut_off(server: pb.ServerOverview, hearing: Sequence[str]) -> pb.Problem:
+    """Describes a member that runs, although the server which made the overview cannot ask it."""
+    return pb.Problem(
+        member=server.status.name,
+        text=f"{server.status.name} cannot be asked, although {_listed(hearing)} can hear it: {server.error}",
+        remedy=RENEW
+        if OUT_OF_DATE.search(server.error)
+        else f"{REPAIR_LINKS}. With all --endpoints, the doctor tells which link is cut",
+    )
+
+
+def _listed(names: Sequence[str]) -> str:
+    *first, last = names
+    return f"{', '.join(first)} and {last}" if first else last
+
+
+def _utc(at_ms: int) -> str:
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at_ms / 1000))
+
+
+def _never_started(member: pb.MemberStatus) -> pb.Problem:
+    name = member.name or f"{member.member_id:x}"
+    remedy = f"Start its server. If it was added by mistake: `paxos-rsm member remove {member.member_id:x}`"
+    return _problem("PaxosMemberDown", member.name, f"{name} has never started at {member.peer_url}", remedy)
+
+
+def _refusals(servers: Sequence[pb.ServerOverview]) -> dict[int, pb.RefusedServer]:
+    """Returns the latest refusal of each member, unless a server has accepted that member since."""
+    refusals = [each for server in servers for each in server.refused]
+    latest = {each.member_id: each for each in sorted(refusals, key=lambda each: -each.age_ms)}
+    for server in servers:
+        refusal = latest.get(server.status.member_id)
+        if refusal is None or refusal.cause != pb.RefusedServer.CAUSE_IN_USE:
+            continue
+        # After a restart, the streams of the earlier process stay open for some seconds.
+        if server.error or server.status.boot_count == refusal.boot_count:
+            del latest[refusal.member_id]
+    return latest
+
+
+def _refused(name: str, refusal: pb.RefusedServer, *, has_leader: bool) -> pb.Problem:
+    """Describes a member that is missing because the others have refused its server."""
+    is_copy = refusal.cause == pb.RefusedServer.CAUSE_COPY
+    why = "an old copy of its data directory" if is_copy else "a data directory that was wiped or replaced"
+    first = "" if has_leader else "First start the other missing members, above all the old leader. "
+    remedy = (
+        f"{first}If the latest directory of {name} still exists, start its server on that. Otherwise run "
+        f"`paxos-rsm member replace {shlex.quote(name)}`, and start its server again"
+    )
+    return _problem("PaxosMemberDown", name, f"{name} was refused, because it was started on {why}", remedy)
+
+
+def _twin(name: str) -> pb.Problem:
+    return pb.Problem(
+        member=name,
+        text=f"a second server was started as {name}, and was refused; the member itself runs",
+        remedy=f"Find the machine that is a copy of {name}'s, and disable the server there. Do not replace the member",
+    )
+
+
+def _down(server: pb.ServerOverview, remedy: str) -> pb.Problem:
+    """Describes a member that no server hears."""
+    name = server.status.name
+    text = f"{name or f'{server.status.member_id:x}'} does not answer: {server.error}"
+    if OUT_OF_DATE.search(server.error):  # so it runs
+        return _problem(
+            "PaxosMemberDown", name, text.replace("does not answer", "has no connection", 1), RENEW
+        )
+    return _problem("PaxosMemberDown", name, text, remedy)
+
+
+def _without_a_leader(servers: Sequence[pb.ServerOverview], refused: Container[int]) -> str:
+    """Returns the remedy for a member that is down while there is no leader, so that it cannot be replaced."""
+    voters = [server for server in servers if not server.status.learner]
+    running = sum(not each.error or bool(OUT_OF_DATE.search(each.error)) for each in voters)
+    if 2 * running > len(voters):
+        return START
+    if any(each.error and each.status.member_id in refused for each in voters):
+        # A copy has lost writes that only the silent members may have.
+        return (
+            f"{START}. It may have writes that no other server has. If its disk is lost, too, see "
+            '"A majority is lost for good" in the manual'
+        )
+    return WITHOUT_A_MAJORITY
+
+
+def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[tuple[str, ...]]:
+    """Yields alert, member and text, and the remedy if it is not the usual one."""
+    answering = [server for server in servers if not server.error]
+    full = sum(server.disk_full and not server.status.learner for server in answering)
+    leaderless = [server.status.name for server in answering if not server.status.leader]
+    if leaderless and len(leaderless) == len(answering):
+        silent = [server.status.name for server in servers if server.error]
+        is_out_of_date = any(OUT_OF_DATE.search(server.error) for server in servers)
+        remedy = REMEDIES["PaxosDiskFillsUp"] if full else RENEW if is_out_of_date else ""
+        if not remedy and not silent and any(_is_cut(server) for server in answering):
+            remedy = REPAIR_LINKS
+        if 2 * len(silent) < len(servers):
+            yield "PaxosNoLeader", "", "there is no leader, so nothing can be written", remedy
+        else:  # the silent ones may have a leader
+            have, do = "has" if len(leaderless) == 1 else "have", "does" if len(silent) == 1 else "do"
+            text = f"{_listed(leaderless)} {have} no leader, because {_listed(silent)} {do} not answer"
+            cut = f"{REMEDIES['PaxosNoLeader']}. If they run, repair the network between them"
+            yield "PaxosNoLeader", leaderless[0], text, remedy or cut
+    else:
+        for name in leaderless:
+            remedy = f"The other members have one. Look at the log of {name}, and at the network between it and them"
+            yield "PaxosNoLeader", name, f"{name} has no leader, so it serves no writes", remedy
+        # The server that sees most members is right: the others may be cut off. It also counts those with a full disk.
+        spare = max((server.spare_voters for server in answering), default=1) - full
+        voters = max((server.voters for server in answering), default=0)
+        if spare < 1 and voters > 2:
+            is_missing = len(answering) < max(len(servers), voters)
+            remedy = "" if is_missing else REMEDIES["PaxosDiskFillsUp"] if full else REPAIR_LINKS
+            yield "PaxosNoSpareVoter", "", "the next failure of a member stops the cluster", remedy
+    yield from _of_progress(answering)
+    yield from _of_clocks(answering)
+    names = {server.status.member_id: server.status.name for server in servers}
+    for member_id in sorted({member_id for server in answering for member_id in server.divergent}):
+        name = names.get(member_id) or f"{member_id:x}"
+        yield "PaxosReplicasDiffer", name, f"the state of {name} differs from that of a majority"
+    yield from _of_quota(answering)
+    ages_ms = ((each.at_ms or now_ms) - (each.backup_at_ms or each.started_at_ms) for each in answering)
+    if (age_ms := min(ages_ms, default=0)) > BACKUP_DAYS * DAY_MS:
+        yield "PaxosBackupOld", "", f"no backup was taken for {age_ms // DAY_MS} days"
+    decided = max((server.status.decided_slot for server in answering), default=0)
+    for server in answering:
+        name, applied = server.status.name, server.status.applied_slot
+        behind = decided - applied
+        kept_after = min((each.status.compacted_slot for each in answering if each is not server), default=0)
+        if applied < kept_after:  # the others do not have these slots in their logs
+            text = f"{name} is {behind:,} slots behind, and fetches a snapshot"
+            yield "PaxosMemberBehind", name, text, "Wait for it before you stop another server"
+        elif behind > BEHIND_SLOTS:
+            yield "PaxosMemberBehind", name, f"{name} is {behind:,} slots behind"
+
+
+def _is_cut(server: pb.ServerOverview) -> bool:
+    return any(member.joined and not member.connected for member in server.status.members)
+
+
+def _of_progress(answering: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, ...]]:
+    """Judges the last minute, because a leader that changes all the time is there at many a moment."""
+    slow = [server for server in answering if server.sync_p99_us > SLOW_SYNC_US]
+    why = f", because {_slow_disks(slow)}" if slow else ""
+    changes = max((server.leader_changes for server in answering), default=0)
+    if changes >= LEADER_CHANGES:
+        yield "PaxosLeaderChanges", "", f"the leader has changed {changes} times in the last minute{why}"
+    waited_ms = max((server.oldest_write_ms for server in answering), default=0)
+    if waited_ms > WRITE_WAITS_MS:
+        yield "PaxosWritesWait", "", f"the oldest write has waited for {waited_ms / 1000:.0f} s{why}"
+    quick = [server for server in answering if server not in slow and not server.status.learner]
+    voters = max((server.voters for server in answering), default=0)
+    if slow and voters and 2 * len(quick) <= voters:
+        yield "PaxosSlowSyncs", "", f"each write waits for slow disks: {_slow_disks(slow)}"
+    else:
+        for server in slow:
+            yield "PaxosSlowSyncs", server.status.name, _slow_disks([server])
+
+
+def _slow_disks(servers: Sequence[pb.ServerOverview]) -> str:
+    names = _listed([server.status.name for server in servers])
+    need_ms = max(server.sync_p99_us for server in servers) / 1000
+    disks = f"the disks of {names} need" if len(servers) > 1 else f"the disk of {names} needs"
+    return f"{disks} up to {need_ms:.0f} ms for a sync"
+
+
+def _of_clocks(answering: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, ...]]:
+    """Names the wrong clocks, if NTP or a majority says which are right."""
+    answering = [server for server in answering if server.at_ms]
+    clocks = [server.at_ms for server in answering]
+    apart_ms = max(clocks, default=0) - min(clocks, default=0)
+    if apart_ms <= 1000 * CLOCKS_S:
+        return
+    by_ntp = _common_time_ms(server.at_ms for server in answering if server.clock_is_synchronised)
+    right = _common_time_ms(clocks) if by_ntp is None else by_ntp
+    if right is None:
+        yield "PaxosClocksDiffer", "", f"the clocks of the members differ by {apart_ms / 1000:.0f} s"
+        return
+    others = "the others" if by_ntp is None else "those that NTP synchronises"
+    for server in answering:
+        ahead_s = (server.at_ms - right) / 1000
+        if abs(ahead_s) > CLOCKS_S / 2:
+            name = server.status.name
+            text = f"the clock of {name} is {abs(ahead_s):.0f} s {'ahead of' if ahead_s > 0 else 'behind'} {others}"
+            yield "PaxosClocksDiffer", name, text
+
+
+def _common_time_ms(clocks: Iterable[int]) -> int | None:
+    """Returns the time on which a majority of these clocks agree, or None."""
+    times = sorted(clocks)
+    median = times[len(times) // 2] if times else 0
+    agreeing = [each for each in times if abs(each - median) <= 500 * CLOCKS_S]
+    return median if 2 * len(agreeing) > len(times) else None
+
+
+def _of_quota(answering: Iterable[pb.ServerOverview]) -> Iterator[tuple[str, ...]]:
+    limited = [server for server in answering if server.quota_bytes]
+    if not limited:
+        return
+    # Servers of an earlier version do not count old versions.
+    fullest = max(limited, key=lambda server: (server.state_bytes / server.quota_bytes, server.old_bytes))
+    used, old = fullest.state_bytes / fullest.quota_bytes, human_bytes(fullest.old_bytes)
+    parts = f"{human_bytes(fullest.state_bytes - fullest.old_bytes)} are live data, {old} old versions"
+    if fullest.old_bytes > OLD_SHARE * fullest.quota_bytes:
+        remedy = f"`paxos-rsm compaction {fullest.revision}` deletes the old versions of all keys, which frees {old}"
+    else:
+        remedy = (
+            "Delete keys that are not needed. The command that then frees their space is shown here. "
+            "Or restart the servers with a larger quota (`--quota-backend-bytes`)"
+        )
+    if used >= 1:
+        text = f"the store has reached its quota, so it refuses puts: {parts}"
+        yield "PaxosQuotaReached", "", text, remedy
+    elif used > SHARE_MAX:
+        text = f"the store has used {100 * used:.0f} % of its quota: {parts}"
+        yield "PaxosQuotaNearlyReached", "", text, remedy
+
+
+def _of_server(server: pb.ServerOverview, now_ms: int) -> Iterator[tuple[str, ...]]:
+    """Like :func:`_of_cluster`, for a server that has answered."""
+    name = server.status.name
+    if server.repair_error:
+        text = f"{name} has lost files and cannot write them anew, so it neither votes nor leads: {server.repair_error}"
+        remedy = (
+            "Do not stop the server. It continues by itself when its data directory exists, and it has the "
+            "permission and the space to write there"
+        )
+        yield "PaxosFilesLost", name, text, remedy
+    elif server.file_lost_at_ms and server.at_ms - server.file_lost_at_ms < LOST_FILES_MS:
+        text = f"another program has deleted or changed files of {name} on {_utc(server.file_lost_at_ms)}"
+        yield "PaxosFilesLost", name, f"{text}, such as {server.lost_file}"
+    spare_bytes = min(DISK_FREE_BYTES, server.disk_bytes // 2)
+    if server.disk_full:
+        yield "PaxosDiskFillsUp", name, f"the disk of {name} is full, so it neither votes nor leads"
+    elif server.disk_bytes and server.disk_free_bytes < 2 * server.status.log_bytes + spare_bytes:
+        left = human_bytes(server.disk_free_bytes)
+        yield "PaxosDiskFillsUp", name, f"{name} has little space left on its disk: {left}"
+    if server.descriptors_max and server.descriptors > SHARE_MAX * server.descriptors_max:
+        share = f"{100 * server.descriptors / server.descriptors_max:.0f} %"
+        yield "PaxosFewDescriptors", name, f"{name} uses {share} of its file descriptors"
+    ends_in = server.certificate_ends_at_ms - now_ms
+    if server.certificate_ends_at_ms and ends_in < CERTIFICATE_DAYS * DAY_MS:
+        at = _utc(server.certificate_ends_at_ms)
+        which = f"the certificate {server.certificate_file}" if server.certificate_file else "a certificate"
+        ends = "expires" if ends_in > 0 else "expired"
+        yield "PaxosCertificateEnds", name, f"{which} of {name} {ends} on {at}"

@@ -1,0 +1,155 @@
+"""The figures of the last ten minutes of a server, for its overview.
+
+Every five seconds, a timer reads the counters of the server's parts and stores the differences. A thread reads figures
+that may have to wait for a disk. If it hangs, its last results stay.
+"""
+
+import asyncio
+import shutil
+import time
+from collections import deque
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.util import system
+from paxos_rsm.util.histogram import Histogram
+from paxos_rsm.util.threads import in_thread
+from paxos_rsm.wire.account import Account
+from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.server_call import RpcMethod
+
+EVERY_S = 5.0
+SAMPLES_MAX = 120
+MINUTE_SAMPLES = 12
+"""Number of samples in a minute. Problems are judged by the last minute, not by the moment."""
+
+BURST_BYTES = 16 * 1024 * 1024
+"""Bytes that leave the account of clients between two samples during a burst."""
+
+UINT32_MAX = 2**32 - 1
+
+
+class _Totals(NamedTuple):
+    """Counters since the start of the server, at one time."""
+
+    at: float
+    cpu_s: float
+    writes: int
+    reads: int
+    write_waits: list[int]
+    read_waits: list[int]
+    syncs: list[int]
+    leader_changes: int
+
+
+class Sampler:
+    """Takes samples while :meth:`run` runs."""
+
+    def __init__(
+        self, replica: ReplicaLoop, directory: Path, methods: Mapping[str, RpcMethod], account: Account
+    ) -> None:
+        self.account = account
+        self._released_bytes = self._returned_bytes = 0
+        """What had left the account at the last look, and when memory was last given back."""
+        self._replica = replica
+        self._ranges = [method for path, method in methods.items() if path.endswith(".KV/Range")]
+        self._directory = directory
+        self._samples: deque[dict[str, float]] = deque(maxlen=SAMPLES_MAX)
+        """The figures of each moment, by their names in ``Samples`` of admin.proto."""
+        self._minute: deque[_Totals] = deque(maxlen=MINUTE_SAMPLES)
+        self.disk_free_bytes = 0
+        """Free space for the data directory. This and the next three are some seconds old; 0: unknown."""
+        self.disk_bytes = 0
+        self.descriptors = 0
+        self.clock_is_synchronised = False
+
+    async def run(self) -> None:
+        looking = in_thread(self._look)
+        before = self._totals()
+        while True:
+            await asyncio.sleep(EVERY_S)
+            before = self._take(before)
+            if looking.done():
+                looking = in_thread(self._look)
+
+    def columns(self) -> pb.Samples:
+        """Returns all samples, the oldest first."""
+        columns: dict[str, Any] = {
+            name: [each[name] for each in self._samples] for name in pb.Samples.DESCRIPTOR.fields_by_name
+        }
+        return pb.Samples(**columns)
+
+    @property
+    def sync_p99_us(self) -> int:
+        """The 99th percentile of the durations of the log's syncs in the last minute. One in progress counts, too."""
+        writer = self._replica.writer
+        before = self._minute[0].syncs if self._minute else []
+        return max(_us(writer.syncs, 99, before), round(writer.syncing_s * 1e6))
+
+    @property
+    def leader_changes(self) -> int:
+        """How often this server has seen a new leader in the last minute."""
+        return self._replica.leader_changes - (self._minute[0].leader_changes if self._minute else 0)
+
+    def _return_memory(self) -> None:
+        """Gives memory back once a burst of large items is over. During the burst, the next ones use it."""
+        before, self._released_bytes = (
+            self._released_bytes,
+            sum(each.released_bytes for _, each in self.account),
+        )
+        if self._released_bytes - before < BURST_BYTES <= self._released_bytes - self._returned_bytes:
+            self._returned_bytes = self._released_bytes
+            system.return_free_memory()
+
+    def _look(self) -> None:
+        self._return_memory()
+        try:
+            disk = shutil.disk_usage(self._directory)
+            self.disk_free_bytes, self.disk_bytes = disk.free, disk.total
+            self.descriptors = system.open_descriptors()
+            self.clock_is_synchronised = bool(system.clock_is_synchronised())
+        except OSError:
+            pass  # no descriptor is left, or the directory is gone: the last figures stay
+
+    def _totals(self) -> _Totals:
+        replica, local = self._replica, self._replica.replica.local
+        return _Totals(
+            time.monotonic(),
+            time.process_time(),
+            local.executed,
+            replica.queries + sum(method.ended[StatusCode.OK] for method in self._ranges),
+            local.waits.counts[:],
+            replica.read_waits.counts[:],
+            replica.writer.syncs.counts[:],
+            replica.leader_changes,
+        )
+
+    def _take(self, before: _Totals) -> _Totals:
+        now, replica, syncs = self._totals(), self._replica, self._replica.writer.syncs
+        seconds = max(now.at - before.at, 0.001)
+        writes, reads = replica.replica.local.waits, replica.read_waits
+        self._samples.append(
+            {
+                "at_ms": time.time_ns() // 1_000_000,
+                "writes_per_s": (now.writes - before.writes) / seconds,
+                "write_median_us": _us(writes, 50, before.write_waits),
+                "write_p99_us": _us(writes, 99, before.write_waits),
+                "reads_per_s": (now.reads - before.reads) / seconds,
+                "read_median_us": _us(reads, 50, before.read_waits),
+                "read_p99_us": _us(reads, 99, before.read_waits),
+                "syncs_per_s": (sum(now.syncs) - sum(before.syncs)) / seconds,
+                "sync_p99_us": _us(syncs, 99, before.syncs),
+                "applied_slot": replica.replica.machine.applied_slot,
+                "memory_bytes": system.memory_bytes(),
+                "cpu_percent": 100 * (now.cpu_s - before.cpu_s) / seconds,
+            }
+        )
+        self._minute.append(before)
+        return now
+
+
+def _us(histogram: Histogram, percent: float, before: list[int]) -> int:
+    return min(round(histogram.percentile(percent, before) * 1e6), UINT32_MAX)

@@ -1,0 +1,240 @@
+"""Explains slow requests: the log says where the time of each went, and the overview shows the latest.
+
+::
+
+    unary call ------------- wire/server_call.py: on_ended -+
+    frame of a session ----- core/replica/local_sessions.py -----+--> SlowRequests --> log, overview
+    Read of a session ------ session_reads.py --------------+
+                                                            +--> spans (tracing.py)
+
+A fast request costs one comparison. A slow one is explained from the times of its entry in the log
+(``core/replica/entry_times.py``). Values are never shown, nor the keys of a transaction, as in etcd.
+
+Calls that last or wait for other clients are never slow: watches, locks, campaigns.
+"""
+
+import asyncio
+import logging
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import partial
+from typing import Any
+
+from paxos_rsm._proto import admin_pb2, session_pb2
+from paxos_rsm.core.codec.kv import decode_command
+from paxos_rsm.core.replica.entry_times import Parts
+from paxos_rsm.core.replica.local_sessions import Pending
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.transport.log import RepeatLog
+from paxos_rsm.etcd.kv_service import METHODS
+from paxos_rsm.machines.kv.types import Command, KvError, Txn
+from paxos_rsm.machines.kv.validation import is_read_only
+from paxos_rsm.server.monitoring.tracing import Tracing
+from paxos_rsm.util.varint import length_delimited
+from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.server_call import ServerCall, ServerCalls
+
+log = logging.getLogger("paxos_rsm.server.slow_requests")  # the manual names it
+
+KEPT = 100
+KEY_BYTES_MAX = 100
+"""Maximum bytes of a key to show."""
+
+SUBMIT, READ = "Session/Submit", "Session/Read"
+"""Names for the messages of sessions, which are no methods."""
+WAITING = frozenset(["Lock/Lock", "Election/Campaign"])
+"""Methods that wait for other clients."""
+LOGGED = frozenset(
+    ["Lease/LeaseGrant", "Lease/LeaseRevoke", "Lock/Unlock", "Election/Proclaim", "Election/Resign"]
+)
+"""Methods that end with an entry in the log. Those of KV are not listed."""
+WITHOUT_RESULT = (StatusCode.UNAVAILABLE, StatusCode.DEADLINE_EXCEEDED, StatusCode.CANCELLED)
+
+
+class SlowRequests:
+    """Explains the slow requests of one server."""
+
+    def __init__(
+        self, replica: ReplicaLoop, threshold_ms: int, *, has_store: bool, tracing: Tracing | None = None
+    ) -> None:
+        """``threshold_ms`` 0: no request is slow. ``has_store``: commands are those of the key-value store.
+
+        With ``tracing``, every request gets spans.
+        """
+        self._threshold_s = threshold_ms / 1000 if threshold_ms else math.inf
+        self.tracing = tracing
+        self.is_tracing = tracing is not None
+        self._replica = replica.replica
+        self._times = replica.times
+        self._has_store = has_store
+        self._loop = asyncio.get_running_loop()
+        self._latest: deque[admin_pb2.SlowRequest] = deque(maxlen=KEPT)
+        self._log = RepeatLog(log)
+
+    def watch(self, clients: ServerCalls) -> None:
+        """Explains the unary calls of a server, and the frames of sessions."""
+        from_s = self._threshold_s if self.tracing is None else 0.0
+        clients.on_ended, clients.report_from_s = self._ended, from_s
+        self._replica.local.slow_s = from_s
+
+    def latest(self) -> list[admin_pb2.SlowRequest]:
+        """Returns the latest slow requests, the newest first."""
+        return list(reversed(self._latest))
+
+    def _concerns(self, began_at: float) -> bool:
+        """Whether a request that ends now has to be explained."""
+        return self.tracing is not None or self._loop.time() - began_at >= self._threshold_s
+
+    # ---- unary calls -----------------------------------------------------------------------------------------
+
+    def _ended(self, call: ServerCall, code: StatusCode, seconds: float) -> Callable[[], None]:
+        """Must run in the step that ends the call: the applied slot says which entry it waited for."""
+        ended_at = call.began_at + seconds
+        parts: Parts = {}
+        if self._concerns(call.began_at):
+            with self._harmless():
+                parts = self._parts(call, code, ended_at)
+        return partial(self._sent, call, code, ended_at, parts)
+
+    def _sent(self, call: ServerCall, code: StatusCode, ended_at: float, parts: Parts) -> None:
+        if not self._concerns(call.began_at):
+            return
+        parts = {**parts, "write": self._loop.time() - ended_at}
+        with self._harmless():
+            caller = str(dict(call.invocation_metadata()).get("traceparent", ""))
+            method, commands = _method(call), _commands(call)
+            self._explain(method, call.peer(), call.began_at, parts, code, commands, (caller,))
+
+    def _parts(self, call: ServerCall, code: StatusCode, ended_at: float) -> Parts:
+        times, began_at, commands = self._times, call.began_at, _commands(call)
+        command = self._decoded(commands)
+        if command is not None and is_read_only(command):
+            ready_at = call.ready_at or (times.applied_at if times.is_applying else began_at)
+            ready_at = ended_at if code in WITHOUT_RESULT else max(began_at, ready_at)
+            return {"read_index": ready_at - began_at, "execution": ended_at - ready_at}
+        if not commands and _method(call) not in LOGGED:
+            return {}
+        return self._log_parts(began_at, ended_at, times.is_applying or code not in WITHOUT_RESULT)
+
+    def _log_parts(self, began_at: float, ended_at: float, is_applied: bool) -> Parts:
+        """Splits the time of a request whose entry was applied just now, or that waits for the log."""
+        times, applied_slot = self._times, self._replica.machine.applied_slot
+        if not is_applied:
+            return times.parts(applied_slot + 1, began_at, ended_at, is_decided=False)
+        learned_at = max(began_at, times.applied_at)
+        parts = times.parts(applied_slot, began_at, learned_at, is_decided=True)
+        return {**parts, "apply": ended_at - learned_at}
+
+    # ---- sessions --------------------------------------------------------------------------------------------
+
+    def frame(
+        self,
+        client: str,
+        frame: Pending,
+        traceparents: Iterable[str] = (),
+        code: StatusCode = StatusCode.OK,
+    ) -> None:
+        """Explains a slow frame that was applied just now, or with another ``code`` one that was not.
+
+        ``traceparents`` are the spans of its callers.
+        """
+        began_at = frame.arrived_at
+        if self._concerns(began_at):
+            with self._harmless():
+                parts = self._log_parts(began_at, self._loop.time(), code is StatusCode.OK)
+                commands = session_pb2.Frame.FromString(frame.frame).commands
+                self._explain(SUBMIT, client, began_at, parts, code, commands, traceparents)
+
+    def read(
+        self, client: str, read: session_pb2.Read, came_at: float, ready_at: float, begun_at: float
+    ) -> None:
+        """Explains a slow Read that was executed just now.
+
+        ``ready_at``: when it had its read index. ``begun_at``: when the client had taken everything before it.
+        """
+        if self._concerns(came_at):
+            parts = {
+                "read_index": ready_at - came_at,
+                "write": begun_at - ready_at,
+                "execution": self._loop.time() - begun_at,
+            }
+            with self._harmless():
+                self._explain(READ, client, came_at, parts, StatusCode.OK, read.requests, read.traceparents)
+
+    # ---- the result ------------------------------------------------------------------------------------------
+
+    @contextmanager
+    def _harmless(self) -> Iterator[None]:
+        """Logs an error instead of raising it: within a turn, it would stop the server."""
+        try:
+            yield
+        except Exception as error:
+            self._log.say(logging.ERROR, "bug", f"cannot explain a request: {type(error).__name__}: {error}")
+
+    def _explain(
+        self,
+        method: str,
+        client: str,
+        began_at: float,
+        parts: Parts,
+        code: StatusCode,
+        commands: Sequence[bytes],
+        traceparents: Iterable[str],
+    ) -> None:
+        """Explains a request that has ended. Of commands or queries that were sent together, the log has the first."""
+        if self.tracing is not None:
+            for traceparent in traceparents or ("",):  # without one, the request may begin a new trace
+                self.tracing.request(method, traceparent, began_at, parts, code)
+        seconds = self._loop.time() - began_at
+        if seconds < self._threshold_s or method in WAITING:
+            return
+        command = self._decoded(commands)
+        keys = {
+            name: value[:KEY_BYTES_MAX]
+            for name in ("key", "range_end")
+            if (value := getattr(command, name, b""))
+        }
+        steps = [admin_pb2.SlowRequest.Step(name=name, took_us=_us(part)) for name, part in parts.items()]
+        self._latest.append(
+            admin_pb2.SlowRequest(
+                at_ms=time.time_ns() // 1_000_000,
+                method=method,
+                took_us=_us(seconds),
+                steps=steps,
+                **keys,
+            )
+        )
+        fields: dict[str, Any] = {"method": method, "took_ms": round(1000 * seconds)}
+        fields |= {f"{name}_ms": round(1000 * part) for name, part in parts.items()}
+        if method in (SUBMIT, READ):
+            fields["commands"] = len(commands)
+        if isinstance(command, Txn):
+            fields["operations"] = len(command.success) + len(command.failure)
+        fields |= {name: value.decode(errors="backslashreplace") for name, value in keys.items()}
+        if code is not StatusCode.OK:
+            fields["status"] = code.name
+        self._log.say(logging.WARNING, "slow", "slow request", {**fields, "client": client})
+
+    def _decoded(self, commands: Sequence[bytes]) -> Command | None:
+        """Returns the first command. None: there is none, it is invalid, or it is for another state machine."""
+        command = decode_command(commands[0]) if commands and self._has_store else None
+        return None if isinstance(command, KvError) else command
+
+
+def _method(call: ServerCall) -> str:
+    return call.path.rpartition(".")[2]
+
+
+def _commands(call: ServerCall) -> Sequence[bytes]:
+    """Returns the command of a call to the KV service, as it is in the log."""
+    service, _, name = _method(call).partition("/")
+    if service != "KV" or not call.request:
+        return ()
+    return (length_delimited(METHODS[name][0], call.request),)
+
+
+def _us(seconds: float) -> int:
+    return max(0, round(seconds * 1e6))

@@ -1,1 +1,0 @@
-"""The links between servers: one gRPC stream in each direction, with bounded queues."""

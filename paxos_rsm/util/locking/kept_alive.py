@@ -1,0 +1,269 @@
+"""Keeps a lease alive, and reports its loss.
+
+The cluster renews a lease after it has *received* a keep-alive. So the holder counts the time from the moment it *sent*
+the last acknowledged one. Until that time is over no server has expired the lease, if both clocks run at the same rate.
+Then the holder treats it as lost for good, whatever a later response says. ``alive`` checks the time itself, because
+timers may be late after a pause of the process.
+
+The time is that of ``steady_clock``, which continues while the machine sleeps. The timers of the event loop stop then.
+So each event loop with leases compares both clocks from time to time, and checks its leases after a sleep.
+
+A keep-alive is sent after about a third of the time, at a multiple of a tenth of it. So the keep-alives of one machine
+share the work of the servers. Those of different machines do not all arrive at once, because their clocks differ.
+"""
+
+import abc
+import asyncio
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from typing import Any, ClassVar, Self, TypeVar
+from weakref import WeakKeyDictionary, WeakSet
+
+from paxos_rsm.errors import ClientError, LeaseLost
+from paxos_rsm.util.steady_clock import steady_s
+
+T = TypeVar("T")
+
+KEEP_ALIVE_SHARE = 1 / 3
+STEP_SHARE = 0.1
+"""Share of the lease's time between the moments at which keep-alives are sent."""
+AGAIN_SHARE = 0.05
+"""Share of the lease's time after which a failed keep-alive is repeated."""
+SOON_S = 0.02
+LOOK_S = 0.25
+"""Seconds between two looks whether the machine has slept."""
+
+log = logging.getLogger(__name__)
+
+
+class KeptAlive(abc.ABC):
+    """Base class of leases. Subclasses call :meth:`_renewed` when it was granted."""
+
+    id: int
+    """Its number in the cluster."""
+    ttl_s: float
+    """Its time in seconds."""
+    CONSEQUENCE: ClassVar[str]
+    """What its loss means, as a sentence."""
+
+    def __init__(self) -> None:
+        self.lost = asyncio.Event()
+        """Set when the lease has expired or may have. Not set if its holder ends it."""
+        self._calls_when_lost: list[Callable[[], None]] = []
+        self._why = ""
+        self._over = False
+        self._deadline = -math.inf
+        self._timer: asyncio.TimerHandle | None = None
+        """Sends the next keep-alive."""
+        self._alarm: asyncio.TimerHandle | None = None
+        """Reports the loss at the deadline. Only set while a keep-alive is not acknowledged."""
+        self._asked: asyncio.Future[Any] | None = None
+        self._kept_with: WeakSet[KeptAlive] | None = None
+        """The leases of its event loop, once it is granted."""
+
+    async def __aenter__(self) -> Self:
+        await self.grant()
+        return self
+
+    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
+        try:
+            await self.revoke()
+        except ClientError as failed:
+            if error is None:
+                raise
+            log.warning("could not revoke lease %x; it will expire: %s", self.id, failed)
+
+    # ---- for subclasses ------------------------------------------------------------------------------------
+
+    @abc.abstractmethod
+    async def grant(self) -> Self:
+        """Grants the lease and starts to keep it alive."""
+
+    @abc.abstractmethod
+    async def revoke(self) -> None:
+        """Ends the lease."""
+
+    @abc.abstractmethod
+    def abandon(self) -> "asyncio.Future[Any] | None":
+        """Queues the command that ends it. Returns its result, or None if there is nothing to end."""
+
+    @abc.abstractmethod
+    def _ask(self, timeout_s: float) -> "asyncio.Future[Any]":
+        """Sends a keep-alive."""
+
+    @abc.abstractmethod
+    def _granted_s(self, answer: Any) -> float:
+        """Returns the time that a keep-alive has given, 0 if the lease had ended. Raises ClientError."""
+
+    # ---- state ---------------------------------------------------------------------------------------------
+
+    @property
+    def alive(self) -> bool:
+        """Whether the lease still exists, according to the local clock. Time in which the machine slept counts."""
+        if self._over or self._deadline == -math.inf or self.lost.is_set():
+            return False
+        if steady_s() < self._deadline:
+            return True
+        self._lose(self._silence())
+        return False
+
+    def when_lost(self, call: Callable[[], None]) -> None:
+        """Calls ``call`` on the event loop when the lease is lost, or at once if it is."""
+        self._calls_when_lost.append(call)
+        if self.lost.is_set():
+            call()
+
+    def check(self) -> None:
+        """Raises LeaseLost if it is not alive."""
+        if not self.alive:
+            raise self.loss()
+
+    def loss(self) -> LeaseLost:
+        """Returns the error that explains why it is not alive."""
+        if self._why:
+            return LeaseLost(f"lease {self.id:x} is lost: {self._why}. {self.CONSEQUENCE}")
+        return LeaseLost(
+            f"lease {self.id:x} is not alive: it was {'revoked' if self._over else 'never granted'}"
+        )
+
+    async def guard(self, work: Awaitable[T]) -> T:
+        """Awaits ``work``. Cancels it and raises LeaseLost if the lease is lost."""
+        task = asyncio.ensure_future(work)
+        task.add_done_callback(
+            lambda done: done.cancelled() or done.exception()
+        )  # asyncio warns if nothing reads it
+        lost = asyncio.ensure_future(self.lost.wait())
+        try:
+            if self.alive:
+                await asyncio.wait([task, lost], return_when=asyncio.FIRST_COMPLETED)
+            if task.done():
+                return await task
+            raise self.loss()
+        finally:
+            lost.cancel()
+            if not task.done():
+                task.cancel()
+                await asyncio.wait([task])
+                if not task.cancelled() and task.exception() is not None:
+                    log.warning(
+                        "an operation that needed a lost lease failed as well", exc_info=task.exception()
+                    )
+
+    def forget(self) -> None:
+        """Stops keeping it alive, without ending it."""
+        self._over = True
+        self._stop()
+
+    # ---- keep-alives -------------------------------------------------------------------------------------
+
+    def _renewed(self, sent_at: float) -> None:
+        """The grant or a keep-alive that was sent at ``sent_at``, a time of ``steady_s``, is acknowledged."""
+        loop = asyncio.get_running_loop()
+        waited_s = steady_s() - sent_at
+        if waited_s >= self.ttl_s:
+            self._lose(f"the answer took longer than its {self.ttl_s:.15g} s")
+            return
+        self._deadline = sent_at + self.ttl_s
+        if self._alarm is not None:
+            self._alarm.cancel()
+            self._alarm = None
+        step_s = self.ttl_s * STEP_SHARE
+        now = loop.time()
+        began = now - waited_s
+        due = round((began + self.ttl_s * KEEP_ALIVE_SHARE) / step_s) * step_s
+        self._timer = loop.call_at(min(max(due, now + SOON_S), began + self.ttl_s), self._keep_alive)
+        if loop not in _kept:
+            _kept[loop] = WeakSet()
+            loop.call_later(LOOK_S, _look_for_sleep, loop, _slept_s(loop))
+        self._kept_with = _kept[loop]
+        self._kept_with.add(self)
+
+    def _woke(self) -> None:
+        """The machine has slept, so the timers are late. Reports the loss, or sends a keep-alive at once."""
+        self._cancel()
+        self._keep_alive()
+
+    def _keep_alive(self) -> None:
+        if not self.alive:
+            return
+        loop = asyncio.get_running_loop()
+        sent_at = steady_s()
+        if self._alarm is None:
+            self._alarm = loop.call_later(self._deadline - sent_at, self._lose, self._silence())
+        try:
+            asked = self._ask(max(self._deadline - sent_at, SOON_S))
+        except ClientError as error:
+            self._lose(str(error))
+            return
+        self._asked = asked
+        asked.add_done_callback(lambda done: self._answered(done, sent_at))
+
+    def _answered(self, done: "asyncio.Future[Any]", sent_at: float) -> None:
+        failed = None if done.cancelled() else done.exception()  # asyncio warns if nothing reads it
+        if done is not self._asked or done.cancelled():
+            return
+        self._asked = None
+        if not self.alive:
+            return
+        try:
+            if failed is not None:
+                raise failed
+            ttl_s = self._granted_s(done.result())
+        except ClientError as error:
+            log.info("could not renew lease %x, trying again: %s", self.id, error)
+            pause_s = max(self.ttl_s * AGAIN_SHARE, SOON_S)
+            self._timer = asyncio.get_running_loop().call_later(pause_s, self._keep_alive)
+            return
+        if ttl_s <= 0:
+            self._lose("it had ended when its keep-alive came: it was revoked or had expired")
+        else:
+            self.ttl_s = ttl_s
+            self._renewed(sent_at)
+
+    def _silence(self) -> str:
+        return f"no keep-alive of it was acknowledged within its {self.ttl_s:.15g} s"
+
+    def _lose(self, why: str, level: int = logging.WARNING) -> None:
+        if not self._over and not self.lost.is_set():
+            self._why = why
+            log.log(level, "%s", self.loss())
+            self.lost.set()
+            self._stop()
+            for call in self._calls_when_lost:
+                call()
+
+    def _stop(self) -> None:
+        self._cancel()
+        if self._kept_with is not None:
+            self._kept_with.discard(self)
+
+    def _cancel(self) -> None:
+        """Cancels the timers, and the keep-alive that is on its way."""
+        for timer in (self._timer, self._alarm):
+            if timer is not None:
+                timer.cancel()
+        self._timer = self._alarm = None
+        asked, self._asked = self._asked, None
+        if asked is not None and not asked.done():
+            asked.cancel()
+
+
+_kept: WeakKeyDictionary[asyncio.AbstractEventLoop, WeakSet[KeptAlive]] = WeakKeyDictionary()
+"""The leases that each event loop keeps alive. One timer serves all of them."""
+
+
+def _slept_s(loop: asyncio.AbstractEventLoop) -> float:
+    """Returns a number that grows by the seconds for which the machine sleeps."""
+    return steady_s() - loop.time()
+
+
+def _look_for_sleep(loop: asyncio.AbstractEventLoop, slept_before_s: float) -> None:
+    if not _kept[loop]:
+        del _kept[loop]
+        return
+    slept_s = _slept_s(loop)
+    loop.call_later(LOOK_S, _look_for_sleep, loop, slept_s)
+    if slept_s - slept_before_s > SOON_S:
+        for lease in list(_kept[loop]):
+            lease._woke()

@@ -1,0 +1,108 @@
+"""Places in the queue of a lock or an election, and the transactions that create, change and delete them."""
+
+from typing import Any
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.util.structs import frozen
+
+
+@frozen
+class QueuePlace:
+    """The key of a contender, after its :func:`entry`."""
+
+    key: bytes
+    lease: int
+    revision: int
+    """Create revision of the key: its position in the queue, and the fencing token."""
+    written: int
+    """Revision of the entry. A key with a later modification was taken over by another entry."""
+    is_first: bool
+    """Whether no older key began with the name. Otherwise the contender must look at the queue."""
+    may_be_held: bool
+    """Whether the key existed before the entry, and the entry saw no place before it."""
+
+
+def place_key(name: bytes, lease: int) -> bytes:
+    """Returns the key with which a lease queues for ``name``."""
+    return b"%s/%x" % (name, lease)
+
+
+def is_place(name: bytes, key: bytes, lease: int) -> bool:
+    """Whether a key, which belongs to ``lease``, is in the queue of ``name``.
+
+    The queue of ``jobs`` ignores the key ``jobs/1`` and the lock ``jobs/eu``.
+    """
+    return lease != 0 and key == place_key(name, lease)
+
+
+def keys_below(name: bytes) -> tuple[bytes, bytes]:
+    """Returns the range with the places of ``name``. It may have other keys, too."""
+    return name + b"/", prefix_end(name + b"/")
+
+
+def oldest_below(name: bytes, *, keys_only: bool = False) -> pb.RequestOp:
+    """Returns the query for the oldest key below ``name``."""
+    key, end = keys_below(name)
+    order, target = pb.RangeRequest.ASCEND, pb.RangeRequest.CREATE
+    return query(key, end, limit=1, sort_order=order, sort_target=target, keys_only=keys_only)
+
+
+def query(key: bytes, end: bytes = b"", **options: Any) -> pb.RequestOp:
+    """Returns the query for a key or a range. ``options`` are fields of RangeRequest."""
+    return pb.RequestOp(request_range=pb.RangeRequest(key=key, range_end=end, **options))
+
+
+def entry(name: bytes, lease: int, value: bytes) -> pb.TxnRequest:
+    """Returns the transaction that queues ``lease``. If the lease has a place, it keeps it and takes the key over."""
+    key = place_key(name, lease)
+    put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease, prev_kv=True))
+    # A new key is the oldest only if it is alone. So the usual entry makes no server sort the queue.
+    two_keys = query(*keys_below(name), limit=2, keys_only=True)
+    return pb.TxnRequest(
+        compare=[_is_created_at(key, 0)],
+        success=[put, two_keys],
+        failure=[put, oldest_below(name, keys_only=True)],
+    )
+
+
+def entered(name: bytes, lease: int, response: pb.TxnResponse) -> QueuePlace:
+    """Returns the place that the response to an :func:`entry` reports."""
+    key, written = place_key(name, lease), response.header.revision
+    found = response.responses[1].response_range.kvs
+    if response.succeeded:
+        return QueuePlace(key, lease, written, written, is_first=len(found) == 1, may_be_held=False)
+    oldest, own = found[0], response.responses[0].response_put.prev_kv
+    is_first = oldest.key == key
+    may_be_held = is_first or not is_place(name, oldest.key, oldest.lease)
+    return QueuePlace(key, lease, own.create_revision, written, is_first, may_be_held)
+
+
+def proclamation(key: bytes, revision: int, lease: int, value: bytes) -> pb.TxnRequest:
+    """Returns the transaction that changes the value of the key that was created at ``revision``.
+
+    Without ``lease`` the key keeps the one that it has. A key without a lease would never be deleted.
+    """
+    put = pb.PutRequest(key=key, value=value, lease=lease, ignore_lease=not lease)
+    return pb.TxnRequest(compare=[_is_created_at(key, revision)], success=[pb.RequestOp(request_put=put)])
+
+
+def release(key: bytes, revision: int | None) -> pb.TxnRequest:
+    """Returns the transaction that deletes the key that was created at ``revision``; None: at any revision."""
+    return _deletion(key, [] if revision is None else [_is_created_at(key, revision)])
+
+
+def withdrawal(place: QueuePlace) -> pb.TxnRequest:
+    """Returns the transaction that deletes a place, unless another entry has taken it over."""
+    is_unchanged = pb.Compare(key=place.key, target=pb.Compare.MOD, mod_revision=place.written)
+    return _deletion(place.key, [is_unchanged])
+
+
+def _deletion(key: bytes, conditions: list[pb.Compare]) -> pb.TxnRequest:
+    delete = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))
+    return pb.TxnRequest(compare=conditions, success=[delete])
+
+
+def _is_created_at(key: bytes, revision: int) -> pb.Compare:
+    """Returns the condition that a key was created at ``revision``; 0: that it does not exist."""
+    return pb.Compare(key=key, target=pb.Compare.CREATE, create_revision=revision)

@@ -1,0 +1,158 @@
+"""Standard output, standard error and log files of a process that must go on when they block.
+
+The descriptors keep their flags. ``O_NONBLOCK`` would also change them for the parent and its terminal.
+"""
+
+import contextlib
+import errno
+import io
+import os
+import select
+import sys
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from weakref import WeakSet
+
+from paxos_rsm.util import system
+from paxos_rsm.util.special_files import STDOUT, descriptor_of
+from paxos_rsm.util.spool import Spool
+from paxos_rsm.util.system import open_private
+
+REST_S = 1.0
+"""Seconds that a process waits at its end until all queued lines are written."""
+LAST_LINES_S, LAST_LINES_BYTES = 2.0, 4096
+"""Seconds that it then waits for the last lines alone, and their size."""
+
+Notice = Callable[[int], str]
+"""Returns the line that says how many lines were dropped."""
+
+
+class AppendedFile:
+    """A file that grows at its end. If it is moved away, the next write creates a new one. ``-`` is stdout."""
+
+    def __init__(self, path: Path) -> None:
+        """Raises OSError if the file cannot be written."""
+        self._path = path
+        self._descriptor: int | None = None
+        self._inherited = descriptor_of(STDOUT if str(path) == "-" else path)
+        if self._inherited is not None:
+            os.fstat(self._inherited)
+        elif not path.is_fifo():
+            self.write(b"")
+        elif not os.access(path, os.W_OK):  # to open a named pipe would wait for its reader
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+
+    def write(self, data: bytes) -> None:
+        """Blocks. Raises OSError."""
+        if self._inherited is not None:
+            _write_all(self._inherited, data)
+            return
+        if self._descriptor is None or self._has_moved(self._descriptor):
+            self.close()
+            self._descriptor = open_private(self._path, os.O_WRONLY | os.O_APPEND | os.O_CREAT)
+        _write_all(self._descriptor, data)
+
+    def close(self) -> None:
+        descriptor, self._descriptor = self._descriptor, None
+        if descriptor is not None:
+            os.close(descriptor)
+
+    def _has_moved(self, descriptor: int) -> bool:
+        try:
+            return not os.path.samestat(self._path.stat(), os.fstat(descriptor))
+        except FileNotFoundError:
+            return True
+
+
+def _write_all(descriptor: int, data: bytes) -> None:
+    while data:
+        try:
+            data = data[os.write(descriptor, data) :]
+        except BlockingIOError:  # another process has set O_NONBLOCK
+            select.select([], [descriptor], [])
+
+
+class _Outlet(io.RawIOBase):
+    """A binary stream that writes through a spool."""
+
+    name = "<spool>"
+
+    def __init__(self, write: Callable[[bytes], None], notice: Notice, descriptor: int | None = None) -> None:
+        self.descriptor = descriptor
+        self.spool = Spool[bytes](
+            lambda parts: write(b"".join(parts)), lambda lines: write(f"{notice(lines)}\n".encode())
+        )
+        _outlets.add(self)
+
+    def write(self, data: bytes) -> int:  # type: ignore[override]
+        data = bytes(data)
+        self.spool.add(data, data.count(b"\n"), len(data))
+        return len(data)
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return super().fileno() if self.descriptor is None else self.descriptor
+
+    def isatty(self) -> bool:
+        return self.descriptor is not None and os.isatty(self.descriptor)
+
+    def close(self) -> None:
+        self.spool.close()
+        super().close()
+
+
+_outlets: WeakSet[_Outlet] = WeakSet()
+
+
+def _as_text(outlet: _Outlet, encoding: str) -> io.TextIOWrapper:
+    return io.TextIOWrapper(outlet, encoding, "backslashreplace", line_buffering=True)
+
+
+def spooled_file(file: AppendedFile, notice: Notice) -> io.TextIOWrapper:
+    """Returns a stream that writes to ``file`` and never blocks."""
+    return _as_text(_Outlet(file.write, notice), "utf-8")
+
+
+@contextlib.contextmanager
+def spooled_streams(
+    notice: Notice = "({} lines were dropped because the output was blocked)".format,
+) -> Iterator[None]:
+    """In this block, ``sys.stdout`` and ``sys.stderr`` never block. That includes prints and warnings."""
+    before = sys.stdout, sys.stderr
+    for name, stream in zip(("stdout", "stderr"), before, strict=True):
+        try:
+            descriptor = stream.fileno()
+            stream.flush()
+        except (AttributeError, OSError, ValueError):  # the program has replaced it by something else
+            continue
+        outlet = _Outlet(partial(_write_all, descriptor), notice, descriptor)
+        setattr(sys, name, _as_text(outlet, stream.encoding))
+    try:
+        yield
+    finally:
+        if finish_outputs():  # otherwise a print in an exit handler would block
+            sys.stdout, sys.stderr = before
+
+
+def finish_outputs() -> bool:
+    """Writes what is queued, before the process ends. Returns False if an output stays blocked."""
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(AttributeError, OSError, ValueError):
+            stream.flush()
+    if _wait(REST_S):
+        return True
+    for outlet in list(_outlets):
+        outlet.spool.shorten(LAST_LINES_BYTES)
+        if outlet.descriptor is not None and not outlet.spool.wait(0):
+            # A parent may read the pipe only after this process has ended.
+            system.enlarge_pipe(outlet.descriptor)
+    return _wait(LAST_LINES_S)
+
+
+def _wait(timeout_s: float) -> bool:
+    until = time.monotonic() + timeout_s
+    return all(outlet.spool.wait(until - time.monotonic()) for outlet in list(_outlets))

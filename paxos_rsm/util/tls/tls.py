@@ -1,0 +1,520 @@
+"""TLS from files: contexts for servers and clients, and the names that a certificate covers.
+
+A context made here reads its files again when one of them has changed. New handshakes use the new files; open
+connections stay. If the new files do not fit together, the old ones are used until they do: a certificate and its key
+are rarely replaced at the same moment.
+"""
+
+import codecs
+import logging
+import os
+import re
+import ssl
+import sys
+from _ssl import ENCODING_DER
+from binascii import a2b_base64
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from hashlib import sha256
+from ipaddress import ip_address
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, TypeVar, cast
+
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.util.special_files import require_file
+from paxos_rsm.util.text_files import encoding_of
+
+if TYPE_CHECKING:
+    from paxos_rsm.util.tls.revocation_lists import RevocationLists
+
+T = TypeVar("T")
+
+log = logging.getLogger(__name__)
+
+VERSIONS: Mapping[str, ssl.TLSVersion] = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
+
+CIPHER_SUITES: Mapping[str, str] = {
+    "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256": "ECDHE-ECDSA-AES128-GCM-SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384": "ECDHE-ECDSA-AES256-GCM-SHA384",
+    "TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256": "ECDHE-ECDSA-CHACHA20-POLY1305",
+    "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256": "ECDHE-RSA-AES128-GCM-SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384": "ECDHE-RSA-AES256-GCM-SHA384",
+    "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256": "ECDHE-RSA-CHACHA20-POLY1305",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA": "ECDHE-ECDSA-AES128-SHA",
+    "TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA256": "ECDHE-ECDSA-AES128-SHA256",
+    "TLS_ECDHE_ECDSA_WITH_AES_256_CBC_SHA": "ECDHE-ECDSA-AES256-SHA",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA": "ECDHE-RSA-AES128-SHA",
+    "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA256": "ECDHE-RSA-AES128-SHA256",
+    "TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA": "ECDHE-RSA-AES256-SHA",
+    "TLS_RSA_WITH_AES_128_CBC_SHA": "AES128-SHA",
+    "TLS_RSA_WITH_AES_128_CBC_SHA256": "AES128-SHA256",
+    "TLS_RSA_WITH_AES_256_CBC_SHA": "AES256-SHA",
+    "TLS_RSA_WITH_AES_128_GCM_SHA256": "AES128-GCM-SHA256",
+    "TLS_RSA_WITH_AES_256_GCM_SHA384": "AES256-GCM-SHA384",
+    "TLS_AES_128_GCM_SHA256": "",
+    "TLS_AES_256_GCM_SHA384": "",
+    "TLS_CHACHA20_POLY1305_SHA256": "",
+}
+"""OpenSSL's names of the suites by their names in the standard, which etcd's flag takes.
+
+Empty for those of TLS 1.3: as in Go, each connection with TLS 1.3 can use all of them.
+"""
+
+
+KEY_OF_ANOTHER = {"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"}
+"""OpenSSL's errors if a key does not belong to the first certificate."""
+
+JOINED = re.compile(rb"-----END .*-----BEGIN")
+"""Files that were joined without a line end between them. OpenSSL and Go cannot read them."""
+
+REVOCATION_LIST = re.compile(
+    rb"-----BEGIN X509 CRL-----(?P<base64>[^-]*)(?P<end>-----END)?"
+    rb"|\x30(?P<size>\x81.|\x82..|\x83...|\x84....)",
+    re.DOTALL,
+)
+"""A list as text (PEM), or the tag and the size of a binary one (DER, X.690 section 8.1.3.5). No text has these."""
+REVOKED = 23
+"""OpenSSL's error number for a revoked certificate."""
+
+PROTOCOL_VERSION_ALERT = b"\x15\x03\x01\0\x02\x02\x46"
+"""What Go's servers answer if the first bytes are not TLS."""
+HTTP_REFUSAL = (
+    b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: 55\r\n\r\n"
+    b"This port speaks TLS. Use https:// instead of http://.\n"
+)
+
+
+@dataclass(frozen=True)
+class Tls:
+    """Files and rules of TLS connections. Certificates and keys are PEM files.
+
+    For a client, usually the authority that signed the servers' certificates, and a certificate if they ask for one::
+
+        AsyncClient("https://db1:2379", tls=Tls(ca_file="ca.crt", cert_file="app.crt", key_file="app.key"))
+    """
+
+    ca_file: str | os.PathLike[str] = ""
+    """Authorities that are trusted. Empty: a client trusts those of the system, a server asks for no certificate."""
+    cert_file: str | os.PathLike[str] = ""
+    """Our certificate, followed by the intermediate certificates."""
+    key_file: str | os.PathLike[str] = ""
+    """The private key of our certificate. Empty: it is in ``cert_file``."""
+    insecure_skip_verify: bool = False
+    """Accept any certificate: the connection is encrypted, but the other end may be anybody."""
+    crl_file: str | os.PathLike[str] = ""
+    """Lists of revoked certificates, as text (PEM) or binary (DER)."""
+    min_version: str = "TLS1.2"
+    """Oldest version that is accepted: ``TLS1.2`` or ``TLS1.3``."""
+    max_version: str = ""
+    """Newest version that is accepted. Empty: the newest that OpenSSL has."""
+    cipher_suites: tuple[str, ...] = ()
+    """Names in the standard, or those of Go. Empty: OpenSSL's choice. With only suites of TLS 1.3, it is required."""
+
+    def for_client(self) -> ssl.SSLContext:
+        """Returns a context for outgoing connections. Raises ConfigError if a file cannot be used."""
+        return _Renewed(ssl.PROTOCOL_TLS_CLIENT, self._files(), self._client_context)
+
+    def for_server(self) -> ssl.SSLContext:
+        """Returns a context for incoming connections. With ``ca_file``, clients must have a certificate.
+
+        Raises ConfigError if a file cannot be used.
+        """
+        if not os.fspath(self.cert_file):
+            raise ConfigError("a server with TLS needs a certificate and its key")
+        return _Renewed(ssl.PROTOCOL_TLS_SERVER, self._files(), self._server_context)
+
+    def _files(self) -> list[Path]:
+        return [
+            Path(each)
+            for each in (self.ca_file, self.cert_file, self.key_file, self.crl_file)
+            if os.fspath(each)
+        ]
+
+    def _client_context(self) -> "_Context":
+        context = _Context(ssl.PROTOCOL_TLS_CLIENT)
+        context.sslobject_class = _CheckingEnd
+        if self.insecure_skip_verify:
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        elif not os.fspath(self.ca_file):
+            context.load_default_certs()
+        return self._fill(context)
+
+    def _server_context(self) -> "_Context":
+        context = _Context(ssl.PROTOCOL_TLS_SERVER)
+        context.sslobject_class = _ServerEnd
+        if os.fspath(self.ca_file):
+            context.verify_mode = ssl.CERT_REQUIRED
+        return self._fill(context)
+
+    def _fill(self, context: "_Context") -> "_Context":
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # any certificate in the CA file is trusted
+        suites = ":".join(filter(None, map(openssl_suite, self.cipher_suites)))
+        min_version = "TLS1.3" if self.cipher_suites and not suites else self.min_version or "TLS1.2"
+        context.minimum_version = _known(VERSIONS, min_version, "version of TLS")
+        if self.max_version:
+            context.maximum_version = _known(VERSIONS, self.max_version, "version of TLS")
+            if context.maximum_version < context.minimum_version:
+                raise ConfigError(f"no version of TLS is >= {min_version} and <= {self.max_version}")
+        if suites:
+            context.set_ciphers(suites)
+        if os.fspath(self.ca_file):
+            _check(self.ca_file, "CERTIFICATE")
+            _load(self.ca_file, lambda: context.load_verify_locations(self.ca_file))
+        if os.fspath(self.crl_file):
+            context.load_revocation_lists(self.crl_file)
+        key_file = self.key_file if os.fspath(self.key_file) else self.cert_file
+        if os.fspath(self.cert_file):
+            found = _check(self.cert_file, "CERTIFICATE")
+            if key_file is self.cert_file and not any(each.endswith(b"PRIVATE KEY") for each in found):
+                raise ConfigError(
+                    f"the private key of the certificate {self.cert_file} is missing: give both"
+                )
+            _check(key_file, "PRIVATE KEY")
+            _load(self.cert_file, lambda: context.load_cert_chain(self.cert_file, key_file))
+        elif os.fspath(key_file):
+            raise ConfigError(f"the key {key_file} is of no use without its certificate: give both")
+        return context
+
+
+class _Context(ssl.SSLContext):
+    """Accepts no revoked certificate."""
+
+    revoked: "RevocationLists | None" = None
+    accepted: set[bytes]
+    """Fingerprints of the certificates that ``revoked`` has let pass. Only they may resume a session."""
+
+    def load_revocation_lists(self, file: str | os.PathLike[str]) -> None:
+        """Raises ConfigError."""
+        try:
+            self.revoked, self.accepted = revocation_lists(file), set()
+        except ImportError:  # the extra is missing, and OpenSSL wants a current list of each authority
+            self.verify_flags |= ssl.VERIFY_CRL_CHECK_LEAF
+            _load(file, lambda: self._give_to_openssl(_lists_in(file)))
+
+    def _give_to_openssl(self, lists: Iterable[bytes]) -> None:
+        """The standard library takes lists only from a PEM file."""
+        with _temporary_file() as (file, path):
+            file.writelines(
+                ssl.DER_cert_to_PEM_cert(each).replace("CERTIFICATE-", "X509 CRL-") for each in lists
+            )
+            file.flush()
+            self.load_verify_locations(path)
+
+
+@contextmanager
+def _temporary_file() -> Iterator[tuple[IO[str], str]]:
+    """Yields a file and its path. On Linux it is in memory, because no directory may be writable."""
+    if sys.platform == "linux" and hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
+        with open(os.memfd_create("lists"), "w", encoding="ascii") as memory:
+            yield memory, f"/proc/self/fd/{memory.fileno()}"
+    else:
+        from tempfile import NamedTemporaryFile
+
+        with NamedTemporaryFile("w") as file:
+            yield file, file.name
+
+
+class _Renewed(ssl.SSLContext):
+    """Makes each handshake with a context of the newest files. asyncio asks it for one object a connection."""
+
+    _files: list[Path]
+    _make: Callable[[], ssl.SSLContext]
+    _current: ssl.SSLContext
+    _seen: list[tuple[int, ...]]
+    _protocols: list[str]
+
+    def __new__(cls, protocol: int, files: list[Path], make: Callable[[], ssl.SSLContext]) -> "_Renewed":
+        self = super().__new__(cls, protocol)
+        self._files, self._make, self._protocols = files, make, []
+        self._seen = _versions(files)
+        self._current = make()
+        return self
+
+    def set_alpn_protocols(self, alpn_protocols: Iterable[str]) -> None:
+        self._protocols = list(alpn_protocols)
+        self._current.set_alpn_protocols(self._protocols)
+
+    def wrap_bio(
+        self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **kwargs: Any
+    ) -> ssl.SSLObject:
+        seen = _versions(self._files)
+        if seen != self._seen:
+            self._seen = seen
+            try:
+                context = self._make()
+            except ConfigError as error:
+                log.warning("the changed certificates cannot be used; the old ones stay in use: %s", error)
+            else:
+                if self._protocols:
+                    context.set_alpn_protocols(self._protocols)
+                self._current = context
+                log.info("new certificates are in use", extra={"files": ",".join(map(str, self._files))})
+        made = self._current.wrap_bio(incoming, outgoing, *args, **kwargs)
+        if isinstance(made, _ServerEnd):
+            made.bytes_in, made.bytes_out, made.protocols = incoming, outgoing, self._protocols
+        return made
+
+
+class Revoked(ssl.SSLCertVerificationError):
+    """The other end's certificate is revoked."""
+
+    def __init__(self) -> None:
+        super().__init__(1, f"the certificate is refused by a list of revoked ones (error {REVOKED})")
+        self.verify_code, self.verify_message = REVOKED, "revoked"
+
+
+class _CheckingEnd(ssl.SSLObject):
+    """One end of a connection. Raises :class:`Revoked` after the handshake."""
+
+    def do_handshake(self) -> None:
+        super().do_handshake()
+        context = cast(_Context, self.context)
+        if context.revoked is None or not (certificate := self.getpeercert(binary_form=True)):
+            return
+        # A resumed session has no chain, and OpenSSL also gives a session to a client that is refused here. Sessions
+        # end with their context, so the lists are still those of the first handshake.
+        fingerprint = sha256(certificate).digest()
+        if self.session_reused:
+            if fingerprint not in context.accepted:
+                raise Revoked
+            return
+        chain = self._sslobj.get_verified_chain() or ()  # type: ignore[attr-defined]
+        if chain and context.revoked.revoke_any([each.public_bytes(ENCODING_DER) for each in chain]):
+            raise Revoked
+        context.accepted.add(fingerprint)
+
+
+class _ServerEnd(_CheckingEnd):
+    """The server's end of a connection. Tells the client why the handshake is refused.
+
+    asyncio closes the connection when the handshake raises an error, without sending OpenSSL's alert. So this waits for
+    the client to close it instead, within the time limit of the handshake.
+    """
+
+    bytes_in: ssl.MemoryBIO
+    bytes_out: ssl.MemoryBIO
+    protocols: list[str]
+    """Those of the port. The first one that the client names is chosen."""
+    hello: bytes = b""
+    """The client's first message."""
+    refusal: ssl.SSLError | None = None
+    """Why the handshake was refused. wire/tls_listener.py logs it."""
+    tells_refusal: bool = False
+    """Whether the port tells the client after the handshake that its certificate is revoked. TLS could not."""
+    has_begun: bool = False
+    """Whether the server has answered the client's first message."""
+
+    def do_handshake(self) -> None:
+        if self.refusal is None:
+            if self.protocols and not self.has_begun:
+                self._follow_client()
+            try:
+                super().do_handshake()
+                self.hello = b""
+                return
+            except Revoked as error:
+                self.refusal = error
+                if self.tells_refusal:
+                    return
+                raise
+            except (ssl.SSLWantReadError, ssl.SSLEOFError):
+                self.has_begun = self.has_begun or self.bytes_out.pending > 0
+                raise
+            except ssl.SSLError as error:
+                self.refusal = error
+                if error.reason == "HTTP_REQUEST":
+                    self.bytes_out.write(HTTP_REFUSAL)
+                elif not self.bytes_out.pending:  # OpenSSL sends no alert to a client that does not speak TLS
+                    self.bytes_out.write(PROTOCOL_VERSION_ALERT)
+        self.bytes_in.read()
+        raise ssl.SSLWantReadError("the handshake is refused")
+
+    def _follow_client(self) -> None:
+        """Sorts the protocols as the client does. OpenSSL would follow the server's order.
+
+        ALPN writes each name after its length (RFC 7301). A protocol that the client does not name may come first,
+        because OpenSSL does not choose it.
+        """
+        received = self.bytes_in.read()
+        self.bytes_in.write(received)
+        self.hello += received
+        place = {each: self.hello.find(bytes([len(each)]) + each.encode()) for each in self.protocols}
+        self.context.set_alpn_protocols(sorted(self.protocols, key=place.__getitem__))
+
+
+def _versions(files: Iterable[Path]) -> list[tuple[int, ...]]:
+    """Returns values that change if one of the files is replaced, written, or reached by another link."""
+    versions: list[tuple[int, ...]] = []
+    for file in files:
+        try:
+            found = file.stat()
+            versions.append((found.st_dev, found.st_ino, found.st_size, found.st_mtime_ns))
+        except OSError:
+            versions.append(())
+    return versions
+
+
+def openssl_suite(name: str) -> str:
+    """Returns the value in CIPHER_SUITES. Go has names without the hash, too. Raises ConfigError."""
+    full_name = f"{name}_SHA256"
+    return _known(CIPHER_SUITES, full_name if full_name in CIPHER_SUITES else name, "cipher suite")
+
+
+def _known(table: Mapping[str, T], name: str, kind: str) -> T:
+    if name not in table:
+        raise ConfigError(f"{name!r} is not a {kind}; there are {', '.join(table)}")
+    return table[name]
+
+
+def _load(file: str | os.PathLike[str], load: Callable[[], T]) -> T:
+    try:
+        require_file(file)
+        return load()
+    except ssl.SSLError as error:
+        if error.reason in KEY_OF_ANOTHER:
+            raise ConfigError(
+                f"the key does not belong to the certificate {file}. If the file has several, that of the key must be "
+                "the first"
+            ) from None
+        raise ConfigError(
+            f"cannot use {file}, which is damaged or too weak: {error.reason or error}"
+        ) from None
+    except ValueError as error:
+        raise ConfigError(f"cannot use {file}, which is damaged: {error}") from None
+    except OSError as error:
+        raise ConfigError(f"cannot read {file}: {error.strerror}") from None
+
+
+def _check(file: str | os.PathLike[str], kind: str) -> list[bytes]:
+    """Returns the kinds of the PEM blocks that OpenSSL will find. Raises ConfigError if ``kind`` is not among them."""
+    data = _load(file, Path(file).read_bytes)
+    found = _kinds(data)
+    if JOINED.search(data) or not any(each.decode().endswith(kind) for each in found):
+        raise ConfigError(f"{file} {_what_instead(data, kind, found)}")
+    if kind == "PRIVATE KEY" and (b"ENCRYPTED PRIVATE KEY" in found or b"Proc-Type: 4,ENCRYPTED" in data):
+        raise ConfigError(
+            f"the key {file} is protected by a password; save it without: openssl pkey -in {file} -out NEW_FILE"
+        )
+    return found
+
+
+def _kinds(data: bytes) -> list[bytes]:
+    return re.findall(rb"^-----BEGIN ([A-Z0-9 ]+)-----\s*$", data, re.M)
+
+
+def _what_instead(data: bytes, kind: str, found: list[bytes]) -> str:
+    """Explains what is wrong with a file that has no PEM block of ``kind``, as the rest of a sentence."""
+    if not data.strip():
+        return "is empty"
+    if data[:2] in (b"\xff\xfe", b"\xfe\xff") or b"-\0-\0-" in data:
+        return "is saved as UTF-16; save it as plain text (ASCII)"
+    if data.startswith(b"\xef\xbb\xbf"):
+        return "starts with a byte-order mark; save it as plain text (ASCII or UTF-8 without BOM)"
+    if JOINED.search(data):
+        return "has '-----END' and '-----BEGIN' on one line; put a line end between them"
+    if data.startswith(b"\x30") and b"\x02\x01\x03" in data[:8]:
+        return "is a PKCS#12 archive; convert it to PEM: openssl pkcs12 -in FILE -nodes -out NEW_FILE"
+    if data.startswith(b"\x30") and kind != "X509 CRL":
+        tool = "x509" if kind == "CERTIFICATE" else "pkey"
+        return f"is a binary (DER) file; convert it to PEM: openssl {tool} -inform der -in FILE -out NEW_FILE"
+    wanted = {"CERTIFICATE": "certificate", "PRIVATE KEY": "private key"}.get(
+        kind, "list of revoked certificates"
+    )
+    if found:
+        others = " and ".join(dict.fromkeys(each.decode().lower() for each in found))
+        return f"has a {others}, not a {wanted}; are two files swapped?"
+    return f"has no {wanted}: there is no line '-----BEGIN {kind}-----'"
+
+
+# ---- revoked certificates ---------------------------------------------------------------------------------
+
+
+def revocation_lists(file: str | os.PathLike[str]) -> "RevocationLists":
+    """Reads a file with lists of revoked certificates. Raises ConfigError, or ImportError without the extra."""
+    from paxos_rsm.util.tls.revocation_lists import RevocationLists
+
+    lists = _load(file, lambda: list(_lists_in(file)))
+    try:
+        return RevocationLists(lists)
+    except ValueError:
+        raise ConfigError(
+            f"{file} is damaged, or is not a list of revoked certificates; are two files swapped?"
+        ) from None
+
+
+def _lists_in(file: str | os.PathLike[str]) -> Iterator[bytes]:
+    """Yields each list in binary form. Text and binary lists may follow each other. Raises ValueError or OSError."""
+    data = Path(file).read_bytes()
+    if (encoding := encoding_of(data)).startswith("utf-16"):
+        data = data.decode(encoding).encode()
+    data, at = data.removeprefix(codecs.BOM_UTF8), 0
+    while found := REVOCATION_LIST.search(data, at):
+        if found["size"]:
+            at = found.end() + int.from_bytes(found["size"][1:], "big")
+            yield data[found.start() : at]
+        elif found["end"]:
+            at = found.end()
+            yield a2b_base64(found["base64"])
+        else:
+            raise ValueError("a list has no line '-----END X509 CRL-----'")
+    if not at:
+        raise ConfigError(f"{file} {_what_instead(data, 'X509 CRL', _kinds(data))}")
+
+
+# ---- names ------------------------------------------------------------------------------------------------
+
+
+def names_of(certificate: Mapping[str, Any]) -> list[str]:
+    """Returns the host names and IP addresses of a certificate, in the form of ``SSLObject.getpeercert``."""
+    return [value for kind, value in certificate.get("subjectAltName", ()) if kind in ("DNS", "IP Address")]
+
+
+def common_name(certificate: Mapping[str, Any]) -> str:
+    """Returns the common name of the certificate's subject, or an empty text.
+
+    As in etcd, the last of several names counts.
+    """
+    parts = [part for group in certificate.get("subject", ()) for part in group]
+    return next((value for key, value in reversed(parts) if key == "commonName"), "")
+
+
+def covers(certificate: Mapping[str, Any], host: str) -> bool:
+    """Whether a certificate is valid for ``host``. A star stands for one whole label at the beginning (RFC 6125)."""
+    host = host.strip("[]").rstrip(".").lower()
+    with suppress(ValueError):
+        address = ip_address(host.partition("%")[0])
+        return any(
+            kind == "IP Address" and ip_address(value) == address
+            for kind, value in certificate.get("subjectAltName", ())
+        )
+    patterns = [value.lower() for kind, value in certificate.get("subjectAltName", ()) if kind == "DNS"]
+    return host in patterns or f"*.{host.partition('.')[2]}" in patterns
+
+
+def own_certificate(tls: Tls, is_client: bool = False) -> Mapping[str, Any]:
+    """Returns the certificate in ``cert_file`` in the form of ``SSLObject.getpeercert``.
+
+    Raises ConfigError if a server, or with ``is_client`` a client, cannot use it. The standard library decodes only a
+    peer's certificate, so this is a handshake with ourselves.
+    """
+    own = Tls(cert_file=tls.cert_file, key_file=tls.key_file, insecure_skip_verify=is_client)
+    shown = own.for_client() if is_client else own.for_server()
+    judge = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if is_client else ssl.PROTOCOL_TLS_CLIENT)
+    judge.check_hostname, judge.verify_mode = False, ssl.CERT_REQUIRED
+    judge.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    judge.load_verify_locations(tls.cert_file)
+    if is_client:
+        judge.load_cert_chain(tls.cert_file, tls.key_file or None)
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    ends = judge.wrap_bio(back, there, is_client), shown.wrap_bio(there, back, not is_client)
+    try:
+        for _ in range(3):
+            for end in ends:
+                with suppress(ssl.SSLWantReadError):
+                    end.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        other = "server" if is_client else "client"
+        raise ConfigError(f"no {other} will accept {tls.cert_file}: {error.verify_message}") from None
+    return ends[0].getpeercert() or {}

@@ -1,0 +1,458 @@
+"""A connection of HTTP/1.1: requests, responses, and limits for slow clients. h11 knows the protocol.
+
+A task handles the requests of a connection one after the other::
+
+    bytes --> h11 --> HttpRequest --> answer(request) --> Response --> h11 --> bytes
+
+Bodies count in the server's account (wire/account.py). The rest of a large request waits at its client for room.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from contextlib import aclosing, suppress
+from email.utils import formatdate
+from http import HTTPStatus
+from typing import Any, TypeAlias, cast
+
+import h11
+
+from paxos_rsm.util.structs import frozen
+from paxos_rsm.util.text_files import listed
+from paxos_rsm.wire.account import TOO_SLOW, Account, Holding
+from paxos_rsm.wire.codes import StatusCode, StatusError
+from paxos_rsm.wire.http1.http_responses import Response
+from paxos_rsm.wire.inner_channel import InnerChannel, OpenChannel
+from paxos_rsm.wire.limits import SMALL_BYTES
+from paxos_rsm.wire.socket_end import peer_name
+
+HEAD_BYTES_MAX = 16 * 1024
+"""Maximum size of a request's line and headers."""
+AHEAD_BYTES_MAX = 64 * 1024
+"""Received bytes above which the client has to wait until they are used."""
+CHUNKS_AT_ONCE = 256
+"""Maximum number of chunks of a body that are read before other work gets its turn."""
+REQUEST_S = 75.0
+"""Seconds that a connection may wait for its next request, for the body of a request, or for its client to read."""
+LASTING_S = 3.0
+"""Seconds after which a large request, such as one that waits for a lock, lets others have its room."""
+LINGER_S = 2.0
+"""Seconds from the last response to the reset of the connection, if the client is still sending."""
+
+TLS_HANDSHAKE = b"\x16\x03"
+NOT_TLS = "This port does not speak TLS. Use http:// instead of https://."
+
+
+class BodyTooLarge(Exception):
+    """The body of a request is larger than its receiver allows."""
+
+
+@frozen
+class HttpRequest:
+    method: str
+    path: str
+    """Path as sent, without the query."""
+    query: str
+    headers: Mapping[str, str]
+    """Values by name in lower case. Repeated values are joined by commas."""
+    connection: "HttpConnection"
+
+    async def chunks(self) -> AsyncIterator[bytes]:
+        """Yields the body as it arrives. Raises StatusError if it is not what the headers say."""
+        while part := await self.connection.more_of_body():
+            yield part
+
+    @property
+    def is_secure(self) -> bool:
+        """Whether the request came over TLS."""
+        return self.connection.transport.get_extra_info("sslcontext") is not None
+
+    @property
+    def asks_for_websocket(self) -> bool:
+        if "upgrade" not in self.headers:
+            return False
+        wanted = {"connection": "upgrade", "upgrade": "websocket"}
+        return all(word in listed(self.headers.get(name, "").lower()) for name, word in wanted.items())
+
+    @property
+    def size_bytes(self) -> int:
+        """Size of the body; 0 if the headers do not say it."""
+        return int(self.headers.get("content-length", "0"))
+
+    async def body(self, bytes_max: int) -> bytes:
+        """Returns the body. A large one waits for room. Raises BodyTooLarge or StatusError."""
+        body, size_bytes, connection = bytearray(), self.size_bytes, self.connection
+        if size_bytes > bytes_max:
+            raise BodyTooLarge
+        if size_bytes > SMALL_BYTES:
+            await connection.room_for_request(size_bytes)
+        try:
+            async with asyncio.timeout(REQUEST_S):
+                while part := await connection.more_of_body():
+                    body += part
+                    if len(body) > bytes_max:
+                        raise BodyTooLarge
+                    if not size_bytes and len(body) > SMALL_BYTES:
+                        await connection.room_for_request(size_bytes := bytes_max)
+                    if len(body) != size_bytes:
+                        connection.count_request(len(body), len(part))
+        except TimeoutError:
+            words = f"the body of the request did not come within {REQUEST_S:g} s"
+            raise StatusError(StatusCode.CANCELLED, words) from None
+        if connection.incoming is not None:
+            connection.incoming.count(len(body))
+            connection.incoming.arrived()
+            asyncio.get_running_loop().call_later(LASTING_S, connection.incoming.wait_for_client)
+        return bytes(body)
+
+
+Answer: TypeAlias = Callable[[HttpRequest], Awaitable[Response]]
+"""Answers a request. Must not raise."""
+
+
+class HttpConnection(asyncio.Protocol):
+    def __init__(
+        self,
+        answer: Answer,
+        open_channel: OpenChannel,
+        connections: "set[HttpConnection]",
+        descriptor_max: int,
+        account: Account,
+    ) -> None:
+        """``connections`` has this one while it is open. Higher descriptors than ``descriptor_max`` are refused."""
+        self.transport: asyncio.Transport
+        self.task: asyncio.Task[None] | None = None
+        self.is_answering = False
+        self.incoming: Holding | None = None
+        """Counts the body of the request."""
+        self._account = account
+        self._answer = answer
+        self._open_channel = open_channel
+        self._connections = connections
+        self._descriptor_max = descriptor_max
+        self._http = h11.Connection(h11.SERVER, HEAD_BYTES_MAX)
+        self._ahead_bytes = 0
+        """Size of the received data since the last wait for more."""
+        self._moved = asyncio.Event()
+        """Set when the client has sent or read something."""
+        self._is_read = True
+        """Whether the client reads our data."""
+        self._is_at_end = False
+        """Whether the client has closed its side. It may still read."""
+        self._is_api = False
+        """Whether the latest request is for the JSON API."""
+        self._has_body = True
+        """Whether the next response has a body. Those of HEAD have none."""
+        self._is_closing = False
+        """Whether the last response was sent."""
+        self._switched: bytearray | None = None
+        """Received data of the protocol that has replaced HTTP. None while the connection speaks HTTP."""
+        self._channels: dict[bool, InnerChannel] = {}
+
+    # ---- callbacks of the transport ------------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = cast(asyncio.Transport, transport)
+        if transport.get_extra_info("socket").fileno() > self._descriptor_max:
+            self.transport.abort()
+            return
+        self._connections.add(self)
+        self.task = asyncio.get_running_loop().create_task(self._serve())
+
+    def data_received(self, data: bytes) -> None:
+        if self._is_closing:
+            return
+        if self._http.their_state is h11.IDLE and not self._http.trailing_data[0]:
+            data = data.lstrip(b"\r\n")  # empty lines before a request are ignored (RFC 9112, 2.2)
+            if not data:
+                return
+        if self._switched is None:
+            self._http.receive_data(data)
+        else:
+            self._switched += data
+        self._ahead_bytes += len(data)
+        if self._ahead_bytes > AHEAD_BYTES_MAX:
+            self.transport.pause_reading()
+        self._moved.set()
+
+    def eof_received(self) -> bool:
+        """Returns whether the client still gets its responses. Calls of the JSON API may last, so they end."""
+        if self._is_closing or (self.is_answering and self._is_api):
+            return False
+        self._is_at_end = True
+        self._http.receive_data(b"")
+        self._moved.set()
+        return True
+
+    def pause_writing(self) -> None:
+        self._is_read = False
+
+    def resume_writing(self) -> None:
+        self._is_read = True
+        self._moved.set()
+
+    def connection_lost(self, _error: Exception | None) -> None:
+        self._connections.discard(self)
+        task, self.task = self.task, None  # its exception refers to the body and to this connection
+        if task is not None:
+            task.cancel()
+        for channel in self._channels.values():
+            channel.abandon()
+
+    # ---- requests ------------------------------------------------------------------------------------------
+
+    async def _serve(self) -> None:
+        try:
+            await self._answer_all()
+            await self._end()
+        except TimeoutError:
+            self.transport.abort()
+        except Exception:
+            self.transport.abort()
+            raise
+        finally:
+            self._release_request()
+
+    async def _answer_all(self) -> None:
+        """Answers requests until one is the last."""
+        try:
+            while (request := await self._next_request()) is not None:
+                self.is_answering = True
+                response = await self._answer(request)
+                if self.incoming is not None:
+                    self._release_request()
+                await self._send(response)
+                del response  # the connection may be idle for long
+                self.is_answering = False
+                if self._http.states != {h11.CLIENT: h11.DONE, h11.SERVER: h11.DONE}:
+                    return
+                self._http.start_next_cycle()
+                if self._http.trailing_data[0]:
+                    await asyncio.sleep(0)  # other work gets its turn before the next request
+        except h11.RemoteProtocolError as error:
+            received, _ = self._http.trailing_data
+            words = f"This port speaks HTTP/1.1, and gRPC over HTTP/2. This request is neither: {error}."
+            text = NOT_TLS if received.startswith(TLS_HANDSHAKE) else words
+            await self._send(Response(error.error_status_hint, f"{text}\n".encode()))
+
+    async def _next_request(self) -> HttpRequest | None:
+        """Returns None if the client sends no more."""
+        self._has_body = True
+        async with asyncio.timeout(REQUEST_S):
+            while (event := self._http.next_event()) is h11.NEED_DATA:
+                await self._until_more()
+        if not isinstance(event, h11.Request):
+            return None
+        self._has_body = event.method != b"HEAD"
+        if not event.http_version.startswith(b"1."):
+            raise h11.RemoteProtocolError("another version", HTTPStatus.HTTP_VERSION_NOT_SUPPORTED)
+        headers: dict[str, str] = {}
+        for raw_name, value in event.headers:
+            name, text = raw_name.decode(), value.decode("latin-1")
+            headers[name] = f"{headers[name]}, {text}" if name in headers else text
+        path, _, query = _origin_form(event.target.decode()).partition("?")
+        self._is_api = path.startswith("/v3")
+        if self._is_api and self._is_at_end:
+            return None
+        return HttpRequest(event.method.decode(), path, query, headers, self)
+
+    async def more_of_body(self) -> bytes:
+        """Returns the next part of the body; empty at its end. Raises StatusError if it is not what the headers say.
+
+        Joins chunks that have arrived together: a client may send each byte in one.
+        """
+        part = bytearray()
+        try:
+            while not part and self._http.their_state is h11.SEND_BODY:
+                for _ in range(CHUNKS_AT_ONCE):
+                    event = self._http.next_event()
+                    if not isinstance(event, h11.Data):
+                        break
+                    part += event.data
+                if isinstance(event, h11.Data):
+                    await asyncio.sleep(0)  # other work gets its turn
+                elif event is h11.NEED_DATA and not part:
+                    await self._until_more()
+        except h11.RemoteProtocolError:
+            words = "the body of the request is not what its headers say that it is"
+            raise StatusError(StatusCode.INVALID_ARGUMENT, words) from None
+        if not part and self._ahead_bytes > AHEAD_BYTES_MAX >= len(self._http.trailing_data[0]):
+            self._ahead_bytes = 0
+            self.transport.resume_reading()  # otherwise the server would not notice that the client leaves
+        return bytes(part)
+
+    async def _until_more(self) -> None:
+        """Waits until the client has sent more."""
+        if self._http.they_are_waiting_for_100_continue:
+            self._write(self._http.send(h11.InformationalResponse(status_code=100, headers=[])))
+        self._ahead_bytes = 0
+        self.transport.resume_reading()
+        await self._until_moved()
+
+    async def _until_moved(self) -> None:
+        self._moved.clear()
+        await self._moved.wait()
+
+    def channel(self, certificate: Mapping[str, Any] | None) -> InnerChannel:
+        """Returns the channel for gRPC calls of this client, with its certificate or without."""
+        channel = self._channels.get(certificate is None)
+        if channel is None:
+            channel = self._open_channel(self.transport.get_extra_info("peername"), certificate)
+            self._channels[certificate is None] = channel
+        return channel
+
+    # ---- the account ---------------------------------------------------------------------------------------
+
+    async def room_for_request(self, size_bytes: int) -> None:
+        """Waits until the account has room for the body. Raises StatusError if too many wait."""
+        self._release_request()
+        decided, refusals = asyncio.Event(), []
+
+        def refuse(reason: str) -> None:
+            refusals.append(reason)
+            decided.set()
+
+        holding = self.incoming = Holding(self._account.requests, self._client, refuse)
+        if not holding.ask(size_bytes, decided.set, AHEAD_BYTES_MAX):
+            await decided.wait()
+        if refusals:
+            raise StatusError(StatusCode.RESOURCE_EXHAUSTED, refusals[0])
+        holding.end = self._evict
+        holding.wait_for_client()
+
+    def count_request(self, size_bytes: int, new_bytes: int) -> None:
+        """Counts a body that is not complete yet."""
+        if self.incoming is None:
+            self.incoming = Holding(self._account.requests, self._client, self._evict)
+        self.incoming.moved(new_bytes)
+        if self.incoming.has_room:
+            return
+        self.incoming.count(size_bytes)
+        self.incoming.wait_for_client()
+        if self._account.requests.is_overdrawn:
+            self._evict(TOO_SLOW)
+
+    @property
+    def _client(self) -> str:
+        return peer_name(self.transport.get_extra_info("peername"))
+
+    def _evict(self, _reason: str) -> None:
+        self.transport.abort()
+
+    def _release_request(self) -> None:
+        if self.incoming is not None:
+            self.incoming.release()
+            self.incoming = None
+
+    # ---- responses -----------------------------------------------------------------------------------------
+
+    async def _send(self, response: Response) -> None:
+        if response.successor is not None:
+            self._switch(response)
+            await response.successor()
+            return
+        http, body = self._http, response.body
+        fields = {
+            "Content-Type": response.content_type,
+            "Date": formatdate(usegmt=True),
+            "X-Content-Type-Options": "nosniff",
+            **response.headers,
+        }
+        if isinstance(body, bytes):
+            fields["Content-Length"] = str(len(body))
+            if not self._is_complete():
+                fields["Connection"] = "close"
+        reason = HTTPStatus(response.status).phrase
+        head = http.send(
+            h11.Response(status_code=response.status, reason=reason, headers=list(fields.items()))
+        )
+        if not isinstance(body, bytes):
+            async with aclosing(body):
+                async for part in body:
+                    await self.send(head + http.send(h11.Data(data=part)))
+                    head = b""
+            self._write(head)
+        elif len(body) > SMALL_BYTES and self._has_body:
+            self._write(head)
+            await self.send(http.send(h11.Data(data=body)))
+        else:
+            self._write(head, http.send(h11.Data(data=body)) if self._has_body else b"")
+        self._write(http.send(h11.EndOfMessage()))
+        await self._until_read()
+
+    def _is_complete(self) -> bool:
+        """Whether the whole request was read. Its rest is dropped, and so is everything after it."""
+        if self._http.their_state is h11.SEND_BODY and not self._http.they_are_waiting_for_100_continue:
+            with suppress(h11.RemoteProtocolError):
+                self._http.next_event()  # a request without a body ends here
+        return self._http.their_state is h11.DONE
+
+    def _write(self, *parts: bytes | None) -> None:
+        if data := b"".join(filter(None, parts)):
+            self.transport.write(data)
+
+    async def _until_read(self) -> None:
+        """Waits while the client does not read. Raises TimeoutError."""
+        if not self._is_read:
+            async with asyncio.timeout(REQUEST_S):
+                while not self._is_read:
+                    await self._until_moved()
+
+    async def _end(self) -> None:
+        """Closes the connection. The client may still be sending, and could lose the last response by a reset.
+
+        Closing a socket with unread data would reset the connection. So what the client sends is read and dropped.
+        """
+        self._is_closing = True
+        self.transport.resume_reading()
+        if self._is_at_end or not self.transport.can_write_eof():
+            self.transport.close()  # TLS reads on until the client closes its side
+            return
+        with suppress(OSError):  # the client has reset the connection
+            self.transport.write_eof()
+        await asyncio.sleep(LINGER_S)
+        self.transport.abort()
+
+    # ---- another protocol after HTTP -----------------------------------------------------------------------
+
+    def _switch(self, response: Response) -> None:
+        """Accepts the upgrade that a request without a body has asked for."""
+        self._http.next_event()  # the end of the request
+        reason, fields = HTTPStatus(response.status).phrase, list(response.headers.items())
+        head = h11.InformationalResponse(status_code=response.status, reason=reason, headers=fields)
+        self._write(self._http.send(head))
+        self._switched = bytearray(self._http.trailing_data[0])
+
+    async def receive(self) -> bytes:
+        """Returns the next bytes of the other protocol."""
+        while not self._switched:
+            await self._until_more()
+        data, self._switched = bytes(self._switched), bytearray()
+        return data
+
+    async def send(self, data: bytes) -> None:
+        """Sends bytes of a body or of the other protocol. Waits while the client does not read. Raises TimeoutError."""
+        if len(data) <= SMALL_BYTES:
+            self._write(data)
+            await self._until_read()
+            return
+        holding = Holding(self._account.answers, self._client, self._evict)
+        holding.take_room(len(data))
+        holding.wait_for_client()
+        rest = memoryview(data)
+        try:
+            while rest:
+                self._write(bytes(rest[:SMALL_BYTES]))
+                rest = rest[SMALL_BYTES:]
+                await (asyncio.sleep(0) if self._is_read else self._until_read())
+                holding.moved(SMALL_BYTES)
+        except asyncio.CancelledError:
+            if not self.transport.is_closing():
+                self._write(bytes(rest))  # a websocket's close frame must not begin within another frame
+            raise
+        finally:
+            holding.release()
+
+
+def _origin_form(target: str) -> str:
+    """Returns ``/path?query``, also for ``http://host/path?query`` (RFC 9112, 3.2.2)."""
+    return target if target.startswith("/") else "/" + target.partition("://")[2].partition("/")[2]

@@ -1,0 +1,94 @@
+"""``paxos-rsm backup`` with a server on the stage."""
+
+import asyncio
+import contextlib
+import hashlib
+import os
+import time
+from calendar import timegm
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from paxos_rsm._proto.maintenance_pb2 import SnapshotResponse
+from paxos_rsm.cli.admin import backup as module
+from paxos_rsm.core.wal.files import RealFiles
+from tests.unit.cli.helpers import NO_LEADER, refused, run, shown
+
+OLD = ["paxos-20240101T000000Z-r1.db", "paxos-20250101T000000Z-r9.db", "paxos-20250101T000001Z-r10.db"]
+
+
+@pytest.fixture
+def directory(tmp_path):
+    """Three old backups and two other files."""
+    for name in (*OLD, "paxos-mine.db", "notes.txt"):
+        (tmp_path / name).write_bytes(b"old")
+    return tmp_path
+
+
+def test_old_backups_go_after_a_new_one_was_restored(server, directory):
+    server.put(b"k")
+    saved = shown("backup", "--to", str(directory), "--keep", "2")
+    new = Path(saved["path"])
+    assert module.NAME.fullmatch(new.name)
+    assert shown("snapshot", "status", str(new))["totalKey"] == 1
+    assert saved["removed"] == 2
+    assert set(os.listdir(directory)) == {new.name, OLD[2], "paxos-mine.db", "notes.txt", "LOCK"}
+
+
+def test_a_failure_removes_nothing(server, directory, monkeypatch):
+    def full(*_):
+        raise OSError(28, "No space left on device")
+
+    def check(reason):
+        assert reason in refused(*line, code=1)
+        assert set(os.listdir(directory)) - {"LOCK"} == {*OLD, "paxos-mine.db", "notes.txt"}
+
+    line = ("backup", "--to", str(directory), "--keep", "1")
+    with contextlib.closing(RealFiles().lock(str(directory / "LOCK"), b"")):
+        check("another backup into")
+    with monkeypatch.context() as patch:
+        patch.setattr(module, "restore_to", full)
+        check("No space left on device")
+    server.tap.says("Snapshot", SnapshotResponse(blob=b"state" + hashlib.sha256(b"state").digest()))
+    check("does not start like a backup")
+    server.tap.says("Snapshot", NO_LEADER)
+    check("etcdserver: no leader")
+
+
+def test_it_repeats_after_failures_until_ctrl_c(server, tmp_path, monkeypatch):
+    slept = []
+
+    def sleep(seconds):
+        slept.append(seconds)
+        if len(slept) <= 2:
+            asyncio.run(server.set_leader(len(slept) == 2))  # the first attempt finds no leader
+        if len(slept) == 4:
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr(module.time, "sleep", sleep)
+    result = run("backup", "--to", str(tmp_path / "new"), "--every", "1h")
+    assert result.exit_code == 0
+    assert result.stderr.startswith("saving a backup every 3600 s, until Ctrl-C\n")
+    assert result.stderr.endswith("etcdserver: no leader\n")
+    assert result.stdout.startswith("Backup saved at ")
+    assert slept[:3] == [0, module.RETRY_S, 0]
+    assert 3_500 < slept[3] <= 3_600
+
+
+def test_each_repetition_removes_old_backups(server, tmp_path, monkeypatch):
+    monkeypatch.setattr(module.time, "sleep", Mock(side_effect=[None, None, KeyboardInterrupt]))
+    server.tap.admit = lambda call: server.put(b"k")  # so that each backup has another name
+    result = run("backup", "--to", str(tmp_path), "--every", "1s", "--keep", "1")
+    assert (result.exit_code, result.stdout.count(f"Backup saved at {tmp_path}")) == (0, 2)
+    assert sorted(path.suffix for path in tmp_path.iterdir()) == ["", ".db"]
+
+
+def test_the_next_backup_is_due_after_the_newest_one(tmp_path, monkeypatch):
+    newest = timegm(time.strptime("20250101T000001Z", module.TIME))
+    for name in OLD:
+        (tmp_path / name).touch()
+    for age_s, pause_s in ((0, 3600), (3000, 600), (3600, 0), (9999, 0), (-9999, 3600)):
+        monkeypatch.setattr(module.time, "time", lambda age_s=age_s: newest + age_s)
+        assert module._pause_s(tmp_path, 3600) == pause_s

@@ -1,0 +1,31 @@
+from pathlib import Path
+
+from paxos_rsm.util.tls.tls import Tls, names_of, own_certificate
+from tests.unit.cli.helpers import refused, run
+
+
+def test_an_authority_and_certificates(tmp_path):
+    to = "--to", str(tmp_path / "certs")
+    made = run("cert", "db1,127.0.0.1", "*.db.example", "--user", "app", *to)
+    names = [Path(line).name for line in made.stdout.splitlines()]
+    assert names == ["ca.crt", "db1.crt", "db.example.crt", "app.crt"], made.output
+    files = tmp_path / "certs"
+    server = Tls(ca_file=files / "ca.crt", cert_file=files / "db1.crt", key_file=files / "db1.key")
+    assert names_of(own_certificate(server)) == ["db1", "127.0.0.1"]
+    Tls(files / "ca.crt", files / "app.crt", files / "app.key").for_client()
+
+    before = (files / "ca.crt").read_bytes(), (files / "db1.crt").read_bytes()
+    assert Path(run("cert", "db1", "--days", "9", *to).stdout.strip()).name == "db1.crt"
+    assert (files / "ca.crt").read_bytes() == before[0], "the authority is reused"
+    assert (files / "db1.crt").read_bytes() != before[1]
+
+
+def test_invalid_names(tmp_path):
+    for line, code, words in (
+        ((), 128, "give the host of at least one server, or a --user"),
+        (("ca",), 1, "the name 'ca' would stand for two files"),
+        (("app", "--user", "app"), 1, "the name 'app' would stand for two files"),
+        (("https://db1:2379",), 128, "is not a host"),
+        (("db1", "--days", "0"), 128, "--days"),
+    ):
+        assert words in refused("cert", *line, "--to", str(tmp_path), code=code)

@@ -1,0 +1,66 @@
+"""``server`` reads a command line that was written for etcd."""
+
+import socket
+
+import pytest
+
+from tests.unit.cli.admin.test_server import served  # noqa: F401 (a fixture)
+from tests.unit.cli.helpers import run
+from tests.unit.core.transport.helpers import free_ports
+from tests.unit.settings.test_sources import put_data
+
+
+def test_one_dash_and_bare_switches(served):  # noqa: F811
+    result = run(
+        *(
+            "server",
+            "-name",
+            "n1",
+            "-enable-v2",
+            "-data-dir=d1",
+            "--pre-vote=false",
+            "-force-new-cluster=false",
+        ),
+        *("-initial-cluster-token", "-name", "-auto-tls", "-quota-backend-bytes", "-1"),
+        *("--feature-gates=InitialCorruptCheck=true", "--experimental-watch-progress-notify-interval", "5s"),
+    )
+    assert result.exit_code == 0, result.stderr
+    (config,) = served
+    assert (config.name, config.data_dir, config.initial_cluster_token) == ("n1", "d1", "-name")
+    assert config.auto_tls
+    assert (config.tuning.quota_backend_bytes, config.tuning.watch_progress_notify_ms) == (-1, 5_000)
+    named = [line.split()[1] for line in result.stderr.splitlines()]
+    assert named == ["--enable-v2", "--pre-vote", "--feature-gates"]
+
+
+def test_our_name_of_a_setting_wins(served):  # noqa: F811
+    result = run("server", "--watch-progress-notify-interval=5s", "--watch-progress-notify-ms=200")
+    assert served[0].tuning.watch_progress_notify_ms == 200
+    assert "--watch-progress-notify-interval has no effect: --watch-progress-notify-ms" in result.stderr
+
+
+@pytest.mark.parametrize(
+    "name", ["ETCD_LISTEN_METRICS_URLS", "ETCD_PEER_TRUSTED_CA_FILE", "ETCD_LOG_OUTPUTS"]
+)
+def test_a_stray_variable_does_not_stop_a_server_that_has_data(served, tmp_path, monkeypatch, name):  # noqa: F811
+    put_data(tmp_path / "data")
+    client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
+    flags = ("--data-dir", str(tmp_path / "data"), "--listen-client-urls", client, "--listen-peer-urls", peer)
+    with socket.create_server(("127.0.0.1", 0)) as neighbour:
+        in_use = f"http://127.0.0.1:{neighbour.getsockname()[1]}"
+        monkeypatch.setenv(name, in_use if name.endswith("URLS") else str(tmp_path / "missing" / "file"))
+        result = run("server", *flags)
+    assert f"have no effect ({name})" in result.stderr
+    monkeypatch.delenv(name)
+    run("server", *flags)
+    assert served[0] == served[1]
+
+
+def test_the_password_of_bitnamis_image_is_not_ignored_silently(served, monkeypatch):  # noqa: F811
+    monkeypatch.setenv("ETCD_ROOT_PASSWORD", "secret")
+    assert "ETCD_ROOT_PASSWORD has no effect" in run("server").stderr
+
+
+def test_help_and_version():
+    assert "--wal-dir: no effect: the log is in --data-dir." in run("server", "-help").stdout
+    assert run("server", "-version").stdout.startswith("etcd Version: 3.")

@@ -1,0 +1,114 @@
+import asyncio
+import json
+from contextlib import AsyncExitStack
+
+import pytest
+
+from paxos_rsm.cli.admin.member import WHAT_TO_DO, member_ref
+from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.etcd.cluster_service import REFUSALS
+from tests.stage import joining
+from tests.unit.cli.helpers import refused, run, shown
+
+
+def test_list_by_way_of_any(start):
+    members = start(2)
+    assert sorted(run("member", "list", "--endpoints", members[1].endpoint).stdout.splitlines()) == sorted(
+        f"{each.config.member_id:x}, started, {each.host.name}, http://{each.host.address}:2380, "
+        f"http://{each.endpoint}, false"
+        for each in members
+    )
+    listed = shown("member", "list")["members"]
+    assert {each["ID"] for each in listed} == {each.config.member_id for each in members}
+
+
+def test_add_prints_what_to_start_the_server_with(server):
+    def added(*options):
+        """Returns the output and the new member, and removes that member again."""
+        output = run("member", "add", "n4", "--peer-urls", "http://b:2380", *options).stdout
+        (new,) = (each for each in server.node.configuration.members if each.learner)
+        assert run("member", "remove", f"{new.member_id:x}").exit_code == 0
+        return output, new
+
+    output, new = added()
+    assert new.promote
+    assert output == (
+        f"Member {new.member_id:16x} added to cluster {server.config.cluster_id:16x}\n"
+        "\n"
+        'PAXOS_RSM_NAME="n4"\n'
+        f'PAXOS_RSM_INITIAL_CLUSTER="{server.config.initial_cluster},n4=http://b:2380"\n'
+        'PAXOS_RSM_INITIAL_ADVERTISE_PEER_URLS="http://b:2380"\n'
+        'PAXOS_RSM_INITIAL_CLUSTER_STATE="existing"\n'
+    )
+    output, new = added("--learner")
+    assert not new.promote
+    assert output.startswith(f"Member {new.member_id:16x} added as learner to cluster")
+    assert "n1" in [each.get("name") for each in json.loads(added("-w", "json")[0])["members"]]
+    output, new = added("-w", "fields")
+    assert f'"ID" : {new.member_id}\n' in output
+    assert "is learner" in added("-w", "table")[0]
+
+
+def test_a_refusal_is_one_line_that_says_what_to_do(server):
+    said = "Error: etcdserver: given member URLs are invalid (give one address, such as http://"
+    assert refused("member", "add", "n4", "--peer-urls", "b:2380", code=1).startswith(said)
+    said = "Error: etcdserver: member not found (`paxos-rsm member list` prints"
+    assert refused("member", "remove", "7", code=1).startswith(said)
+    assert "there is no member 'n7'" in refused("member", "remove", "n7", code=1)
+    refused("member", "add", "n4")
+    # Otherwise the printed settings would have two addresses for one name, and the server could never join.
+    add = ("member", "add", "--peer-urls", "http://b:2380", "--")
+    assert "'n=4' cannot be a name" in refused(*add, "n=4")
+    sentence = refused(*add, "n1", code=1)
+    assert f"member n1 already exists, with ID {server.config.member_id:x} at" in sentence
+    assert "`paxos-rsm member replace n1`" in sentence
+    clients = f"http://{server.endpoint}"
+    sentence = refused("member", "add", "n4", "--peer-urls", clients, code=1)
+    assert f"at {clients}, member n1 serves clients: give the new server's peer URL" in sentence
+    assert len(server.node.configuration.members) == 1
+    assert "no other voter answers" in refused("move-leader", code=1)
+    refused("move-leader", "n9", code=1)
+
+
+def test_every_refusal_of_the_servers_is_explained():
+    said = {words for _, words in REFUSALS.values()}
+    assert set(WHAT_TO_DO) == said - {"etcdserver: member ID already exist"}
+
+
+def test_members_are_named_by_name_or_number(server):
+    def change(how, *line):
+        said = f"Member {number:16x} {how} cluster {server.config.cluster_id:16x}\n"
+        assert run("member", *line).output == said
+        return server.node.configuration.by_member_id(number)
+
+    running = AsyncExitStack()
+    new = asyncio.run(running.enter_async_context(joining(server, learner=True)))
+    number = new.config.member_id
+    assert not change("promoted in", "promote", "n2").learner
+    for which, host in ((f"{number:x}", "n2"), (f"{number:X}", new.host.address), (str(number), "n2")):
+        url = f"http://{host}:2380"
+        assert change("updated in", "update", which, "--peer-urls", url).peer_url == url
+    assert change("removed from", "remove", "n2") is None
+    asyncio.run(running.aclose())
+
+
+def test_a_name_comes_before_a_number():
+    members = [("ab", 1), ("", 2), ("n3", 0xAB)]
+    assert member_ref(members, "ab") == 1
+    assert member_ref(members, "0xab") == 0xAB
+    assert member_ref(members, "171") == 0xAB
+    assert member_ref([*members, ("", 0x171)], "171") == 0x171
+    assert member_ref(members, "99") == 0x99
+    for nobody in ("", "xyz", "-1", "1" * 17):
+        with pytest.raises(InvalidArgument, match="as `member list` prints it"):
+            member_ref(members, nobody)
+
+
+def test_leadership_moves_by_way_of_any_server(start):
+    first, second = start(2)
+    one, two = (f"{each.config.member_id:x}" for each in (first, second))
+    for which, before, after in (((), one, two), (("n1",), two, one), ((two,), one, two)):
+        result = run("move-leader", *which, "--endpoints", second.endpoint)
+        assert result.stdout == f"Leadership transferred from {before} to {after}\n"
+    assert shown("move-leader")["header"]["member_id"] == second.config.member_id
+    assert '"RaftTerm" : ' in run("move-leader", "-w", "fields").stdout

@@ -1,0 +1,92 @@
+"""``server`` passes its flags to load_config and shows the errors. It does not start a real server here."""
+
+import os
+import signal
+import sys
+import types
+
+import pytest
+
+from paxos_rsm.cli.admin import server as module
+from paxos_rsm.config import OPTIONS, ServerConfig
+from tests.unit.cli.helpers import check_refused, run
+
+
+@pytest.fixture
+def served(monkeypatch):
+    """Returns the settings with which run_server was called."""
+    configs = []
+
+    def run_server(config):
+        configs.append(config)
+        return 3 if config.name == "fails" else 0
+
+    fake = types.ModuleType("paxos_rsm.server.app")
+    vars(fake)["run_server"] = run_server
+    monkeypatch.setitem(sys.modules, "paxos_rsm.server.app", fake)
+    for option in OPTIONS:
+        monkeypatch.delenv(option.env, raising=False)
+    return configs
+
+
+def test_no_flag_is_a_cluster_of_one(served):
+    assert run("server").exit_code == 0
+    assert served == [ServerConfig()]
+    assert run("server", "--name", "fails").exit_code == 3, "the server decides the exit code"
+    flags = {flag for param in module.server.params for flag in param.opts}
+    assert {f"--{option.flag}" for option in OPTIONS} <= flags
+
+
+def test_flags_of_etcd(served):
+    cluster = "n1=http://127.0.0.1:2380,n2=http://127.0.0.1:2382,n3=http://127.0.0.1:2384"
+    result = run(
+        "server",
+        *("--name", "n2", "--data-dir", "d2"),
+        *("--listen-client-urls", "http://127.0.0.1:2381,http://[::1]:2381"),
+        *("--listen-peer-urls", "http://127.0.0.1:2382", "--initial-cluster", cluster),
+        *("--heartbeat-interval", "30", "--log-level", "debug"),
+        "--experimental-warning-unary-request-duration=1s",
+        *(
+            "--experimental-enable-distributed-tracing",
+            "--experimental-distributed-tracing-sampling-rate",
+            "9",
+        ),
+    )
+    assert result.exit_code == 0, result.stderr
+    config = served[0]
+    assert (config.name, config.data_dir, config.initial_cluster) == ("n2", "d2", cluster)
+    assert config.listen_client_urls == ("http://127.0.0.1:2381", "http://[::1]:2381")
+    assert (config.tuning.heartbeat_ms, config.log_level) == (30, "debug")
+    assert (config.warning_unary_request_ms, config.distributed_tracing_sampling_rate) == (1_000, 9)
+    assert config.enable_distributed_tracing
+    assert "--experimental-warning" not in run("server", "--help").stdout
+
+
+def test_flag_over_environment_over_file(served, tmp_path):
+    file = tmp_path / "n.toml"
+    file.write_text('name = "file"\ndata-dir = "file"\nlog-level = "error"\n')
+    env = {"PAXOS_RSM_NAME": "env", "PAXOS_RSM_DATA_DIR": "env"}
+    assert run("server", "--config-file", str(file), "--name", "flag", env=env).exit_code == 0
+    assert (served[0].name, served[0].data_dir, served[0].log_level) == ("flag", "env", "error")
+
+
+def test_invalid_usage(served):
+    check_refused(
+        {
+            "server --name 'a b'": "--name: 'a b' cannot be a name",
+            "server --listen-client-urls 127.0.0.1:2379": "--listen-client-urls: ",
+            "server --initial-cluster n2=http://127.0.0.1:2380": "not this member, --name default",
+            "server --yes": "--yes needs --force-new-cluster",
+            "server --config-file no/such.toml": "cannot read the configuration file no/such.toml",
+        }
+    )
+    assert not served
+
+
+def test_end_of_standard_input_ends_a_server_that_belongs_to_another(monkeypatch):
+    signals = []
+    reads = iter([b"anything", b""])
+    monkeypatch.setattr(os, "read", lambda fd, count: next(reads))
+    monkeypatch.setattr(os, "kill", lambda pid, number: signals.append((pid, number)))
+    module._end_with_stdin()
+    assert signals == [(os.getpid(), signal.SIGTERM)]

@@ -1,0 +1,165 @@
+"""``user``, ``role`` and ``auth``. tests/etcd/test_access_commands.py compares their output with etcdctl's."""
+
+import pytest
+
+from paxos_rsm._proto import access_pb2, auth_pb2
+from paxos_rsm.cli import options
+from paxos_rsm.cli.admin import endpoint
+from paxos_rsm.cli.data import access
+from paxos_rsm.cli.options import GlobalOptions
+from paxos_rsm.client.transport.endpoints import credentials_of
+from paxos_rsm.core.codec.services import message_types
+from paxos_rsm.errors import InvalidArgument
+from tests.unit.cli.helpers import check_refused, refused, run, shown
+
+READWRITE = access_pb2.Permission.READWRITE
+
+
+@pytest.fixture
+def asked(monkeypatch):
+    """Requests, answered by a server that knows the role ``app``."""
+    requests = []
+
+    def ask_any(_, method, **fields):
+        request_type, answer_type = message_types(method)
+        requests.append(request_type(**fields))
+        if answer_type is auth_pb2.AuthRoleGetResponse:
+            permissions = [
+                access_pb2.Permission(permType=READWRITE, key=b"a/", range_end=b"a0"),
+                access_pb2.Permission(key=b"b", range_end=b"\0"),
+            ]
+            return answer_type(perm=permissions)
+        if answer_type is auth_pb2.AuthUserGetResponse:
+            return answer_type(roles=["app"])
+        return answer_type()
+
+    monkeypatch.setattr(access, "ask_any", ask_any)
+    return requests
+
+
+def test_new_users(asked):
+    assert run("user", "add", "ann:a:b").output == "User ann created\n"
+    assert run("user", "add", "ann", stdin=b"typed\n").exit_code == 0
+    assert run("user", "add", "a:b", "--new-user-password=given").exit_code == 0
+    assert run("user", "add", "app", "--no-password=true").exit_code == 0
+    assert [(each.name, each.password, each.options.no_password) for each in asked] == [
+        ("ann", "a:b", False),
+        ("ann", "typed", False),
+        ("a:b", "given", False),
+        ("app", "", True),
+    ]
+    assert "the new password is missing" in refused("user", "add", "ann", stdin=b"")
+    assert "empty user name" in refused("user", "add", ":x")
+
+
+def test_a_password_from_a_file_is_the_same_in_each_encoding(asked):
+    """PowerShell writes UTF-16, and some editors write a byte-order mark."""
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        for end in ("", "\n", "\r\n"):
+            assert run("user", "add", "ann", stdin=f" s\u00e9cret{end}".encode(encoding)).exit_code == 0
+    assert {each.password for each in asked} == {" s\u00e9cret"}
+
+
+def test_a_password_is_asked_for_on_a_terminal(asked, monkeypatch):
+    monkeypatch.setattr(access.click, "prompt", lambda text, **_: f"answer to {text}")
+    monkeypatch.setattr("click.testing._NamedTextIOWrapper.isatty", lambda _: True, raising=False)
+    assert run("user", "passwd", "ann").output == "Password updated\n"
+    assert run("user", "passwd", "ann", "--interactive=false", stdin=b"piped").exit_code == 0
+    assert [each.password for each in asked] == ["answer to Password of ann", "piped"]
+
+
+def test_ranges_of_permissions(asked):
+    for arguments, key, end in (
+        (["k"], b"k", b""),
+        (["k", "m"], b"k", b"m"),
+        (["k", "--prefix=true"], b"k", b"l"),
+        (["k", "--prefix=false"], b"k", b""),
+        (["k", "--from-key"], b"k", b"\0"),
+        (["", "--prefix"], b"\0", b"\0"),
+        ([""], b"\0", b""),
+    ):
+        assert run("role", "grant-permission", "app", "readwrite", *arguments).stdout == "Role app updated\n"
+        assert run("role", "revoke-permission", "app", *arguments).exit_code == 0
+        granted, revoked = asked[-2:]
+        assert granted.perm == access_pb2.Permission(permType=READWRITE, key=key, range_end=end)
+        assert (revoked.key, revoked.range_end) == (key, end)
+    check_refused(
+        {
+            "role grant-permission app read k --prefix --from-key": "cannot be combined",
+            "role grant-permission app read k m --from-key": "ENDKEY cannot be combined with --from-key",
+        }
+    )
+
+
+def test_details_of_a_user(asked):
+    assert run("user", "get", "ann", "--detail").output == (
+        "User: ann\n\nRole app\nKV Read:\n\t[a/, a0) (prefix a/)\n\t[b, <open ended>\n"
+        "KV Write:\n\t[a/, a0) (prefix a/)\n"
+    )
+    assert shown("user", "get", "ann")["roles"] == ["app"]
+
+
+def test_enable_gives_root_its_role(asked, monkeypatch):
+    answer, refusals = access.ask_any, [access.NO_ROOT_ROLE, access.ROLE_EXISTS]
+
+    def ask_any(settings, method, **fields):
+        if method in ("Auth/AuthEnable", "Auth/RoleAdd") and refusals:
+            raise InvalidArgument(refusals.pop(0))
+        return answer(settings, method, **fields)
+
+    monkeypatch.setattr(access, "ask_any", ask_any)
+    assert run("auth", "enable").output == "Authentication Enabled\n"
+    assert asked == [
+        access_pb2.AuthUserGrantRoleRequest(user="root", role="root"),
+        access_pb2.AuthEnableRequest(),
+    ]
+
+
+def test_user_and_password():
+    for given, user, password in (
+        ({"user": "ann:a:b"}, "ann", "a:b"),
+        ({"user": "ann:a", "password": "b"}, "ann:a", "b"),
+        ({"user": "ann:"}, "ann", ""),
+    ):
+        settings = GlobalOptions(("a:1",), **given)
+        for _ in range(2):
+            settings.prepare_endpoints()
+            assert (settings.user, settings.password) == (user, password)
+        assert credentials_of(settings.endpoints[0]).user == user
+        assert "a:b" not in repr(settings)
+
+
+def test_a_missing_password(monkeypatch):
+    said = refused("get", "k", env={"PAXOS_RSM_USER": "ann"})
+    assert "the password of 'ann' is missing: set PAXOS_RSM_PASSWORD or give --password" in said
+    monkeypatch.setattr(options.sys.stdin, "isatty", lambda: True, raising=False)
+    monkeypatch.setattr(options.click, "prompt", lambda *_, **__: "typed")
+    settings = GlobalOptions(user="ann")
+    settings.prepare_endpoints()
+    assert settings.password == "typed"
+
+
+def test_a_command_that_calls_no_server_needs_no_password(tmp_path):
+    env, backup = {"PAXOS_RSM_USER": "ann"}, tmp_path / "backup"
+    backup.write_bytes(b"not a backup")
+    assert run("sim", "--seed", "1", "--events", "10", env=env).exit_code == 0
+    refused("verify", str(tmp_path), code=3, env=env)
+    refused("snapshot", "status", str(backup), code=1, env=env)
+    refused("snapshot", "restore", str(backup), "--data-dir", str(tmp_path / "n1"), code=1, env=env)
+
+
+@pytest.mark.parametrize(
+    ("refusal", "code", "words"),
+    [
+        ("etcdserver: permission denied", 0, "is healthy"),
+        ("etcdserver: user name is empty", 1, "has access control, so give --user"),
+    ],
+)
+def test_health_needs_a_user_but_no_permission(refusal, code, words, monkeypatch):
+    async def ask(*_, **__):
+        raise InvalidArgument(refusal)
+
+    monkeypatch.setattr(endpoint, "ask", ask)
+    result = run("endpoint", "health")
+    assert result.exit_code == code
+    assert words in result.output

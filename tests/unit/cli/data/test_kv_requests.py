@@ -1,0 +1,50 @@
+import pytest
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.cli.data.kv_requests import ask_store, range_to_pb
+from paxos_rsm.cli.options import GlobalOptions
+from paxos_rsm.client import KeyValue, RangeResult
+from paxos_rsm.errors import InvalidArgument
+from tests.unit.cli.helpers import queried, submitted
+
+READ = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
+WRITE = pb.RequestOp(request_put=pb.PutRequest(key=b"k"))
+
+
+def within(op):
+    return pb.RequestOp(request_txn=pb.TxnRequest(failure=[op]))
+
+
+def test_a_read_is_a_query_and_a_write_a_command(server):
+    for kind, request, how in (
+        ("range", pb.RangeRequest(key=b"k"), "query"),
+        ("put", pb.PutRequest(key=b"k"), "submit"),
+        ("txn", pb.TxnRequest(success=[READ]), "query"),
+        ("txn", pb.TxnRequest(success=[READ], failure=[WRITE]), "submit"),
+        ("txn", pb.TxnRequest(success=[within(READ)]), "query"),
+        ("txn", pb.TxnRequest(success=[within(WRITE)]), "submit"),
+        ("txn", pb.TxnRequest(success=[within(within(WRITE))]), "submit"),
+    ):
+        server.tap.received.clear()
+        assert ask_store(GlobalOptions(), kind, request).header.revision >= 1
+        sent = {"query": queried(server), "submit": submitted(server)}
+        assert sent == {"query": [], "submit": [], how: [pb.KvCommand(**{kind: request})]}
+
+
+def test_what_the_store_refuses_is_raised_in_its_words(server):
+    with pytest.raises(InvalidArgument, match="etcdserver: key is not provided"):
+        ask_store(GlobalOptions(), "put", {"key": b""})
+
+
+def test_a_header_is_completed_where_it_is_shown(server):
+    for write_out, is_shown in (("json", True), ("fields", True), (None, False), ("table", False)):
+        answer = ask_store(GlobalOptions(write_out=write_out), "put", {"key": b"k"})
+        assert answer.header.member_id == (server.config.member_id if is_shown else 0), write_out
+
+
+def test_what_the_client_read_is_again_what_was_on_the_wire():
+    found = RangeResult((KeyValue(b"k", b"v", 1, 2, 3, 4),), 9, True, 5)
+    kv = pb.KeyValue(key=b"k", value=b"v", version=1, create_revision=2, mod_revision=3, lease=4)
+    assert range_to_pb(found) == pb.RangeResponse(
+        header=pb.ResponseHeader(revision=5), kvs=[kv], more=True, count=9
+    )

@@ -1,0 +1,89 @@
+import asyncio
+from unittest.mock import Mock
+
+from paxos_rsm.util.locking import lease_ids
+from tests.unit.cli.helpers import interrupted, refused, run, shown, stored
+
+
+def test_grant_prints_its_number(server):
+    result = run("lease", "grant", "100", "--id", "ff")
+    assert (result.exit_code, result.stdout) == (0, "lease 00000000000000ff granted with TTL(100s)\n")
+    number = int(run("lease", "grant", "5").stdout.split()[1], 16)
+    assert 0 < number < 2**53
+    assert server.machine.lease_ids() == sorted([255, number])
+    again = refused("lease", "grant", "100", "--id", "ff", code=1)
+    assert again == "Error: etcdserver: lease already exists\n"
+
+
+def test_grant_draws_again_if_its_id_is_taken(server, monkeypatch):
+    run("lease", "grant", "100", "--id", "1")
+    monkeypatch.setattr(lease_ids._RANDOM, "randint", Mock(side_effect=[1, 2]))
+    assert shown("lease", "grant", "100")["ID"] == 2
+
+
+def test_grant_in_other_forms(server):
+    header = {"cluster_id": server.config.cluster_id, "member_id": server.config.member_id, "revision": 1}
+    header["raft_term"] = server.replica.status().ballot.round
+    assert shown("lease", "grant", "100", "--id", "ff") == {**header, "ID": 255, "TTL": 100, "Error": ""}
+    told = run("lease", "-w", "fields", "grant", "100", "--id", "fe").stdout
+    assert told.endswith('"ID" : 254\n"TTL" : 100\n'), "global options may stand after the group, too"
+
+
+def test_hex_prints_ids_as_other_commands_take_them(server):
+    granted = shown("lease", "grant", "100", "--id", "ff", "--hex")
+    assert (granted["ID"], granted["TTL"]) == ("00000000000000ff", 100)
+    assert granted["member_id"] == f"{server.config.member_id:x}"
+    run("put", "k", "v", "--lease", granted["ID"])
+    assert shown("get", "k", "--hex")["kvs"][0]["lease"] == granted["ID"]
+    fields = run("get", "k", "--hex", "-w", "fields").stdout
+    assert f'"ClusterID" : {server.config.cluster_id:x}\n' in fields
+    assert '"Lease" : 00000000000000ff\n' in fields
+    assert "\\x6b" in run("get", "k", "--hex", "-w", "table").stdout
+
+
+def test_a_decimal_id_gets_a_hint(server):
+    assert "-w json, write 0010000000000000" in run("lease", "revoke", str(2**52)).stderr
+    assert "Warning" not in run("lease", "revoke", "0012345678901234").stderr
+
+
+def test_revoke_takes_the_keys_with_it(server):
+    run("lease", "grant", "100", "--id", "ff")
+    run("put", "k", "v", "--lease", "ff")
+    assert run("lease", "revoke", "ff").stdout == "lease 00000000000000ff revoked\n"
+    assert not stored(server)
+    gone = refused("lease", "revoke", "ff", code=1)
+    assert gone == "Error: etcdserver: requested lease not found\n"
+
+
+def test_keep_alive_once(server):
+    run("lease", "grant", "100", "--id", "ff")
+    result = run("lease", "keep-alive", "ff", "--once")
+    assert (result.exit_code, result.stdout) == (0, "lease 00000000000000ff keepalived with TTL(100)\n")
+    told = shown("lease", "keep-alive", "ff", "--once")
+    assert (told["ID"], told["TTL"], told["member_id"]) == (255, 100, server.config.member_id)
+    gone = refused("lease", "keep-alive", "fe", "--once", code=1)
+    assert gone == "Error: etcdserver: requested lease not found\n"
+
+
+def test_keep_alive_goes_on_until_it_is_gone(server):
+    async def revoke():
+        await asyncio.sleep(2.5)  # renewals come after 0, 1 and 2 seconds
+        await server.call("Lease/LeaseRevoke ID: 255")
+        await asyncio.sleep(1)
+
+    run("lease", "grant", "3", "--id", "ff")
+    result = interrupted("lease", "keep-alive", "ff", meanwhile=revoke)
+    assert result.exit_code == 0
+    assert result.stdout == "lease 00000000000000ff keepalived with TTL(3)\n" * 3 + (
+        "lease 00000000000000ff expired or revoked.\n"
+    )
+
+
+def test_time_to_live(server):
+    run("lease", "grant", "9", "--id", "ff")
+    for key in "ab":
+        run("put", key, "v", "--lease", "ff")
+    asyncio.run(asyncio.sleep(1.5))
+    line = "lease 00000000000000ff granted with TTL(9s), remaining(7s)"
+    assert run("lease", "timetolive", "ff").stdout == f"{line}\n"
+    assert run("lease", "timetolive", "ff", "--keys").stdout == f"{line}, attached keys([a b])\n"

@@ -1,0 +1,95 @@
+import asyncio
+import json
+
+import pytest
+
+from paxos_rsm.cli.data.watch import WatchArguments, parse_line
+from paxos_rsm.cli.failures import BadInput
+from tests.unit.cli.helpers import interrupted, refused, run
+
+
+@pytest.fixture
+def server(start):
+    """The key a is put at the revisions 2 and 3, and deleted at 4."""
+    (server,) = start(1, watch_progress_notify_ms=100)
+    server.put(b"a", b"0")
+    server.put(b"a", b"1")
+    run("del", "a")
+    return server
+
+
+def test_prints_what_comes(server):
+    result = interrupted("watch", "a", "--prev-kv", "--rev", "3")
+    assert (result.exit_code, result.stdout) == (5, "PUT\na\n0\na\n1\nDELETE\na\n1\na\n\n")
+    result = interrupted(
+        "watch", "--prefix", "a", meanwhile=lambda: server.call("KV/Put key: 'ab' value: '2'")
+    )
+    assert result.stdout == "PUT\nab\n2\n"
+
+
+def test_progress_is_printed_when_other_keys_change(server):
+    async def write_and_wait():
+        await server.call("KV/Put key: 'b'")
+        await asyncio.sleep(0.25)
+
+    result = interrupted("watch", "a", "--progress-notify", meanwhile=write_and_wait)
+    assert result.stdout == "progress notify: 5\n"
+
+
+def test_what_came_together_is_one_response_in_json(server):
+    told = json.loads(interrupted("watch", "a", "--rev", "3", "--prev-kv", "-w", "json").stdout)
+    assert (told["Header"]["revision"], told["Header"]["member_id"]) == (4, server.config.member_id)
+    assert [event.get("type", 0) for event in told["Events"]] == [0, 1]
+    assert told["Events"][0]["prev_kv"]["value_text"] == "0"
+
+
+def test_runs_a_command_for_each(server, programs, capfd):
+    variables = (f'"$PAXOS_RSM_WATCH_{name}"' for name in ("EVENT_TYPE", "KEY", "VALUE", "REVISION"))
+    interrupted("watch", "a", "--rev", "3", "--", "sh", "-c", f"echo {' '.join(variables)} $ETCD_WATCH_KEY")
+    assert capfd.readouterr().out == 'PUT a 1 3 "a"\nDELETE a  4 "a"\n'
+    result = run("watch", "a", "--rev", "3", "--", "sh", "-c", "echo ran; exit 3")
+    assert (result.exit_code, capfd.readouterr().out) == (1, "ran\n"), "a failure ends the watch"
+    assert result.stderr.endswith("failed with exit code 3\n")
+
+
+def test_what_is_compacted_is_an_error(server):
+    run("compaction", "4")
+    sentence = refused("watch", "a", "--rev", "2", code=1)
+    assert sentence.endswith("Oldest available revision: 4\n")
+    assert refused("watch", "-i", stdin=b"watch a --rev 2\nprogress\n", code=1) == sentence
+
+
+def test_interactive(server):
+    server.put(b"b1", b"2")
+    result = run("watch", "-i", stdin=b"watch a --rev 4\n\nwatch b c --rev 2\nprogress\n")
+    assert (result.exit_code, result.stderr) == (0, "")
+    assert result.stdout == "DELETE\na\n\nPUT\nb1\n2\nprogress notify: 5\n"
+
+
+def test_a_line_that_cannot_be_read_is_told_of_and_the_rest_goes_on(server):
+    result = run("watch", "-i", stdin=b"foo\nwatch a --rev 3\nprogress\n")
+    assert result.exit_code == 3
+    assert "PUT\na\n" in result.stdout
+    assert result.stderr == "Error: Invalid command foo (only support watch and progress)\n"
+
+
+def test_lines():
+    options = WatchArguments(b"a", b"c", 0, True, True, ("echo", "x y", "-n"))
+    for line, request in {
+        "progress": None,
+        "watch a": WatchArguments(b"a", b""),
+        "watch 'a b' --prefix --rev 3": WatchArguments(b"a b", b"a c", 3),
+        'watch a c --prev-kv --progress-notify -- echo "x y" -n': options,
+    }.items():
+        assert parse_line(line) == request
+
+
+def test_bad_lines(subtests):
+    for line in ("get a", "watch", "watch a --nonsense", "watch 'a", "watch -i", "watch --help"):
+        with subtests.test(line), pytest.raises(BadInput):
+            parse_line(line)
+
+
+def test_invalid_usage(start):
+    for line in ([], ["-i", "a"], ["a", "b", "--prefix"], ["--", "a"]):
+        refused("watch", *line)

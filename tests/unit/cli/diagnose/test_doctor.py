@@ -1,0 +1,174 @@
+"""``paxos-rsm doctor``: order, output and exit codes, and what it finds in clusters with faults."""
+
+import asyncio
+import json
+
+import pytest
+
+from paxos_rsm import __version__
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.cli.diagnose import cluster_check, machine_check
+from paxos_rsm.cli.diagnose.cluster_check import ClusterReport
+from tests.stage import settle, until
+from tests.unit.cli.helpers import refused, run, shown
+
+WARNING = pb.Problem(text="n1 is slow", remedy="Wait", alert="PaxosSlowSyncs")
+CRITICAL = pb.Problem(text="n2 is wrong", remedy="Look", alert="PaxosReplicasDiffer", critical=True)
+SERVERS = [pb.ServerOverview(status=pb.StatusResponse(name=name, version="0.0.9")) for name in ("n1", "n2")]
+
+
+@pytest.fixture
+def told(monkeypatch):
+    """What the cluster says. The test adds to it."""
+    problems = []
+    servers = list(SERVERS)
+
+    async def ask(_endpoints, _timeout_s):
+        return ClusterReport(pb.OverviewResponse(servers=servers), problems)
+
+    monkeypatch.setattr(cluster_check, "ask_cluster", ask)
+    monkeypatch.setattr(machine_check, "check_machine", lambda _: [])
+    return problems, servers
+
+
+def test_a_healthy_cluster_takes_one_line(told):
+    result = run("doctor")
+    assert (result.exit_code, result.stdout) == (0, "Everything is well: the cluster with n1, n2\n")
+    assert result.stderr == f"Version of n1, n2: 0.0.9; this command: {__version__}\n"
+
+
+def test_the_round_trips_between_distant_members_are_shown(told):
+    _, servers = told
+    far = pb.MemberStatus(member_id=3, round_trip_us=225_400)
+    servers[0] = pb.ServerOverview(status=pb.StatusResponse(name="n1", member_id=1, members=[far]))
+    servers.append(pb.ServerOverview(status=pb.StatusResponse(name="n3", member_id=3)))
+    assert run("doctor").stderr.startswith("Round trips: n1 to n3 225.4 ms\n")
+    as_json = json.loads(run("doctor", "-w", "json").stdout)
+    assert as_json["round_trips"] == [{"members": ["n1", "n3"], "ms": 225.4}]
+
+
+def test_the_most_urgent_comes_first_and_decides_the_exit_code(told):
+    problems, servers = told
+    problems.append(WARNING)
+    assert run("doctor").exit_code == 6
+    problems.append(CRITICAL)
+    result = run("doctor")
+    assert result.exit_code == 1
+    assert result.stdout == "critical: n2 is wrong.\n  Look.\nwarning: n1 is slow.\n  Wait.\n"
+    problems.append(pb.Problem(text="new", remedy="Read", alert="PaxosOfANewerVersion"))
+    assert run("doctor").stdout.endswith("warning: new.\n  Read.\n")
+    servers.clear()
+    assert run("doctor").exit_code == 2
+
+
+def test_other_forms(told):
+    told[0].append(WARNING)
+    assert shown("doctor", code=6) == {
+        "checked": ["the cluster with n1, n2"],
+        "version": __version__,
+        "versions": {"n1": "0.0.9", "n2": "0.0.9"},
+        "problems": [
+            {
+                "critical": False,
+                "member": "",
+                "text": "n1 is slow",
+                "remedy": "Wait",
+                "alert": "PaxosSlowSyncs",
+            }
+        ],
+    }
+    assert '"Text" : "n1 is slow"' in run("doctor", "-w", "fields").stdout
+    assert "what to do" in run("doctor", "-w", "table").stdout
+
+
+def test_the_cluster_is_left_out_unless_it_is_asked_for(told, tmp_path):
+    told[0].append(CRITICAL)
+    machine = "doctor", "--machine", str(tmp_path)
+    assert run(*machine).stdout == "Everything is well: this machine\n"
+    assert run(*machine, "--endpoints", "127.0.0.1:1").exit_code == 1
+    both = run(*machine, env={"PAXOS_RSM_ENDPOINTS": "127.0.0.1:1"})
+    assert both.exit_code == 1
+    assert both.stdout.endswith("No problem was found in this machine.\n")
+
+
+def test_what_is_not_there_is_refused(tmp_path):
+    assert "there is no data directory" in refused("doctor", "--data-dir", str(tmp_path), code=3)
+    assert "cannot read" in refused("doctor", "--certificate", str(tmp_path / "none"))
+
+
+# ---- clusters with faults --------------------------------------------------------------------------------
+
+QUOTA_BYTES = 50_000
+
+
+def with_quota(start, size):
+    members = start(size, quota_backend_bytes=QUOTA_BYTES)
+    asyncio.run(until(lambda: members[0].machine.quota_bytes == QUOTA_BYTES))
+    return members
+
+
+def test_a_leader_dies_while_a_member_never_came_and_the_store_is_full(start):
+    members = with_quota(start, 3)
+    line = "doctor", "--endpoints", ",".join(each.endpoint for each in members)
+    done = run(*line)
+    assert (done.exit_code, done.stdout) == (0, "Everything is well: the cluster with n1, n2, n3\n")
+    assert done.stderr.endswith(f"Version of n1, n2, n3, this command: {__version__}\n")
+
+    run("put", "large", stdin=bytes(int(0.9 * QUOTA_BYTES)))
+    run("member", "add", "n4", "--peer-urls", "http://n4:2380", "--learner")
+    asyncio.run(members[0].crash())
+    asyncio.run(until(lambda: any(each.node.role == "leader" for each in members[1:])))
+    asyncio.run(settle())
+    done = run(*line)
+    assert done.exit_code == 1
+    expected = (
+        "critical: the next failure of a member stops the cluster.",
+        "warning: n1 does not answer: ",
+        " has never started at http://n4:2380.",
+        "warning: the store has used 9",
+    )
+    assert done.stdout.startswith(expected[0])
+    assert [each for each in expected if each not in done.stdout] == []
+    assert len(done.stdout.splitlines()) == 2 * len(expected), "there is no other problem"
+
+
+def test_the_commands_that_the_doctor_shows_at_a_reached_quota_free_space(start):
+    def compacts():
+        """Runs the command in the report."""
+        report = run("doctor").stdout
+        assert "the store has reached its quota, so it refuses puts" in report
+        done = run(*report.split("`paxos-rsm ")[1].split("`")[0].split())
+        assert (done.exit_code, done.stderr) == (0, "")
+        assert run("doctor").exit_code == 0
+
+    with_quota(start, 1)
+    for _ in range(3):
+        run("put", "a", stdin=bytes(QUOTA_BYTES // 3))
+    compacts()
+    run("put", "b", stdin=bytes(QUOTA_BYTES))
+    assert "Delete keys that are not needed" in run("doctor").stdout
+    run("del", "b")
+    compacts()
+    assert run("put", "c", "there is space").exit_code == 0
+
+
+def test_without_a_leader_a_password_is_no_obstacle(start):
+    first, second = start(2)
+    for line in ("user add root:secret", "user grant-role root root", "auth enable"):
+        assert run(*line.split()).exit_code == 0
+    asyncio.run(second.crash())
+    asyncio.run(until(lambda: first.node.role != "leader"))
+    options = (
+        "--user",
+        "root:secret",
+        "--command-timeout",
+        "1s",
+        "--endpoints",
+        f"{first.endpoint},{second.endpoint}",
+    )
+    for command in ("top", "doctor"):
+        assert "n1 has no leader" in run(command, *options).stdout
+    assert "n1" in run("status", *options).stdout
+    alone = run("status", *options[:-1], first.endpoint)  # n1 names no other member without a login
+    assert (alone.exit_code, "n1" in alone.stdout) == (1, True)
+    assert "there is no leader" in alone.stderr

@@ -1,0 +1,88 @@
+"""What the doctor says of a machine, a data directory and certificates."""
+
+import shutil
+from collections import namedtuple
+
+import pytest
+
+from paxos_rsm.cli.diagnose import machine_check
+from paxos_rsm.cli.diagnose.machine_check import check_certificate, check_directory, check_machine
+from paxos_rsm.cli.failures import BadInput
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.util import system
+from paxos_rsm.util.tls.certificates import end_of
+from tests.certificates import EXPIRED_DAYS, Authority
+from tests.unit.cli.admin.test_verify import damage, directory, opened  # noqa: F401  a fixture
+
+Disk = namedtuple("Disk", "total used free")
+
+
+@pytest.fixture(autouse=True)
+def good_machine(monkeypatch):
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Disk(10**12, 0, 10**12))
+    monkeypatch.setattr(system, "clock_is_synchronised", lambda: True)
+    monkeypatch.setattr(system, "raise_descriptor_limit", lambda: None)
+    monkeypatch.setattr(system, "descriptor_limit", lambda: 100_000)
+    monkeypatch.setattr(system, "sync_data", lambda _: None)
+
+
+def texts(problems):
+    return [each.text for each in problems]
+
+
+def test_a_small_disk_is_a_problem_only_until_a_log_fits_there(directory, tmp_path_factory, monkeypatch):  # noqa: F811
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Disk(64 << 20, 0, 60 << 20))
+    assert "--log-segment-bytes" in check_machine(tmp_path_factory.mktemp("empty"))[0].remedy
+    assert check_machine(directory) == []
+
+
+def test_all_that_may_be_wrong_with_a_machine(tmp_path, monkeypatch):
+    assert check_machine(tmp_path) == []
+    assert not list(tmp_path.iterdir())
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Disk(10**12, 0, 2**29))
+    monkeypatch.setattr(system, "clock_is_synchronised", lambda: False)
+    monkeypatch.setattr(system, "descriptor_limit", lambda: 256)
+    monkeypatch.setattr(machine_check, "sync_p99_us", lambda _: 300_000)
+    assert texts(check_machine(tmp_path)) == [
+        f"the disk of {tmp_path} needs up to 300 ms for a sync",
+        f"{tmp_path} has little space left on its disk: 512.0 MiB",
+        "a server that is started here may only have 256 files and connections",
+        "the clock of this machine is not synchronised",
+    ]
+
+
+def test_a_directory_is_sound_used_or_damaged(directory):  # noqa: F811
+    assert check_directory(directory) == []
+    server = opened(directory)
+    [problem] = check_directory(directory)
+    assert "were not checked, because a server is using them" in problem.text
+    server.close()
+
+    [snapshot] = (directory / "snapshots").iterdir()
+    damage(snapshot, snapshot.stat().st_size // 2)
+    [problem] = check_directory(directory)
+    assert not problem.critical
+    assert f"{directory} is damaged (snapshots/{snapshot.name}: " in problem.text
+    assert problem.remedy.startswith("Start the server")
+
+    damage(directory / "identity", 30)
+    [problem] = check_directory(directory)
+    assert problem.critical
+    assert problem.remedy.startswith("Replace the member")
+
+
+def test_what_is_no_data_directory(tmp_path):
+    for path in (tmp_path, tmp_path / "none"):
+        with pytest.raises(BadInput, match="there is no data directory"):
+            check_directory(path)
+
+
+def test_certificates(tmp_path):
+    authority = Authority(tmp_path)
+    soon, old = authority.server(days=3).cert_file, authority.client("old", days=EXPIRED_DAYS).cert_file
+    for file, when in ((soon, "expires"), (old, "expired")):
+        [text] = texts(check_certificate(file))
+        ends = f"{end_of(file):%Y-%m-%d %H:%M} UTC"
+        assert text == f"a certificate of {file} {when} on {ends}"
+    with pytest.raises(ConfigError, match="has no certificate"):
+        check_certificate(tmp_path / "ca.key")

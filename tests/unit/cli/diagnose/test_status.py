@@ -1,0 +1,120 @@
+import asyncio
+import socket
+from types import SimpleNamespace
+
+import pytest
+
+from paxos_rsm._version import __version__
+from paxos_rsm.cli.diagnose.status import as_json
+from paxos_rsm.client.members import MemberStatus
+from paxos_rsm.wire.codes import StatusCode
+from tests.unit.cli.helpers import run, shown
+
+
+@pytest.fixture
+def members(start):
+    """n1 leads, n2 follows, and n3 does not run."""
+    members = start(3)
+    asyncio.run(members[2].crash())
+    return members
+
+
+def test_json_shows_every_member_by_way_of_any(members):
+    rows = shown("status", "--digest", "--endpoints", members[1].endpoint)
+    told = asyncio.run(members[0].call("paxos_rsm.v1.Admin/Status digest: true"))
+    same = ("decided_slot", "applied_slot", "compacted_slot", "snapshot_slot", "log_bytes")
+    assert rows[0]["memory_bytes"] > 0
+    assert rows[0] == {
+        "name": "n1",
+        "member_id": members[0].config.member_id,
+        "endpoint": members[0].endpoint,
+        "role": "leader",
+        "learner": False,
+        "leader": "n1",
+        "ballot": {"round": told.ballot.round, "node": members[0].node.me},
+        **{name: getattr(told, name) for name in same},
+        "revision": 1,
+        "memory_bytes": rows[0]["memory_bytes"],
+        "version": __version__,
+        "error": None,
+        "digest": told.digest.hex(),
+    }
+    assert (rows[1]["role"], rows[1]["error"]) == ("follower", None)
+    dead = {"name": "n3", "member_id": members[2].config.member_id, "endpoint": members[2].endpoint}
+    assert rows[2] == {**dict.fromkeys(rows[0]), **dead, "error": "connection refused"}
+    assert [list(row) for row in rows] == [list(rows[0])] * 3
+
+
+def test_without_a_quorum_the_missing_members_are_named(members):
+    asyncio.run(members[0].crash())
+    for line in (["put", "a", "1", "--command-timeout", "1s"], ["status"]):
+        alone = run(*line, "--endpoints", members[1].endpoint)
+        assert alone.exit_code == 1
+        assert "no quorum: 1 of 3 members answers, and 2 are needed" in alone.stderr
+        assert f"n3 at {members[2].endpoint}: connection refused" in alone.stderr
+
+
+def test_an_endpoint_without_a_member_has_a_row(server, nobody):
+    rows = shown("status", "--endpoints", f"{server.endpoint},{nobody}", code=1)
+    assert [(row["name"], row["endpoint"]) for row in rows[1:]] == [(None, nobody)]
+
+
+def test_the_other_formats(members):
+    first, second = (asyncio.run(each.call("paxos_rsm.v1.Admin/Status digest: true")) for each in members[:2])
+    second.MergeFrom(type(second)(version="0.2.0", learner=True, log_bytes=2048, memory_bytes=3 << 20))
+    members[1].tap.says("Status", second)
+    line = ("status", "--endpoints", members[0].endpoint)
+    table = run(*line).stdout
+    assert "follower" not in table
+    assert table.endswith(f"Version of n1: {__version__}; n2: 0.2.0\n")
+    assert f"{first.ballot.round}.{first.ballot.node % 2**16:04x}" in table
+    for word in ("leader", "learner", "unreachable", "connection refused", "2.0 KiB", "3.0 MiB"):
+        assert word in table
+    lines = run(*line, "--digest", "-w", "simple").stdout.splitlines()
+    figures = f"ballot {first.ballot.round} applied {first.applied_slot} revision 1"
+    assert lines[0] == f"n1 {members[0].endpoint} leader {figures} digest {first.digest.hex()}"
+    assert lines[2] == f"n3 {members[2].endpoint} unreachable: connection refused"
+    fields = run(*line, "-w", "fields").stdout
+    assert fields.startswith(f'"Name" : "n1"\n"MemberId" : {first.member_id}\n')
+    assert fields.count('"Error" : ') == 3
+
+
+def test_a_member_that_has_not_started_yet():
+    unusable = "it advertises no client URL that this client can use"
+    for name, error in (("", "it was added but has not started yet"), ("n7", unusable)):
+        row = MemberStatus(name, 7, "", error=unusable)
+        assert as_json(row, None, False)["error"] == error
+
+
+def test_without_any_server_there_is_still_a_row(nobody):
+    result = run("status", "-w", "simple", "--endpoints", nobody)
+    assert (result.exit_code, result.stdout) == (2, f"? {nobody} unreachable: connection refused\n")
+    assert result.stderr.startswith(f"Error: no server answers ({nobody}: connection refused)")
+
+
+def test_a_silent_server_takes_no_longer_than_the_dial_timeout():
+    with socket.socket() as silent:  # accepts connections and never answers, like a stopped process
+        silent.bind(("127.0.0.1", 0))
+        silent.listen()
+        endpoint = f"127.0.0.1:{silent.getsockname()[1]}"
+        (row,) = shown("status", "--dial-timeout", "200ms", "--endpoints", endpoint, code=2)
+    assert row["error"] == "no answer within 0.2 s"
+
+
+def test_another_kind_of_server(server):
+    server.tap.says("Status", (StatusCode.UNIMPLEMENTED, "Method not found!"))
+    (row,) = shown("status", code=2)
+    assert row["error"] == "not a paxos_rsm server"
+
+
+def test_watch_repeats_it_until_it_is_interrupted(nobody, monkeypatch):
+    pauses = iter([None])
+
+    def pause(_):
+        if next(pauses, "interrupted"):
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr("paxos_rsm.cli.diagnose.status.time", SimpleNamespace(sleep=pause))
+    result = run("status", "--watch", "-w", "simple", "--endpoints", nobody)
+    assert (result.exit_code, result.stdout) == (0, f"? {nobody} unreachable: connection refused\n" * 2)
+    assert result.stderr.count("Error: no server answers") == 2

@@ -1,0 +1,82 @@
+"""The parts of a support bundle. tests/integration/test_doctor.py searches a whole one for secrets."""
+
+import asyncio
+import json
+import tarfile
+
+import pytest
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.cli.diagnose import support_bundle
+from paxos_rsm.cli.diagnose.support_bundle import (
+    of_cluster,
+    of_logs,
+    of_machine,
+    without_secrets,
+    write_bundle,
+)
+from paxos_rsm.util.logging import fields_text
+from paxos_rsm.wire.codes import StatusCode
+
+
+def test_what_is_left_out_of_logs():
+    for line, kept in {
+        "method=KV/Put key=a/1 client=ipv4:1": 'method=KV/Put key="(left out)" client=ipv4:1',
+        r'key="a \" b" range_end=c': 'key="(left out)" range_end="(left out)"',
+        r'{"key": "a \" b", "slot": 7}': '{"key": "(left out)", "slot": 7}',
+        "--password=x --key-file=n1.key": '--password="(left out)" --key-file=n1.key',
+        "-----BEGIN EC PRIVATE KEY-----\nMHc\n-----END EC PRIVATE KEY-----\nb": '"(left out)"\nb',
+        "-----BEGIN PRIVATE KEY-----\nMHc\n": '"(left out)"',
+        "msg=serving member=n1": "msg=serving member=n1",
+    }.items():
+        assert without_secrets(line.encode()).decode() == kept
+
+
+def test_of_a_long_log_the_end_is_kept(tmp_path, monkeypatch):
+    monkeypatch.setattr(support_bundle, "LOG_BYTES_MAX", 4)
+    (tmp_path / "a.log").write_text("0123\nab\n89")
+    assert of_logs([tmp_path / "a.log"] * 2) == {"logs/1-a.log": b"89", "logs/2-a.log": b"89"}
+
+
+def test_problems_and_versions():
+    files = of_machine([pb.Problem(text="n1 is slow", remedy="Wait")])
+    assert json.loads(files["problems.json"]) == [{"text": "n1 is slow", "remedy": "Wait"}]
+    assert json.loads(files["versions.json"]).keys() >= {"paxos-rsm", "python", "protobuf"}
+
+
+def test_a_server_that_refuses_is_named_with_its_reason(server):
+    server.tap.says("Settings", (StatusCode.UNIMPLEMENTED, "Method not found!"))
+    slow = pb.SlowRequest(method="KV/Put", key=b"hidden", range_end=b"hidden")
+    place = pb.Place(value=b"hidden", client=pb.Client(user="ann"))
+    overview = pb.OverviewResponse(
+        servers=[
+            pb.ServerOverview(slow_requests=[slow], busy_keys=[pb.BusyKey(key=b"hidden", reads_per_s=2)])
+        ],
+        queues=[pb.Queue(name=b"hidden", places=[place])],
+    )
+    files = asyncio.run(of_cluster(overview, [server.endpoint], 10))
+    assert json.loads(files["overview.json"]) == {
+        "servers": [{"slow_requests": [{"method": "KV/Put"}], "busy_keys": [{"reads_per_s": 2.0}]}],
+        "queues": [{"places": [{"client": {"user": "ann"}}]}],
+    }
+    assert "does not offer Admin.Settings" in files[f"settings/{server.endpoint}.json"].decode()
+    assert f"metrics/{server.endpoint}.txt" in files
+
+
+def test_a_bundle_replaces_an_earlier_one(tmp_path):
+    for data in (b"first", b"second"):
+        write_bundle(tmp_path / "case.tar.gz", {"a/b.txt": data})
+    assert [each.name for each in tmp_path.iterdir()] == ["case.tar.gz"]
+    with tarfile.open(tmp_path / "case.tar.gz") as archive:
+        assert archive.extractfile("case/a/b.txt").read() == b"second"
+
+
+@pytest.mark.parametrize(
+    "key", ["Alice Smith", "a,Smith}", 'a"\\" Smith\\', "a\nSmith\x1b", "-----BEGIN PRIVATE KEY----- Smith"]
+)
+def test_no_part_of_a_key_is_left_in_any_form_of_the_log(key):
+    fields = {"key": key, "client": "kept"}
+    for line in (fields_text(fields), json.dumps(fields), json.dumps({"message": fields_text(fields)})):
+        left = without_secrets(line.encode())
+        assert b"Smith" not in left
+        assert b"kept" in left

@@ -1,0 +1,89 @@
+"""Unary calls, which any server may answer."""
+
+import asyncio
+import math
+import random
+
+import pytest
+
+from paxos_rsm._proto import lease_pb2 as pb
+from paxos_rsm.client.transport.calls import Calls, ask_one
+from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
+from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.lab.local.proxy import REVERSE, Link
+from paxos_rsm.wire.codes import StatusCode
+from tests.stage import simulated, until
+from tests.unit.client.calls import LONG_S
+
+METHOD = "/paxos_rsm.v1.Lease/LeaseLeases"
+
+
+def calls(*servers):
+    made = Calls([server.endpoint for server in servers])
+    made.ring._order = [server.endpoint for server in servers]
+    return made
+
+
+async def ask(asked, method=METHOD, timeout_s=LONG_S):
+    return await asked.ask(method, pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse, timeout_s)
+
+
+@simulated
+async def test_the_next_server_is_asked_where_one_is_down(start_server):
+    one, two = await start_server(), await start_server()
+    await one.stop()
+    asked = calls(one, two)
+    assert (await ask(asked, timeout_s=math.inf)).header.revision == 1
+    assert asked.ring.current == two.endpoint, "later calls begin with the server that answered"
+
+
+@simulated
+async def test_a_server_that_does_not_answer_is_left_after_a_while(start_server, monkeypatch):
+    one, two = await start_server(), await start_server()
+    one.says("LeaseLeases", None)
+    monkeypatch.setattr("paxos_rsm.client.transport.calls.ATTEMPT_S", 0.1)
+    await ask(calls(one, two))
+    with pytest.raises(
+        Unavailable, match=r"no server answered within 0\.3 s; the last one tried: .*DEADLINE"
+    ):
+        await ask(calls(one), timeout_s=0.3)
+
+
+@simulated
+async def test_what_a_server_says_is_raised(server):
+    with pytest.raises(InvalidArgument, match=r"does not offer /paxos_rsm\.v1\.Lease/Nothing"):
+        await ask(calls(server), "/paxos_rsm.v1.Lease/Nothing")
+    server.says("LeaseLeases", (StatusCode.INTERNAL, "a bug"))
+    with pytest.raises(ClientError, match="a bug"):
+        await ask(calls(server))
+    server.says("LeaseLeases", b"\xff" * 3)
+    with pytest.raises(ClientError, match="a server sent 3 bytes that are no LeaseLeasesResponse"):
+        await ask(calls(server))
+
+
+@simulated
+async def test_close_ends_what_is_asked(server):
+    server.says("LeaseLeases", None)
+    asked = calls(server)
+    task = asyncio.create_task(ask(asked))
+    await until(lambda: server.calls)
+    await asked.close()
+    with pytest.raises(Unavailable, match="closed"):
+        await task
+    with pytest.raises(Unavailable, match="closed"):
+        await ask(asked)
+
+
+async def test_an_answer_that_arrives_slowly_is_waited_for(server):
+    """The response takes several times as long as the time-out for a silent server."""
+    leases = pb.LeaseLeasesResponse(leases=[pb.LeaseStatus(ID=2**62 + each) for each in range(20_000)])
+    server.says("LeaseLeases", leases.SerializeToString())
+    with PortHolder() as holder:
+        (port,) = holder.take(1)
+        slow = Link(port, server.port, random.Random(1))
+        await slow.listen()
+        slow.ways[REVERSE].set({"bytes_per_s": 400_000})
+        endpoint, request = f"127.0.0.1:{port}", pb.LeaseLeasesRequest()
+        answer = await ask_one(endpoint, METHOD, request, pb.LeaseLeasesResponse, LONG_S, silence_s=0.2)
+        slow.refuse()
+    assert answer == leases

@@ -1,0 +1,237 @@
+"""Clients with a user and a password."""
+
+import asyncio
+
+import pytest
+import pytest_asyncio
+
+from paxos_rsm import AsyncClient, Client, InvalidArgument
+from paxos_rsm._proto import admin_pb2, auth_pb2, cluster_pb2
+from paxos_rsm.client.transport.calls import ask_one
+from paxos_rsm.client.transport.credentials import (
+    NOT_ENABLED,
+    STATUS,
+    Credentials,
+    _token_of,
+    credentials_from,
+)
+from paxos_rsm.client.transport.endpoints import advertised, credentials_of, parse_endpoints
+from paxos_rsm.client.transport.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, UNKNOWN_USER
+from paxos_rsm.client.transport.session import WITHOUT_USER, _refusals
+from paxos_rsm.machines.kv.access import Permission, Right
+from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.wire.channel import Channel
+from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
+from tests.stage import settle, simulated, until
+from tests.unit.client.calls import LONG_S
+from tests.unit.client.test_watch_stream import cancel_all
+from tests.unit.server.fakes import guard
+
+pytestmark = simulated
+
+ANN = {"user": "ann", "password": "pw"}
+
+
+def admit_ann(machine):
+    guard(machine, "ann", permission=Permission(Right.READ_WRITE, b"\0", b"\0"))
+
+
+def token_of(call):
+    return dict(call.invocation_metadata()).get("token")
+
+
+def logins(server):
+    return len(server.calls_of("Authenticate"))
+
+
+@pytest_asyncio.fixture
+async def ann(server, machine):
+    """A client of a server with access control."""
+    admit_ann(machine)
+    async with AsyncClient(server.endpoint, timeout_s=LONG_S, **ANN) as kv:
+        yield kv
+
+
+async def test_every_call_has_the_token_of_one_login(server, ann):
+    async with ann.watch("k") as watch:
+        await ann.put("k", "v")
+        assert (await watch.next()).value == b"v"
+    assert await ann.leases() == []
+    assert logins(server) == 1
+    assert len({token_of(call) for call in server.calls[1:]} - {None}) == 1
+    assert all(map(token_of, server.calls[1:]))
+
+
+@pytest.mark.parametrize(
+    "refusal",
+    [
+        (StatusCode.UNAUTHENTICATED, INVALID_TOKEN),
+        (StatusCode.INVALID_ARGUMENT, NO_USER),
+        (StatusCode.INVALID_ARGUMENT, OLD_REVISION),
+    ],
+)
+async def test_a_refused_token(refusal, server, ann):
+    """Streams, leases and calls log in again. Nothing is lost or executed twice."""
+    ended = set()
+
+    def admit(call):
+        if token_of(call) in ended:
+            raise StatusError(*refusal)
+
+    def end_tokens():
+        ended.update(filter(None, map(token_of, server.calls)))
+
+    server.admit = admit
+    async with ann.watch("k") as watch, ann.lease(1) as lease:
+        for value in (b"1", b"2"):
+            await ann.put("k", value)
+            server.instead_of_a_result()
+            end_tokens()
+            server.end_streams("Watch")
+            server.end_streams()
+            renewed = len(server.kept_alive)
+            await until(lambda renewed=renewed: len(server.kept_alive) > renewed)
+        assert [(await watch.next()).value for _ in range(2)] == [b"1", b"2"]
+        assert lease.alive
+    end_tokens()
+    assert await ann.leases() == []
+    assert (await ann.get("k")).version == 2
+
+
+async def test_a_watch_is_refused_because_of_its_token(server, ann, cluster):
+    async with ann.watch("k") as watch:
+        cancel_all(cluster, f"rpc error: code = Unauthenticated desc = {INVALID_TOKEN}")
+        await ann.put("k", "v")
+        assert (await watch.next()).value == b"v"
+    assert logins(server) > 1
+
+
+async def test_the_status_needs_no_login_while_there_is_no_leader(server):
+    server.says("Authenticate", (StatusCode.UNAVAILABLE, "etcdserver: no leader"))
+    (endpoint,) = parse_endpoints(server.endpoint, credentials=Credentials("ann", "hers"))
+    assert await ask_one(endpoint, STATUS, admin_pb2.StatusRequest(), admin_pb2.StatusResponse, LONG_S)
+    request, answer_type = cluster_pb2.MemberListRequest(), cluster_pb2.MemberListResponse
+    with pytest.raises(RpcError, match="no leader"):
+        await ask_one(endpoint, "/paxos_rsm.v1.Cluster/MemberList", request, answer_type, LONG_S)
+
+
+async def test_a_slow_login_outlives_the_attempt_that_needed_it(server):
+    credentials = Credentials("ann", "pw")
+    channels = [Channel(server.endpoint) for _ in range(2)]
+    first, second = (asyncio.create_task(credentials.token(channel)) for channel in channels)
+    server.says("Authenticate", None)
+    await until(lambda: logins(server))
+    first.cancel()
+    await channels[0].close()
+    server.calls[0].answer(auth_pb2.AuthenticateResponse(token="late").SerializeToString())
+    assert await second == "late"
+    assert logins(server) == 1
+
+
+async def test_a_wrong_password_is_told_at_once(server, machine):
+    admit_ann(machine)
+    async with AsyncClient(server.endpoint, timeout_s=LONG_S, user="ann", password="geheim") as kv:
+        for call in (kv.put("k", "v"), kv.get("k"), kv.leases(), kv.watch("k").start()):
+            with pytest.raises(InvalidArgument) as caught:
+                await call
+            assert str(caught.value) == (
+                "cannot log in as 'ann': etcdserver: authentication failed, invalid user ID or password"
+            )
+
+
+def test_an_answer_without_a_token(subtests):
+    for answer in (b"", b"\xff", b"\x12\x03a\nb"):
+        with subtests.test(answer=answer), pytest.raises(RpcError, match="without a token"):
+            _token_of(answer)
+
+
+def refuse_results(server, refusals):
+    """Replaces the next results of commands or queries."""
+
+    def edit(said):
+        for results in (said.results.results, said.read_results.results):
+            if results and refusals:
+                results[0] = refusals.pop()
+
+    server.edit = edit
+
+
+async def test_access_control_is_enabled_later(server, machine):
+    """A client has no valid token while access control is off. When a call is refused, the client logs in."""
+    machine.execute(Put(b"k", b"v"))
+    async with AsyncClient(server.endpoint, timeout_s=LONG_S, **ANN) as kv:
+        assert await kv.get("k")
+        admit_ann(machine)
+        assert (await kv.get("k")).value == b"v"
+        assert logins(server) == 2
+
+
+async def test_a_query_that_was_refused_is_repeated(server, ann):
+    refuse_results(server, sorted(WITHOUT_USER))
+    assert not await ann.get("k")
+    assert len(server.reads) == 3
+
+
+@pytest.mark.parametrize(
+    "status", [(StatusCode.FAILED_PRECONDITION, NOT_ENABLED), (StatusCode.UNIMPLEMENTED, "")]
+)
+async def test_older_servers_give_no_token(status, server):
+    server.says("Authenticate", status)
+    async with AsyncClient(server.endpoint, timeout_s=LONG_S, **ANN) as kv:
+        assert await kv.put("k", "v")
+    assert token_of(server.calls[-1]) is None
+
+
+async def test_a_command_that_was_refused_is_repeated(server, ann):
+    refuse_results(server, sorted(_refusals(OLD_REVISION) | _refusals(NO_USER)))
+    assert await ann.put("k", "v")
+    assert [frame.first_seq for frame in server.frames] == [1, 2, 3, 4, 5]
+
+
+async def test_without_a_password_the_refusal_is_told(server, machine, kv):
+    refuse_results(server, [max(WITHOUT_USER)])
+    with pytest.raises(InvalidArgument, match=NO_USER):
+        await kv.put("k", "v")
+    admit_ann(machine)
+    await settle()
+    for call in (kv.put("k", "v"), kv.get("k")):
+        with pytest.raises(InvalidArgument, match=f"^{NO_USER}$"):
+            await call
+    server.refuse("open", StatusCode.INVALID_ARGUMENT, UNKNOWN_USER)  # a certificate without a user
+    with pytest.raises(InvalidArgument, match=f"^{UNKNOWN_USER}$"):
+        await kv.put("k", "v")
+
+
+@pytest.mark.parametrize(
+    ("words", "login"), [(INVALID_TOKEN, ANN), (NO_USER, ANN), (OLD_REVISION, ANN), (OLD_REVISION, {})]
+)
+async def test_a_session_is_refused_until_the_client_logs_in(words, login, server, machine):
+    """A client with a certificate, which has no password, only tries again."""
+    server.refuse("open", StatusCode.INVALID_ARGUMENT, words)
+    if login:
+        admit_ann(machine)
+    async with AsyncClient(server.endpoint, timeout_s=LONG_S, **login) as kv:
+        assert await kv.put("k", "v")
+
+
+def test_further_members_get_the_same_user():
+    credentials = credentials_from("ann", "hers")
+    given = parse_endpoints("a:1", credentials=credentials)
+    assert credentials_of(given[0]) is credentials
+    assert credentials_of(parse_endpoints(given)[0]) is credentials
+    assert credentials_of(advertised(["http://b:1"], given)[0]) is credentials
+
+
+def test_arguments():
+    assert credentials_from(None, None) is None
+    with pytest.raises(InvalidArgument, match="a password is missing"):
+        AsyncClient("a:1", user="ann")
+    with pytest.raises(InvalidArgument, match="a user is missing"):
+        Client("a:1", password="geheim")
+
+
+def test_secrets_are_not_shown():
+    credentials = Credentials("ann", "geheim")
+    (endpoint,) = parse_endpoints("a:1", credentials=credentials)
+    for each in (credentials, endpoint, AsyncClient("a:1", user="ann", password="geheim").endpoints):
+        assert "geheim" not in f"{each!r} {each}"

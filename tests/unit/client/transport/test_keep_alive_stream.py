@@ -1,0 +1,69 @@
+"""All leases of a client are renewed on one stream, at any server that works."""
+
+import asyncio
+
+import pytest
+
+from paxos_rsm import InvalidArgument, Unavailable
+from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
+from paxos_rsm.wire.codes import RpcError, StatusCode
+from tests.stage import simulated
+
+pytestmark = simulated
+
+
+@pytest.fixture
+async def servers(kv, start_server):
+    for lease in (7, 8):
+        await kv.grant(60, id=lease)
+    return [await start_server(), await start_server()]
+
+
+@pytest.fixture
+async def stream(servers):
+    leases = {7, 8}
+    stream = KeepAliveStream([each.endpoint for each in servers], leases, lambda cluster_id: "")
+    yield stream
+    await stream.close()
+    with pytest.raises(Unavailable, match="closed"):
+        stream.renew(7)
+
+
+async def test_answers_come_in_order_and_say_which_leases_have_ended(stream, servers):
+    assert await asyncio.gather(*map(stream.renew, (7, 9, 8, 7))) == [60, 0, 60, 60]
+    assert sorted(each.kept_alive for each in servers) == [[], [7, 9, 8, 7]]
+
+
+async def test_another_server_gets_what_a_silent_one_has_not_answered(stream, servers):
+    await stream.renew(7)
+    silent, other = servers if servers[0].kept_alive else servers[::-1]
+    silent.silent = True
+    assert await asyncio.gather(stream.renew(7), stream.renew(8)) == [60, 60]
+    assert set(other.kept_alive) == {7, 8}
+
+
+async def test_a_cancelled_keep_alive_is_not_sent(stream, servers):
+    stream.renew(7).cancel()
+    assert await stream.renew(8) == 60
+    assert sorted(each.kept_alive for each in servers) == [[], [8]]
+
+
+async def test_a_refusal_concerns_one_lease(stream, servers):
+    def refuse(response):
+        if response.ID == 7:
+            raise RpcError(StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
+
+    for server in servers:
+        server.edit = refuse
+    refused, kept = stream.renew(7), stream.renew(8)
+    with pytest.raises(InvalidArgument, match="permission denied"):
+        await refused
+    assert await kept == 60
+
+
+async def test_a_server_of_another_cluster_does_not_say_that_a_lease_has_ended(start_server):
+    stray = await start_server()
+    stream = KeepAliveStream([stray.endpoint], {7}, lambda cluster_id: f"it is of cluster {cluster_id}")
+    with pytest.raises(InvalidArgument, match="it is of cluster"):
+        await stream.renew(7)
+    await stream.close()

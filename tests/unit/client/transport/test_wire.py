@@ -1,0 +1,75 @@
+"""Messages that we encode by hand have the same content as protobuf's."""
+
+from random import Random
+
+from paxos_rsm._proto import kv_pb2
+from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm.client.transport.wire import (
+    COMMAND_OVERHEAD_BYTES,
+    FRAME_HEAD_BYTES_MAX,
+    put_command,
+    read_message,
+    submit_message,
+)
+
+CASES = 200
+SIZES = (*range(9), 127, 128, 2_047, 2_048, 16_383, 16_384, 70_000)
+"""Short values, and values around the sizes where a length needs another byte."""
+
+
+def numbers(rng, count):
+    """Draws numbers of 0 to 64 bits."""
+    return [rng.getrandbits(rng.randrange(65)) for _ in range(count)]
+
+
+def blobs(rng, count):
+    return [rng.randbytes(rng.choice(SIZES)) for _ in range(count)]
+
+
+def test_put_command():
+    rng = Random(1)
+    for _ in range(CASES):
+        (key, value), prev_kv = blobs(rng, 2), rng.random() < 0.5
+        command = kv_pb2.KvCommand(put=kv_pb2.PutRequest(key=key, value=value, prev_kv=prev_kv))
+        made = put_command(key, value, prev_kv)
+        assert kv_pb2.KvCommand.FromString(made) == command
+        if key:  # we encode an empty key and protobuf omits it; both mean the same
+            assert made == command.SerializeToString()
+
+
+def test_submit_message():
+    rng = Random(2)
+    for _ in range(CASES):
+        (session, first_seq, received_below), commands = numbers(rng, 3), blobs(rng, rng.randint(1, 5))
+        frame = pb.Frame(
+            session=session, first_seq=first_seq, received_below=received_below, commands=commands
+        )
+        made = submit_message(session, first_seq, received_below, commands)
+        sent = pb.ClientMessage.FromString(made).submit.frame
+        assert pb.Frame.FromString(sent) == frame
+        assert len(sent) <= FRAME_HEAD_BYTES_MAX + sum(
+            len(each) + COMMAND_OVERHEAD_BYTES for each in commands
+        )
+        if session and first_seq and received_below:  # protobuf omits a 0
+            submit = pb.Submit(frame=frame.SerializeToString())
+            assert made == pb.ClientMessage(submit=submit).SerializeToString()
+
+
+def test_read_message():
+    rng = Random(3)
+    for _ in range(CASES):
+        (read_id, cluster_id), requests = numbers(rng, 2), blobs(rng, rng.randrange(6))
+        serializable, wait_ms = rng.random() < 0.5, rng.choice([0, rng.randrange(60_000)])
+        read = pb.Read(
+            id=read_id, serializable=serializable, cluster_id=cluster_id, requests=requests, wait_ms=wait_ms
+        )
+        made = read_message(read_id, serializable, cluster_id, requests, wait_ms=wait_ms)
+        assert pb.ClientMessage.FromString(made) == pb.ClientMessage(read=read)
+
+
+def test_traces_are_beside_the_content():
+    traces = ["00-" + 32 * "a" + "-" + 16 * "b" + "-01", "c"]
+    submit = pb.ClientMessage.FromString(submit_message(1, 2, 3, [b"x"], traces)).submit
+    assert (submit.traceparents, pb.Frame.FromString(submit.frame).commands) == (traces, [b"x"])
+    read = pb.ClientMessage.FromString(read_message(1, False, 2, [b"x"], traces)).read
+    assert (read.traceparents, read.requests, read.cluster_id) == (traces, [b"x"], 2)

@@ -1,0 +1,38 @@
+import pytest
+
+from paxos_rsm.core.datadir.etcd_directory import refuse_etcd_directory
+from paxos_rsm.core.datadir.restore import restore_directory
+from paxos_rsm.core.wal.files import RealFiles
+from paxos_rsm.errors import DirectoryUnusable
+from tests.unit.cli.helpers import refusal, refused
+
+
+@pytest.fixture
+def etcd(tmp_path):
+    for name in ("snap/db", "wal/0000000000000000-0000000000000000.wal"):
+        (tmp_path / "member" / name).parent.mkdir(parents=True)
+        (tmp_path / "member" / name).touch()
+    return tmp_path
+
+
+@pytest.mark.parametrize("inner", ["", "member", "member/snap", "member/wal"])
+def test_each_folder_of_an_etcd_is_refused(etcd, inner):
+    said = refusal(DirectoryUnusable, refuse_etcd_directory, RealFiles(), str(etcd / inner))
+    assert "docs/MOVING.md" in said
+    assert f"{etcd}/member/snap/db" in said
+
+
+def test_a_directory_that_we_use_already_and_other_folders_are_accepted(etcd):
+    (etcd / "identity").touch()
+    (etcd / "other").mkdir()
+    (etcd / "other/member").touch()
+    for directory in (etcd, etcd / "other", etcd / "new"):
+        refuse_etcd_directory(RealFiles(), str(directory))
+
+
+def test_all_that_takes_a_data_directory_says_so_and_writes_nothing(etcd):
+    assert "MOVING.md" in refused("verify", str(etcd), code=3)
+    assert "MOVING.md" in refused("server", "--data-dir", str(etcd), "--force-new-cluster", code=1)
+    with pytest.raises(DirectoryUnusable, match=r"MOVING\.md"):
+        restore_directory(RealFiles(), etcd, None, name="n1", member_id=1, cluster_id_of=None, draw_bits=None)
+    assert [each.name for each in etcd.iterdir()] == ["member"]

@@ -1,0 +1,47 @@
+"""Files of the wrong user are named, with the cure. These tests need root."""
+
+import os
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from paxos_rsm.core.datadir.owners import check_owners
+from paxos_rsm.errors import DirectoryUnusable
+from paxos_rsm.util import system
+from tests.unit.cli.helpers import run
+
+OWNER = 54_321
+"""A user without an account."""
+
+
+def directory_of_owner():
+    """Yields a directory of another user, in a folder that all users may enter."""
+    with tempfile.TemporaryDirectory() as folder:
+        try:
+            os.chown(folder, OWNER, OWNER)
+        except OSError:
+            pytest.skip("only root can act as another user")
+        yield Path(folder)
+
+
+@pytest.fixture
+def theirs():
+    yield from directory_of_owner()
+
+
+def test_files_of_root_are_named_with_the_command_that_cures_it(theirs):
+    (theirs / "identity").touch(0o600)
+    cure = f"`chown -R {OWNER} {theirs}`"
+    with system.as_user(OWNER, OWNER), pytest.raises(DirectoryUnusable) as caught:
+        check_owners(theirs)
+    assert f"{theirs}/identity belongs to the user root" in str(caught.value)
+    assert cure in str(caught.value)
+    assert cure in run("doctor", "--data-dir", str(theirs)).output
+
+
+def test_nobody_is_told_to_take_over_a_folder_of_other_programs(theirs):
+    (theirs / "postgresql").mkdir()
+    theirs.chmod(0o755)
+    with system.as_user(OWNER + 1, OWNER):
+        check_owners(theirs)

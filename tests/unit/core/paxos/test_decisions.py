@@ -1,0 +1,139 @@
+import pytest
+
+from paxos_rsm.core.paxos.messages import Accept, Accepted, CatchUp, CatchUpReply, Decide, Heartbeat
+from paxos_rsm.core.paxos.ready import WriteAccepted, WriteDecidedThrough
+from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, Noop
+from paxos_rsm.errors import InvariantViolation
+from tests.unit.core.paxos.harness import SETTINGS, batch, led, server
+
+FIRST = Ballot(1, 2)
+SECOND = Ballot(2, 3)
+
+
+def follower(votes=None, promised=FIRST):
+    return server(votes, promised=promised)
+
+
+def said(node, sender, message):
+    """Returns the immediate answers of the node to a message."""
+    node.step(sender, message)
+    return [(e.to, e.message) for e in node.ready().messages]
+
+
+def beat(ballot, through, leading=True):
+    return Heartbeat(ballot, leading, True, through, 0, frozenset({1, 2, 3}), ballot)
+
+
+def test_a_slot_named_twice_in_one_accepted_is_decided_once():
+    """A node answers an Accept and its repetition together if both arrive in one turn. This once stopped the leader."""
+    cluster = led()
+    cluster.propose(1, b"a")
+    [(_, _, accept)] = cluster.take(Accept, to=2)
+    cluster.take(Accept)
+    cluster.node(2).step(1, accept)
+    cluster.node(2).step(1, accept)
+    cluster.turn(2)
+    [(_, _, accepted)] = cluster.take(Accepted)
+    assert accepted.slots == (2, 2)
+    cluster.hand(2, 1, accepted)
+    assert cluster.node(1).decided_through == 2
+    assert not cluster.node(1).proposer.leading.in_flight
+
+
+# ---- the watermark names slots, not values (rule 6) --------------------------------------------------------------
+
+
+def test_a_vote_is_decided_by_the_watermark_of_its_ballot_only():
+    node = follower()
+    said(node, 2, Decide(FIRST, 3))
+    node.step(2, Accept(FIRST, 3, batch(b"b"), 1))
+    assert node.log.slots[3].decided
+    node.step(2, Accept(FIRST, 2, batch(b"a"), 1))
+    assert node.decided_through == 3
+    node = follower()
+    said(node, 3, Decide(SECOND, 2))
+    node.step(2, Accept(FIRST, 2, batch(b"a"), 1))
+    assert not node.log.slots[2].decided
+    node = follower({2: (SECOND, batch(b"a"))}, promised=SECOND)
+    assert said(node, 2, Decide(FIRST, 2)) == [(2, CatchUp(2, 2))]
+    assert node.decided_through == 1
+
+
+def test_the_watermark_of_an_old_ballot_still_says_that_there_is_something_to_fetch():
+    node = follower()
+    said(node, 3, Decide(SECOND, 1))
+    assert said(node, 2, Decide(FIRST, 4)) == [(2, CatchUp(2, 4))]
+
+
+def test_a_heartbeat_is_a_word_on_values_only_from_a_leader():
+    votes = {2: (FIRST, batch(b"a"))}
+    node = follower(votes)
+    node.step(3, beat(FIRST, 2, leading=False))
+    node.step(3, beat(FIRST, 2, leading=True))  # the ballot belongs to another node
+    assert node.decided_through == 1
+    node.step(2, beat(FIRST, 2))
+    assert node.decided_through == 2
+
+
+def test_what_the_watermark_decides_is_marked_on_disk_behind_the_vote():
+    node = follower()
+    node.step(2, Accept(FIRST, 2, batch(b"a"), 1))
+    node.step(2, Accept(FIRST, 3, batch(b"b"), 2))
+    assert node.ready().writes == [
+        WriteAccepted(2, FIRST, batch(b"a")),
+        WriteAccepted(3, FIRST, batch(b"b")),
+        WriteDecidedThrough(2),
+    ]
+
+
+# ---- a leader and the decisions of others ------------------------------------------------------------------------
+
+
+def test_a_leader_is_deposed_by_the_watermark_of_a_higher_ballot_and_learns_nothing_of_a_lower():
+    cluster = led()
+    assert said(cluster.node(1), 2, Decide(NO_BALLOT._replace(node=2), 7)) == []
+    assert cluster.leaders() == [1]
+    cluster.node(1).step(2, Decide(Ballot(99, 2), 7))
+    assert cluster.leaders() == []
+
+
+# ---- catching up -------------------------------------------------------------------------------------------------
+
+
+def test_who_does_not_answer_is_not_asked_first_again():
+    cluster = led()
+    cluster.partition({1, 2}, {3})
+    cluster.submit(1, b"a")
+    cluster.run(2)
+    cluster.heal()
+    cluster.cut = {(1, 3), (3, 1)}
+    asked = []
+    for _ in range(3 * SETTINGS.retransmit_ticks):
+        cluster.calm(1, CatchUp)
+    assert cluster.node(3).decided_through == 1
+    cluster.node(3).election.heard(1)
+    for _ in range(3 * SETTINGS.retransmit_ticks):
+        cluster.node(3).decisions.ask([(1, 2), (2, 2)])
+        cluster.turn(3)
+        asked += [to for _, to, _ in cluster.take(CatchUp, sender=3)]
+        cluster.tick(3)
+        cluster.lose(CatchUp)
+    assert {1, 2} <= set(asked)
+
+
+def test_the_mark_on_disk_is_never_above_what_is_known():
+    node = follower()
+    node.log.decided_through = 0
+    with pytest.raises(InvariantViolation, match="watermark on disk"):
+        node.decisions.check()
+
+
+def test_an_answer_that_comes_twice_leads_to_one_question():
+    """Each copy of an answer once led to another request, and the copies multiplied."""
+    node = follower()
+    said(node, 2, Decide(FIRST, 9))
+    answer = CatchUpReply(FIRST, ((2, Noop()), (3, Noop())), 9)
+    assert said(node, 2, answer) == [(2, CatchUp(4, 9))]
+    for _ in range(5):
+        assert said(node, 2, answer) == []
+    assert said(node, 2, CatchUpReply(FIRST, ((4, Noop()),), 9)) == [(2, CatchUp(5, 9))]

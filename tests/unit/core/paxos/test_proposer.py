@@ -1,0 +1,23 @@
+import pytest
+
+from paxos_rsm.errors import InvariantViolation
+from tests.unit.core.paxos.harness import led
+
+
+def test_a_ballot_is_never_prepared_twice():
+    proposer = led().node(1).proposer
+    with pytest.raises(InvariantViolation, match="rule 2"):
+        proposer.prepare(proposer.ballot)
+
+
+def test_nothing_of_a_leadership_reaches_the_next_one():
+    cluster = led()
+    node = cluster.node(1)
+    node.propose([b"queued"])
+    node.proposer.leading.pause()
+    node.proposer.note_refusal(3)
+    node.start_election()
+    cluster.submit(1, b"while preparing")
+    cluster.submit(1, b"new")
+    assert not node.proposer.is_refused
+    assert cluster.hosts[1].frames() == [b"new"]

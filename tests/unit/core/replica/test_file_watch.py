@@ -1,0 +1,36 @@
+"""Snapshots that are deleted under a running server. The simulator plays the same with the log (sim/deletions.py)."""
+
+from paxos_rsm.core.datadir.snapshot_files import SnapshotStore
+from tests.stage import until
+from tests.unit.core.replica.journals import SNAPSHOTS, write
+
+
+async def lose_snapshot(stage):
+    """Takes a snapshot and deletes it. Returns its slot and its path."""
+    await write(stage.replica, 3)
+    slot, _ = await stage.replica.take_snapshot()
+    (path,) = stage.host.files.paths(SNAPSHOTS)
+    stage.host.files.delete(SNAPSHOTS)
+    return slot, path
+
+
+async def test_an_idle_server_notices_it_says_so_and_takes_another(stage, caplog):
+    loop, (slot, path) = stage.replica, await lose_snapshot(stage)
+    await until(lambda: loop.status().lost_file == path and loop.status().snapshot_slot >= slot)
+    assert "another program has deleted" in caplog.text
+    await write(loop, 1)
+    assert SnapshotStore.open(stage.host.files, SNAPSHOTS).newest().slot >= slot
+
+
+async def test_a_server_that_stops_looks_first(stage):
+    slot, _ = await lose_snapshot(stage)
+    await stage.replica.stop()
+    assert SnapshotStore.open(stage.host.files, SNAPSHOTS).newest().slot >= slot
+
+
+async def test_a_server_whose_log_waits_for_the_disk_still_stops(loop):
+    closed = []
+    loop.writer.run = lambda work: loop.on_storage_full(True)
+    loop.writer.close = lambda: closed.append(True)
+    await loop.stop()
+    assert closed

@@ -1,0 +1,291 @@
+"""Staged servers create, fetch and install snapshots."""
+
+import asyncio
+import errno
+import os
+
+import pytest
+
+from paxos_rsm.core.codec.frames import decode_frame
+from paxos_rsm.core.datadir.snapshot_files import SnapshotStore
+from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
+from paxos_rsm.core.paxos.messages import SnapshotChunk
+from paxos_rsm.core.replica import snapshot_thread
+from paxos_rsm.core.replica.snapshot_keeper import sound_snapshot
+from paxos_rsm.core.replica.transfer import DropSnapshots, FinishFetch, ReadPart
+from paxos_rsm.core.replica.turns import Turns
+from paxos_rsm.errors import LogIOError, Unavailable
+from paxos_rsm.lab.engine.memory import MemoryFiles
+from paxos_rsm.machines.sessions import SessionMachine
+from tests.stage import Stage, simulated, staged, staged_cluster, until
+from tests.unit.core.paxos.harness import members
+from tests.unit.core.replica.harness import Journal
+from tests.unit.core.replica.journals import SNAPSHOTS, stopped_by, write
+
+KIB = 1024
+
+
+@pytest.fixture(autouse=True)
+def slow_snapshots(monkeypatch):
+    """Gives a Journal many slices, each of which takes a step of the snapshot thread."""
+    monkeypatch.setattr(snapshot_thread, "SLICE_S", 0)
+    monkeypatch.setattr(Journal, "snapshot", lambda self: [b"\n".join(self.commands), *[b""] * 20])
+
+
+@pytest.fixture
+def deaf(monkeypatch):
+    """The replicas that ignore the messages of their peers."""
+    loops, receive = set(), Turns.receive
+    monkeypatch.setattr(
+        Turns, "receive", lambda turns, *sent: turns.host not in loops and receive(turns, *sent)
+    )
+    return loops
+
+
+async def caught_up(loop, leader):
+    await until(lambda: loop.applied_slot == leader.applied_slot)
+
+
+@pytest.fixture
+async def parted(deaf, loops):
+    """The leader, and a server that has a snapshot, has executed more, and missed five commands."""
+    leader, late, _ = loops
+    await write(leader, 5)
+    await caught_up(late, leader)
+    await late.take_snapshot()
+    await write(leader, 1)
+    await caught_up(late, leader)
+    deaf.add(late)
+    await write(leader, 5)
+    return leader, late
+
+
+def break_snapshots(stage, call, code):
+    """Makes a method of all new snapshot files fail with this error number."""
+    create = stage.host.files.create
+
+    def fail(*_):
+        raise OSError(code, os.strerror(code))
+
+    def create_broken(path, *size):
+        file = create(path, *size)
+        if path.startswith(SNAPSHOTS):
+            setattr(file, call, fail)
+        return file
+
+    stage.host.files.create = create_broken
+
+
+async def fetched(source, to):
+    """Copies a new snapshot of ``source`` to ``to``. Returns its slot and the task that finishes the fetch."""
+    slot, size = await source.take_snapshot()
+    return slot, copied(source, to, slot, size)
+
+
+def copied(source, to, slot, size):
+    data = source.snapshots._store.read_range(slot, 0, size) or b""
+    to.snapshots._open_fetch(slot, size).write(0, data)
+    return FinishFetch(slot, size)
+
+
+async def test_a_server_that_was_away_for_long_gets_a_snapshot_and_then_the_log(deaf, loops):
+    leader, late, other = loops
+    deaf.add(late)
+    await write(leader, 30)
+    await caught_up(other, leader)
+    compacted = 0
+    for loop in (leader, other):  # no server has these slots in its log any more
+        compacted, _ = await loop.take_snapshot()
+        loop.replica.node.compact(compacted)
+    said = []
+    late.watch_install(said.append)
+    deaf.clear()
+    # The machine reports the slot of the snapshot before its restore has ended.
+    await until(lambda: said == [True, False])
+    assert late.replica.machine.applied_slot >= compacted
+    assert not late.snapshots.installing
+    await write(leader, 3)
+    await caught_up(late, leader)
+    assert late.replica.machine.query(b"") == leader.replica.machine.query(b"")
+    assert late.status().compacted_slot >= compacted
+
+
+async def test_a_peer_that_asks_for_a_deleted_snapshot_is_told_so(loops):
+    leader, *others = loops
+    sent = []
+    leader.replica.transfer._send = lambda to, message: sent.append(message)
+    leader.snapshots.perform([ReadPart(others[0].replica.node.me, 99, 0)])
+    await until(lambda: bool(sent))
+    assert sent == [SnapshotChunk(99, 0, 0, b"")]
+
+
+@simulated
+async def test_the_log_stays_short_under_load_by_itself():
+    async with staged_cluster(3, Journal, snapshot_log_bytes=64 * KIB) as stages:
+        for _ in range(3):
+            await write(stages[0].replica, 10, 4 * KIB)
+            await asyncio.sleep(0.5)  # the servers learn how far the others are
+        assert all(stage.replica.status().compacted_slot > 0 for stage in stages)
+        assert all(len(stage.node.log.slots) < 30 for stage in stages)
+
+
+async def test_whoever_asks_while_one_is_taken_gets_that_one_and_then_none_until_something_was_applied(loop):
+    await write(loop, 3)
+    first, second = await asyncio.gather(loop.take_snapshot(), loop.take_snapshot())
+    assert first == second
+    assert first[1] > 0
+    assert await loop.take_snapshot() == (first[0], 0)
+    await write(loop, 1)
+    third = await loop.take_snapshot()
+    assert third[0] > first[0]
+    await loop.stop()
+    with pytest.raises(Unavailable):
+        await loop.take_snapshot()
+
+
+async def test_one_that_was_fetched_and_is_not_installed_is_the_one_that_others_are_sent(parted, monkeypatch):
+    """The fetched snapshot may replace this server's own.
+
+    If the server offered the old slot, others would ask for it again and again.
+    """
+    leader, late = parted
+    slot, task = await fetched(leader, late)
+    # The server cannot install a snapshot, for example because it leads now.
+    monkeypatch.setattr(late.replica.node, "may_install", lambda slot: False)
+    late.snapshots.perform([task])
+    await until(lambda: late.replica.transfer.newest == slot)
+    assert late.replica.machine.applied_slot < slot
+    assert not late.replica.snapshot_is_due
+
+
+async def test_none_is_begun_between_the_end_of_one_and_the_installing_that_waits_for_it(parted):
+    """A snapshot that begins then would read a state that is being replaced, and be wrong."""
+    leader, late = parted
+    slot, task = await fetched(leader, late)
+    keeper = late.snapshots
+    begun = []
+    late.watch_install(lambda begins: begun.append(keeper.taking) if begins else None)
+
+    async def take_twice():
+        await late.take_snapshot()
+        await late.take_snapshot()
+
+    twice = asyncio.create_task(take_twice())
+    await asyncio.sleep(0)
+    keeper.perform([task])
+    await until(lambda: late.replica.machine.applied_slot == slot)
+    await asyncio.gather(twice, return_exceptions=True)
+    assert begun == [False]
+
+
+async def test_wrong_snapshots_are_put_aside_and_not_what_is_fetched_meanwhile(parted):
+    leader, late = parted
+    slot, size = await leader.take_snapshot()
+    keeper = late.snapshots
+    keeper._open_fetch(1, 1_000)  # an earlier fetch
+    taking = asyncio.create_task(late.take_snapshot())
+    await asyncio.sleep(0)
+    keeper.perform([DropSnapshots()])
+    await until(lambda: len(keeper._until_taken) == 2)  # the drop waits for the snapshot, too
+    assert keeper._fetch is None
+    keeper.perform([copied(leader, late, slot, size)])
+    assert keeper.taking
+    await until(lambda: late.replica.machine.applied_slot == slot)
+    await taking
+    assert [info.slot for info in keeper._store.infos()] == [slot]
+
+
+async def test_a_fetched_snapshot_that_is_damaged_is_not_installed(parted, caplog):
+    _, late = parted
+    before = late.replica.machine.applied_slot
+    late.snapshots._open_fetch(before + 1, 1_000)
+    # This finishes the fetch of another snapshot, of which no part has arrived.
+    late.snapshots.perform([FinishFetch(before + 2, 1_000)])
+    await until(lambda: "a fetched snapshot is damaged" in caplog.text)
+    assert (late.replica.machine.applied_slot, late.failed.done()) == (before, False)
+
+
+async def test_a_snapshot_that_is_damaged_after_its_check_is_fetched_again(deaf, loops, caplog):
+    leader, late, other = loops
+    deaf.add(late)
+    await write(leader, 20, 40 * KIB)
+    await caught_up(other, leader)
+    slot, finish = await fetched(leader, late)
+    late.snapshots._fetch._file.pwrite(b"damage", 400 * KIB)
+    for loop in (leader, other):
+        await loop.take_snapshot()
+        loop.replica.node.compact(slot)
+    late.snapshots.perform([finish])
+    await until(lambda: "a fetched snapshot is damaged" in caplog.text or late.failed.done())
+    assert not late.failed.done()
+    assert late.snapshots._store.newest() is None
+    deaf.clear()
+    await until(lambda: not late.snapshots.installing)
+    await caught_up(late, leader)
+    assert late.replica.machine.query(b"") == leader.replica.machine.query(b"")
+
+
+async def test_commands_go_on_while_a_snapshot_is_taken_and_do_not_show_in_it(loop):
+    await write(loop, 3)
+    before = loop.replica.machine.applied_slot
+    taking = asyncio.ensure_future(loop.take_snapshot())
+    await write(loop, 5)
+    slot, _ = await taking
+    assert before <= slot < loop.replica.machine.applied_slot
+    machine = SessionMachine(Journal(), decode_frame)
+    machine.restore(loop.snapshots._store.read(slot)[1])
+    assert machine.applied_slot == slot
+
+
+@simulated
+async def test_without_space_there_is_no_snapshot_and_the_server_goes_on():
+    async with staged(Journal(), snapshot_log_bytes=64 * KIB) as stage:
+        break_snapshots(stage, "pwrite", errno.ENOSPC)
+        await write(stage.replica, 20, 4 * KIB)
+        await until(lambda: stage.replica.snapshots._retry_at > 0)
+        await write(stage.replica, 5)
+        assert stage.replica.status().compacted_slot == 0
+
+
+@simulated
+async def test_any_other_error_of_the_disk_stops_the_server():
+    async with stopped_by(LogIOError, snapshot_log_bytes=64 * KIB) as stage:
+        break_snapshots(stage, "fdatasync", errno.EIO)
+        await write(stage.replica, 2, 40 * KIB)
+
+
+@simulated
+@pytest.mark.parametrize("error", [LogIOError, ZeroDivisionError])
+async def test_a_server_also_stops_if_its_last_snapshot_fails(error):
+    async with stopped_by(error) as stage:
+        await write(stage.replica, 1)
+        if error is LogIOError:
+            break_snapshots(stage, "fdatasync", errno.EIO)
+        else:
+            stage.replica.replica.machine.snapshot = lambda: 1 // 0
+        assert not await stage.replica.take_last_snapshot()
+
+
+@simulated
+async def test_a_start_goes_on_from_the_snapshot():
+    async with staged(Journal()) as stage:
+        await write(stage.replica, 3)
+    slot, again = stage.replica.status().snapshot_slot, Stage(stage.host, stage.config, Journal())
+    await again._start()
+    assert again.replica.replica.machine.query(b"") == b"1 2 3"
+    assert again.replica.status().snapshot_slot == slot == stage.replica.applied_slot
+    await again._stop()
+
+
+def test_of_snapshots_that_do_not_hold_an_older_one_is_taken():
+    files = MemoryFiles()
+    store = SnapshotStore.open(files, "/snapshots")
+    for slot in (5, 9):
+        writer = store.begin(SnapshotMeta(7, slot, 1, members(1)))
+        writer.write(bytes(1_000))
+        writer.finish()
+    newest = store.newest()
+    files.open(newest.path).pwrite(b"\xff", newest.bytes // 2)
+    found = sound_snapshot(store, 0)
+    assert found.slot == 5
+    assert sound_snapshot(store, 6) is None

@@ -1,0 +1,54 @@
+"""The event loop's part of a snapshot. test_snapshot_keeper.py has whole snapshots."""
+
+import asyncio
+import time
+
+from paxos_rsm.core.replica.snapshot_thread import SLICE_S, SnapshotThread
+
+
+async def test_a_state_is_walked_for_a_while_and_everything_else_goes_on_for_as_long():
+    thread = SnapshotThread(lambda: None, lambda error: None)
+
+    def slices():
+        yield from (b"a", b"b")
+        end = time.thread_time() + SLICE_S
+        while time.thread_time() < end:
+            pass
+        yield from (b"c", b"d")
+
+    pieces = thread.cut(slices())
+    assert next(pieces) == b"abc"
+    walked_at, done = time.monotonic(), asyncio.Event()
+    thread.work_on_files(lambda: None, lambda result, error: done.set())
+    await done.wait()
+    assert time.monotonic() - walked_at >= SLICE_S
+    assert list(pieces) == [b"d"]
+    await thread.close()
+
+
+async def test_what_is_done_is_told_with_its_error_and_what_fails_then_stops_the_server():
+    turns = []
+    failed = asyncio.get_running_loop().create_future()
+    thread = SnapshotThread(lambda: turns.append(True), failed.set_result)
+    told = []
+
+    def done(result, error):
+        told.append(result)
+        if error is not None:
+            raise error
+
+    thread.work_on_files(lambda: 7, done)
+    thread.work_on_files(lambda: 1 // 0, done)
+    assert isinstance(await failed, ZeroDivisionError)
+    assert (told, turns) == ([7, None], [True])
+    await thread.close()
+
+
+async def test_nothing_is_told_after_the_end():
+    told = []
+    thread = SnapshotThread(lambda: None, told.append)
+    thread.work_on_files(lambda: time.sleep(0.01), lambda *outcome: told.append(outcome))
+    await thread.close()
+    thread.work_on_files(lambda: None, lambda *outcome: told.append(outcome))
+    await asyncio.sleep(0.01)
+    assert not told

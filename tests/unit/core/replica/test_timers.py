@@ -1,0 +1,325 @@
+"""When the leader proposes that a timer has expired."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from paxos_rsm.core.codec.frames import decode_frame
+from paxos_rsm.core.paxos.core import Ticks
+from paxos_rsm.core.paxos.types import Ballot
+from paxos_rsm.core.replica.timers import (
+    CLOCKS_MS,
+    LOOKS_MAX,
+    NOT_RESTARTED,
+    REPEAT_MS,
+    SPARE_TICKS,
+    TIMEOUTS_MAX,
+    Timers,
+)
+from paxos_rsm.machines.base import CLOCK, OneShot, Timeout, Timer
+from tests.unit.core.replica.harness import pass_ticks
+
+TICK_MS = 100
+MINE = Ballot(1, 1)
+NEXT = Ballot(2, 1)
+
+
+class Machine:
+    """A machine whose timers the test sets and removes."""
+
+    def __init__(self):
+        self.armed = {}
+        self._taken = []
+        self._armings = 0
+
+    def arm(self, timer, duration_ms):
+        self._armings += 1
+        self.armed[timer] = self._armings
+        self._taken.append(Timer(timer, self._armings, duration_ms))
+
+    def arm_once(self, timer, due_ms, duration_ms=None):
+        self._armings += 1
+        self.armed[timer] = self._armings
+        self._taken.append(OneShot(timer, self._armings, due_ms, duration_ms))
+
+    def disarm(self, timer):
+        del self.armed[timer]
+
+    def take_timers(self):
+        taken, self._taken = self._taken, []
+        return taken
+
+    def is_armed(self, timer):
+        return timer in self.armed
+
+
+@pytest.fixture
+def machine():
+    return Machine()
+
+
+@pytest.fixture
+def timers():
+    return Timers(Ticks(), TICK_MS)
+
+
+def run_out(timers, machine, ticks, ballot=MINE, leading=True):
+    """Returns (tick, time-out) for every expiry that is proposed within this number of ticks."""
+    found = []
+    for tick in range(1, ticks + 1):
+        for data in pass_ticks(timers, 1, ballot, leading, machine):
+            frame = decode_frame(data)
+            found += [(tick, each) for each in frame.timeouts if each.timer != CLOCK]
+    return found
+
+
+def test_a_timer_runs_out_after_its_whole_time_and_soon(timers, machine):
+    machine.arm(7, 950)
+    ((tick, timeout),) = run_out(timers, machine, 13)
+    # The timer was set just before the first tick. Ten ticks later it has run for at least 950 ms. One more tick is
+    # added because the first tick may be late and followed by the second at once.
+    assert (tick, timeout) == (13, Timeout(7, 1))
+
+
+def test_it_is_said_again_until_it_is_gone(timers, machine):
+    machine.arm(7, 200)
+    said = run_out(timers, machine, 30)
+    assert [timeout for _, timeout in said] == [Timeout(7, 1)] * 3
+    assert said[1][0] - said[0][0] == REPEAT_MS // TICK_MS
+    machine.disarm(7)
+    assert run_out(timers, machine, 30) == []
+    assert timers.remaining_ms(7, machine) == 0
+
+
+def test_arming_it_again_gives_it_its_whole_time_again(timers, machine):
+    machine.arm(7, 1_000)
+    for _ in range(20):
+        assert run_out(timers, machine, 9) == []
+        machine.arm(7, 1_000)
+    ((_, timeout),) = run_out(timers, machine, 14)
+    assert timeout == Timeout(7, 21)
+
+
+def test_a_follower_says_nothing_and_a_new_leader_gives_the_whole_time_again(timers, machine):
+    machine.arm(7, 1_000)
+    assert run_out(timers, machine, 50, leading=False) == []
+    assert run_out(timers, machine, 11, ballot=NEXT) == []
+    assert [timeout for _, timeout in run_out(timers, machine, 9, ballot=NEXT)] == [Timeout(7, 1)]
+
+
+def test_what_cannot_be_renewed_ends_as_soon_as_there_is_a_new_leader(timers, machine):
+    machine.arm_once(7, 0, 1_000)
+    assert run_out(timers, machine, 9, leading=False) == []
+    assert run_out(timers, machine, 3, ballot=NEXT) == []
+    assert run_out(timers, machine, 1, ballot=NEXT) == [(1, Timeout(7, 1))]
+    machine.disarm(7)
+    machine.arm_once(8, 0, 1_000)
+    run_out(timers, machine, 50, leading=False)
+    assert run_out(timers, machine, 1) == [(1, Timeout(8, 2))]
+
+
+def test_a_moment_comes_by_the_time_of_day_and_commands_see_it():
+    day = [10_000]
+    timers, machine = Timers(Ticks(), TICK_MS, lambda: day[0]), Machine()
+    machine.arm_once(7, 60_000)
+    machine.arm_once(8, 10_300, 200)
+    assert run_out(timers, machine, 4) == []
+    assert [decode_frame(each).timeouts for each in pass_ticks(timers, 1, MINE, True, machine)] == [
+        (Timeout(CLOCK, 10_300),),  # not earlier than the server whose time the command saw
+        (Timeout(8, 2),),
+    ]
+    machine.disarm(8)
+    day[0] = 59_999
+    assert run_out(timers, machine, 50) == []
+    day[0] += 1
+    assert run_out(timers, machine, 1, leading=False) == []
+    day[0] += 1
+    assert run_out(timers, machine, 1, ballot=NEXT) == [(1, Timeout(7, 1))]
+    machine.arm_once(9, day[0] * 1000, 100)  # a clock was wrong
+    machine.disarm(7)
+    run_out(timers, machine, 3)
+    time, _ = pass_ticks(timers, 1, MINE, True, machine)
+    assert decode_frame(time).timeouts == (Timeout(CLOCK, day[0] + CLOCKS_MS),)
+
+
+@pytest.mark.parametrize("leads_too_early", [False, True])
+def test_a_moment_is_not_missed_when_a_wrong_clock_is_set_back(leads_too_early):
+    """A server starts with a clock that is hours ahead, corrects it, and leads later."""
+    noon, hour = 43_200_000, 3_600_000
+    day = [noon + 5 * hour]
+    timers, machine = Timers(Ticks(), TICK_MS, lambda: day[0]), Machine()
+    machine.arm_once(7, noon + hour)
+    assert len(run_out(timers, machine, 1, leading=leads_too_early)) == leads_too_early  # and this is lost
+    day[0] = noon
+    assert run_out(timers, machine, 50, ballot=NEXT) == []
+    day[0] = noon + hour
+    assert run_out(timers, machine, 1, ballot=NEXT) == [(1, Timeout(7, 1))]
+
+
+def test_a_snapshot_brings_another_timer_with_the_same_number():
+    timers, machine = Timers(Ticks(), TICK_MS, lambda: 10_000), Machine()
+    machine.arm(7, 1_000)
+    assert run_out(timers, machine, 1) == []
+    machine.arm_once(7, 9_000)
+    assert run_out(timers, machine, 1) == [(1, Timeout(7, 2))]
+    machine.arm(7, 1_000)
+    assert run_out(timers, machine, 12) == []
+    assert run_out(timers, machine, 1) == [(1, Timeout(7, 3))]
+
+
+def test_a_leader_that_was_without_leadership_for_a_while_gives_the_whole_time_again(timers, machine):
+    machine.arm(7, 1_000)
+    assert run_out(timers, machine, 8) == []
+    assert run_out(timers, machine, 1, ballot=None, leading=False) == []
+    assert run_out(timers, machine, 11) == []
+    assert run_out(timers, machine, 11) != []
+
+
+def test_one_that_is_back_with_less_time_is_not_late(timers, machine):
+    machine.arm(7, 60_000)
+    assert run_out(timers, machine, 5) == []
+    machine.disarm(7)
+    machine.arm(7, 200)
+    assert [timeout for _, timeout in run_out(timers, machine, 5)] == [Timeout(7, 2)]
+    machine.disarm(7)
+    machine.arm(7, 60_000)
+    assert run_out(timers, machine, 590) == []
+    assert run_out(timers, machine, 20) != []
+
+
+def test_what_is_left(timers, machine):
+    machine.arm(7, 1_000)
+    assert timers.remaining_ms(7, machine) == 1_200, "it was armed since the last tick"
+    run_out(timers, machine, 1)
+    assert timers.remaining_ms(7, machine) == 1_200
+    run_out(timers, machine, 5)
+    assert timers.remaining_ms(7, machine) == 700
+    run_out(timers, machine, 50, leading=False)
+    assert timers.remaining_ms(7, machine) == 0
+    machine.arm(7, 1_000)
+    assert timers.remaining_ms(7, machine) == 1_200
+    run_out(timers, machine, 1)
+    assert timers.remaining_ms(7, machine) == 1_200
+
+
+def test_a_leader_restarts_a_timer_whose_arming_it_has_proposed(timers, machine):
+    run_out(timers, machine, 1)
+    machine.arm(7, 1_000)
+    assert timers.restart(7, MINE) == NOT_RESTARTED, "the arming is known from the next tick on"
+    assert run_out(timers, machine, 12) == []
+    assert timers.restart(7, MINE) == 1_000
+    assert timers.remaining_ms(7, machine) == 1_200
+    assert run_out(timers, machine, 12) == []
+    assert [timeout for _, timeout in run_out(timers, machine, 1)] == [Timeout(7, 1)]
+
+
+def test_the_time_of_a_restarted_timer_begins_with_the_next_tick_however_late_that_is(timers, machine):
+    run_out(timers, machine, 1)
+    machine.arm(7, 1_000)
+    run_out(timers, machine, 1)
+    timers.restart(7, MINE)
+    assert pass_ticks(timers, 20, MINE, True, machine) == []
+    assert run_out(timers, machine, 11) == []
+
+
+def test_a_timer_whose_time_out_was_proposed_is_not_restarted_until_it_is_armed_again(timers, machine):
+    run_out(timers, machine, 1)
+    machine.arm(7, 200)
+    assert run_out(timers, machine, 5) != []
+    assert timers.restart(7, MINE) == NOT_RESTARTED
+    machine.arm(7, 200)
+    run_out(timers, machine, 1)
+    assert timers.restart(7, MINE) == 200
+
+
+def test_a_new_leader_does_not_restart_what_an_earlier_one_may_have_let_run_out(timers, machine):
+    """The proposal of the earlier leader may still be decided: a member that was cut off has it in its log."""
+    run_out(timers, machine, 1)
+    machine.arm(7, 1_000)
+    run_out(timers, machine, 1)
+    assert timers.restart(7, MINE) == 1_000
+    assert timers.restart(7, NEXT) == NOT_RESTARTED, "the ballot of a leader that no tick has seen yet"
+    machine.arm(8, 1_000)  # decided before the change of the leader, or found in the log by the new one
+    run_out(timers, machine, 3, ballot=NEXT, leading=False)
+    run_out(timers, machine, 1, ballot=NEXT)
+    assert [timers.restart(timer, NEXT) for timer in (7, 8)] == [NOT_RESTARTED] * 2
+    machine.arm(7, 1_000)
+    run_out(timers, machine, 1, ballot=NEXT)
+    assert timers.restart(7, NEXT) == 1_000
+    assert timers.restart(7, MINE) == NOT_RESTARTED
+
+
+def test_a_follower_looks_at_a_timer_once_in_its_time(timers, machine, monkeypatch):
+    """The leader renews it in memory, so a follower always finds that it has run out."""
+    machine.arm(7, 60_000)
+    looks = []
+    monkeypatch.setattr(machine, "is_armed", lambda timer: looks.append(timer) or True)
+    run_out(timers, machine, 6_000, leading=False)
+    assert 9 <= len(looks) <= 10
+
+
+def test_many_at_once_are_spread_over_ticks(timers, machine):
+    for timer in range(2 * TIMEOUTS_MAX + 1):
+        machine.arm(timer, 100)
+    ticks = [tick for tick, _ in run_out(timers, machine, 6)]
+    assert [ticks.count(tick) for tick in sorted(set(ticks))] == [TIMEOUTS_MAX, TIMEOUTS_MAX, 1]
+
+
+def test_many_that_were_armed_again_are_looked_at_over_ticks_and_none_is_forgotten(timers, machine):
+    for timer in range(2 * LOOKS_MAX):
+        machine.arm(timer, 1_000)
+    assert run_out(timers, machine, 10) == []
+    for timer in range(2 * LOOKS_MAX):
+        machine.arm(timer, 1_000)
+    said = run_out(timers, machine, 30)
+    assert {timeout.timer for _, timeout in said} == set(range(2 * LOOKS_MAX))
+    assert min(tick for tick, _ in said) >= 12
+
+
+STEPS = st.lists(
+    st.one_of(
+        st.tuples(st.just("arm"), st.integers(0, 3), st.integers(0, 30)),
+        st.tuples(st.just("disarm"), st.integers(0, 3), st.just(0)),
+        st.tuples(st.just("tick"), st.just(0), st.integers(1, 30)),
+        st.tuples(st.just("leader"), st.integers(0, 2), st.just(0)),
+    ),
+    max_size=60,
+)
+
+
+@given(STEPS)
+def test_never_early_and_never_forgotten(steps):
+    """Compares with a simple model that checks every timer in every tick."""
+    timers, machine = Timers(Ticks(), TICK_MS), Machine()
+    since = {}
+    said = {}
+    now = base = 0
+    ballot = followed = MINE
+    for step, which, number in [*steps, ("tick", 0, 45)]:
+        if step == "arm":
+            machine.arm(which, number * TICK_MS)
+            since[which] = now + 1, number
+            said.pop(which, None)
+        elif step == "disarm" and machine.is_armed(which):
+            machine.disarm(which)
+            del since[which]
+        elif step == "leader":
+            ballot = Ballot(which + 1, 1)
+        elif step == "tick":
+            for _ in range(number):
+                now += 1
+                if ballot != followed:  # a leader that changes twice between two ticks is not noticed
+                    followed, base = ballot, now
+                # A timer that was proposed already is proposed again after a pause, even by another leader.
+                due = {
+                    timer
+                    for timer, (start, ticks) in since.items()
+                    if max(max(start, base) + ticks + SPARE_TICKS, said.get(timer, 0)) == now
+                }
+                for _, timeout in run_out(timers, machine, 1, ballot):
+                    start, ticks = since[timeout.timer]
+                    assert now - max(start, base) > ticks + 1
+                    assert timeout.armed == machine.armed[timeout.timer]
+                    due.discard(timeout.timer)
+                    said[timeout.timer] = now + REPEAT_MS // TICK_MS
+                assert not due

@@ -1,0 +1,291 @@
+"""Another program deletes, replaces or truncates files of a data directory that is in use."""
+
+import errno
+import shutil
+from random import Random
+
+import pytest
+
+from paxos_rsm.core.paxos.ready import WriteCompacted, WriteDecided, WriteDecidedThrough, WritePromise
+from paxos_rsm.core.paxos.types import Ballot, Batch
+from paxos_rsm.core.wal.files import RealFiles
+from paxos_rsm.core.wal.headers import RECORDS_START, segment_name
+from paxos_rsm.errors import DirectoryLocked, IdentityMismatch, LogDamaged, SnapshotDamaged
+from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles, PowerLost
+from tests.unit.core.datadir.helpers import (
+    PATH,
+    accepted,
+    backup_bytes,
+    opened,
+    replayed,
+    restored,
+    snapshot_meta,
+    spoil,
+    take,
+)
+
+LOG = f"{PATH}/log"
+BODY = Random(1).randbytes(3000)
+VOTES = [
+    *(accepted(slot, BODY) for slot in range(1, 9)),
+    WriteDecidedThrough(6),
+    WriteDecided(10, Batch(b"learned")),
+    accepted(7, b"another", round_=2),
+    WritePromise(Ballot(3, 7)),
+]
+COMPACTED = [*VOTES, WriteCompacted(1)]
+NEXT = accepted(11, round_=3)
+FIRST, OPEN = (f"{LOG}/{segment_name(sequence)}" for sequence in (1, 4))
+
+
+def running(writes=COMPACTED, files=None, path=PATH):
+    """Returns a disk, its directory with four segments, and the list of files that this reports as lost."""
+    files = files or MemoryFiles()
+    directory, lost = opened(files, path), []
+    directory.on_lost = lost.extend
+    directory.log.append(writes)
+    directory.log.sync()
+    return files, directory, lost
+
+
+def after_power_failure(files, **changes):
+    disk = files.clone()
+    disk.crash(Random(1), CrashMode.DROP)
+    return opened(disk, **changes)
+
+
+def replace(files, path, data):
+    files.delete(path)
+    files.create(path, 0).pwrite(data, 0)
+
+
+HARMS = {
+    "open segment": lambda files: files.delete(OPEN),
+    "older segment": lambda files: files.delete(FIRST),
+    "start": lambda files: files.delete(f"{LOG}/start"),
+    "identity": lambda files: files.delete(f"{PATH}/identity"),
+    "lock": lambda files: files.delete(f"{PATH}/LOCK"),
+    "log": lambda files: files.delete(LOG),
+    "directory": lambda files: files.delete(PATH),
+    "open segment truncated": lambda files: files.truncate(OPEN),
+    "older segment truncated": lambda files: files.truncate(FIRST, RECORDS_START + 5000),
+    "identity truncated": lambda files: files.truncate(f"{PATH}/identity"),
+    "start truncated": lambda files: files.truncate(f"{LOG}/start", 9),
+    "open segment replaced by its copy": lambda files: replace(files, OPEN, files.read(OPEN)),
+    "older segment replaced by another": lambda files: replace(files, FIRST, files.read(OPEN)),
+}
+
+
+@pytest.mark.parametrize("writes", [COMPACTED, VOTES], ids=["compacted", "whole"])
+@pytest.mark.parametrize("harm", HARMS)
+def test_a_look_writes_everything_anew_and_the_numbers_of_records_go_on(harm, writes):
+    files, directory, lost = running(COMPACTED if "start" in harm else writes)
+    before = directory.log.durable_record
+    expected = replayed(COMPACTED if "start" in harm else writes)
+    HARMS[harm](files)
+    directory.look()
+    assert lost
+    found = after_power_failure(files)
+    assert found.recovered == expected
+    assert found.identity.incarnation == directory.identity.incarnation
+    assert found.log.durable_record == directory.log.durable_record >= before
+    with pytest.raises(DirectoryLocked):
+        opened(files)
+    lost.clear()
+    directory.look()
+    assert not lost
+
+
+@pytest.mark.parametrize("harm", ["open segment", "log", "directory"])
+def test_the_next_vote_does_not_wait_for_a_look(harm):
+    files, directory, _ = running()
+    HARMS[harm](files)
+    directory.log.append([NEXT])
+    directory.log.sync()
+    assert after_power_failure(files).recovered == replayed([*COMPACTED, NEXT])
+
+
+def test_a_log_that_was_written_anew_grows_is_compacted_and_is_written_anew_after_a_restart():
+    files, directory, _ = running(VOTES)
+    files.delete(LOG)
+    later = [*(accepted(slot, BODY, 3) for slot in range(9, 22) if slot != 10), WriteCompacted(5)]
+    for write in later:
+        directory.log.append([write])
+    directory.close()
+    directory = opened(files)
+    files.delete(LOG)
+    directory.look()
+    assert after_power_failure(files).recovered == replayed([*VOTES, *later])
+
+
+def test_its_own_compaction_is_no_loss_even_if_another_program_helps():
+    files, directory, lost = running(VOTES)
+    for slot in (4, 5, 6):
+        take(directory.snapshots, slot)
+    directory.log.append([WriteCompacted(6)])
+    directory.look()
+    files.delete(f"{LOG}/{segment_name(3)}")  # it waits for its removal
+    for _ in range(3):
+        directory.log.append([NEXT])
+        directory.look()
+    assert lost + directory.snapshots.forget_lost() == []
+
+
+@pytest.mark.parametrize("harm", ["open segment truncated", "open segment replaced by its copy"])
+def test_votes_between_a_loss_and_the_next_look_are_saved_too(harm):
+    files, directory, _ = running()
+    HARMS[harm](files)
+    directory.log.append([NEXT])
+    directory.log.sync()
+    directory.look()
+    assert after_power_failure(files).recovered == replayed([*COMPACTED, NEXT])
+
+
+def test_an_older_copy_written_over_the_open_segment_is_noticed_although_the_log_has_gone_on():
+    files, directory, _ = running()
+    copy = files.read(OPEN)
+    directory.log.append([NEXT])
+    directory.look()
+    spoil(files, OPEN, 0, copy)
+    directory.log.append([accepted(12, round_=3)])
+    directory.look()
+    assert after_power_failure(files).recovered == replayed([*COMPACTED, NEXT, accepted(12, round_=3)])
+
+
+@pytest.mark.parametrize("mode", list(CrashMode))
+@pytest.mark.parametrize("harm", ["open segment", "log", "open segment replaced by its copy"])
+def test_a_power_failure_during_the_repair_never_leaves_a_server_that_has_forgotten(harm, mode):
+    starts = []
+    for changes in range(100):
+        files, directory, _ = running()
+        HARMS[harm](files)
+        files.sync_directory(PATH if harm == "log" else LOG)
+        if "copy" in harm:
+            files.open(OPEN).fdatasync()
+        files.power_off_after(changes)
+        try:
+            directory.look()
+            break
+        except PowerLost:
+            files.crash(Random(changes), mode)
+        try:
+            starts.append(opened(files).recovered == replayed(COMPACTED))
+        except LogDamaged:
+            starts.append(None)
+    assert False not in starts
+    assert starts[-3:] == [True] * 3, "the log is whole as soon as `start` names the new segment"
+    assert "copy" not in harm or all(starts), "a log that was whole stays whole"
+
+
+def test_a_slot_that_was_unreadable_does_not_become_empty():
+    files, directory, _ = running(VOTES)
+    directory.close()
+    files.flip(FIRST, 8 * (RECORDS_START + 500))
+    directory = opened(files, repair=True)
+    files.delete(LOG)
+    directory.look()
+    found = after_power_failure(files, repair=True).recovered
+    assert (found.unreadable, found) == ({1}, directory.recovered)
+
+
+def test_a_full_disk_and_a_directory_that_cannot_be_made_are_waited_for():
+    files, directory, _ = running()
+    files.delete(PATH)
+    files.capacity_bytes = 2000
+    for nth in range(1, 5):
+        files.fail("mkdir", nth, errno.EACCES)
+    waits = []
+
+    def wait():
+        waits.append(directory.log.obstacle)
+        files.capacity_bytes *= 4 if len(waits) > 2 else 1
+        return True
+
+    directory.log.wait_for_space = wait
+    directory.look()
+    assert [each.rpartition(": ")[2] for each in waits] == 2 * ["Permission denied"] + 2 * [
+        "No space left on device"
+    ]
+    assert not directory.log.obstacle
+    assert after_power_failure(files).recovered == replayed(COMPACTED)
+
+
+def test_segments_that_are_deleted_to_free_a_full_disk_are_noticed_while_the_log_waits():
+    files, directory, lost = running()
+    files.capacity_bytes = files.used_bytes
+
+    def wait():
+        files.delete(OPEN)
+        if lost:
+            files.capacity_bytes = None
+        else:
+            files.capacity_bytes = files.used_bytes
+        return True
+
+    directory.log.wait_for_space = wait
+    large = accepted(11, BODY * 3, round_=3)
+    directory.log.append([large])
+    assert after_power_failure(files).recovered == replayed([*COMPACTED, large])
+
+
+def test_a_lack_of_descriptors_is_no_loss():
+    files, directory, lost = running()
+    for call in ("open", "read"):
+        files.fail(call, 1, errno.EMFILE)
+    directory.look()
+    assert not lost
+
+
+def test_the_initial_state_is_reported_once():
+    files = MemoryFiles()
+    restored(files, backup_bytes([b"state"]))
+    _, directory, lost = running(VOTES, files)
+    files.delete(f"{PATH}/initial")
+    directory.look()
+    directory.look()
+    assert lost == [f"{PATH}/initial"]
+
+
+class TestSnapshots:
+    @pytest.mark.parametrize("harm", [MemoryFiles.delete, MemoryFiles.truncate])
+    def test_a_lost_one_is_forgotten(self, harm):
+        files, directory, _ = running()
+        older, newer = (take(directory.snapshots, slot) for slot in (2, 3))
+        harm(files, newer.path)
+        assert directory.snapshots.forget_lost() == [newer.path]
+        assert directory.snapshots.infos() == [older]
+
+    def test_one_that_is_deleted_while_it_is_written_fails_and_the_next_makes_the_directory(self):
+        files, directory, _ = running()
+        for slot in (1, 2):
+            take(directory.snapshots, slot)
+        writer = directory.snapshots.begin(snapshot_meta(3))
+        files.delete(f"{PATH}/snapshots")
+        with pytest.raises(SnapshotDamaged, match="another program has deleted"):
+            writer.finish()
+        info = take(directory.snapshots, 4)
+        assert after_power_failure(files).snapshots.newest() == info
+
+
+class TestRealFiles:
+    def test_a_directory_that_was_moved_is_made_anew_and_the_moved_one_is_refused(self, tmp_path):
+        files, directory, _ = running(files=RealFiles(), path=tmp_path / "above/n1")
+        (tmp_path / "above").rename(tmp_path / "moved")
+        directory.log.append([NEXT])
+        directory.close()
+        again = opened(files, tmp_path / "above/n1")
+        again.close()
+        assert again.recovered == replayed([*COMPACTED, NEXT])
+        with pytest.raises(LogDamaged, match="the next segment"):
+            opened(files, tmp_path / "moved/n1")
+
+    def test_the_directory_of_another_server_in_its_place_is_left_alone(self, tmp_path):
+        files, directory, _ = running(files=RealFiles(), path=tmp_path / "n1")
+        opened(files, tmp_path / "other", draw_bits=Random(2).getrandbits).close()
+        shutil.rmtree(tmp_path / "n1")
+        (tmp_path / "other").rename(tmp_path / "n1")
+        before = {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()}
+        with pytest.raises(IdentityMismatch, match="was replaced by another one"):
+            directory.look()
+        directory.close()
+        assert {path: path.read_bytes() for path in tmp_path.rglob("*") if path.is_file()} == before

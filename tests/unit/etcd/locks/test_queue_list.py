@@ -1,0 +1,56 @@
+"""Locks and elections are found by the leases of their keys."""
+
+import asyncio
+import math
+
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.etcd.locks import queue_list
+from paxos_rsm.etcd.locks.queue_list import QueueList
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import DeleteRange, LeaseGrant, Put
+
+
+def store_with(*places):
+    """Makes a store with a key for each name and lease, in this order."""
+    store = KeyValueMachine(KvCodec())
+    for name, lease in places:
+        store.execute(LeaseGrant(60, lease))
+        store.execute(Put(b"%b/%x" % (name, lease), b"host-%d" % lease, lease))
+    return store
+
+
+async def test_the_first_place_holds_and_the_longest_queue_comes_first():
+    store = store_with((b"quiet", 0x10), (b"busy", 0xB), (b"busy", 0xA), (b"busy", 0xC))
+    store.execute(Put(b"plain", b"", 0xA))
+    store.execute(Put(b"/a", b"", 0xA))  # an empty name is none
+    queues, more = await QueueList(store).read(lambda *_: True)
+    assert [(queue.name, queue.waiting) for queue in queues] == [(b"busy", 2), (b"quiet", 0)]
+    assert [(place.lease, place.value) for place in queues[0].places] == [
+        (0xB, b"host-11"),
+        (0xA, b"host-10"),
+        (0xC, b"host-12"),
+    ]
+    assert [place.revision for place in queues[0].places] == [3, 4, 5]
+    assert more == 0
+
+
+async def test_only_readable_queues_are_told():
+    queues = QueueList(store_with((b"mine", 1), (b"secret", 2)))
+    found, more = await queues.read(lambda key, end: (key, end) == (b"mine/", b"mine0"))
+    assert ([queue.name for queue in found], more) == ([b"mine"], 0)
+
+
+async def test_the_answer_is_limited_and_the_store_not_searched_each_time(monkeypatch):
+    monkeypatch.setattr(queue_list, "QUEUES_MAX", 2)
+    monkeypatch.setattr(queue_list, "PLACES_MAX", 1)
+    store = store_with((b"a", 1), (b"a", 2), (b"b", 3), (b"c", 4))
+    queues = QueueList(store)
+    found, more = await queues.read(lambda *_: True)
+    assert ([(queue.name, len(queue.places), queue.waiting) for queue in found], more) == (
+        [(b"a", 1, 1), (b"b", 1, 0)],
+        1,
+    )
+    store.execute(DeleteRange(b"b/3"))
+    assert [queue.name for queue in (await queues.read(lambda *_: True))[0]] == [b"a"]
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: math.inf)
+    assert [queue.name for queue in (await queues.read(lambda *_: True))[0]] == [b"a", b"c"]

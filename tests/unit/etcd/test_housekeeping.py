@@ -1,0 +1,212 @@
+"""Automatic compaction and quota of a store."""
+
+import asyncio
+import logging
+
+from paxos_rsm.core.codec.kv import encode_command
+from paxos_rsm.errors import ResourceExhausted
+from paxos_rsm.etcd import housekeeping
+from paxos_rsm.etcd.autocompaction import HOUR_MS
+from paxos_rsm.etcd.housekeeping import (
+    LOOK_S,
+    QUOTA_LEVEL,
+    RULES_LEVEL,
+    RULES_ROOM_BYTES,
+    TIDY_RECORDS,
+)
+from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, SetRules
+from tests.stage import simulated, staged, until
+
+pytestmark = simulated
+
+
+async def looks():
+    """Sleeps while the housekeeping checks the store several times."""
+    await asyncio.sleep(2.5 * LOOK_S)
+
+
+def commands(stage):
+    """Returns the number of commands that the server has submitted."""
+    return stage.replica.replica.local.executed + stage.etcd._own.in_flight
+
+
+async def test_a_quota_is_not_put_off_until_the_next_look(monkeypatch):
+    monkeypatch.setattr(housekeeping, "LOOK_S", 3_600)
+    async with staged(quota_backend_bytes=5_000) as stage:
+        await stage.set_leader(False)
+        await looks()
+        await stage.set_leader(True)
+        await until(lambda: stage.machine.quota_bytes == 5_000)
+
+
+async def test_a_quota_that_lacks_its_unit_is_noticed(caplog):
+    for quota_bytes, is_noticed in ((8, True), (8 * 2**30, False), (-1, False)):
+        caplog.clear()
+        async with staged(quota_backend_bytes=quota_bytes):
+            assert ("the quota of the store is only 8 bytes" in caplog.text) == is_noticed
+
+
+async def test_a_state_that_comes_to_its_quota_is_told_by_every_server_once(caplog):
+    caplog.set_level(logging.INFO)
+    async with staged(quota_backend_bytes=600) as stage:
+        await until(lambda: stage.machine.quota_bytes == 600)
+        stage.show_status(role="follower")
+        for key in (b"a", b"b"):
+            await stage.etcd._own.submit(encode_command(Put(key, b"v" * 100)))
+        await until(lambda: "the store has reached its quota" in caplog.text)
+        await looks()
+        assert caplog.text.count("has reached its quota") == 1
+        await stage.etcd._own.submit(encode_command(DeleteRange(b"a")))
+        await stage.etcd._own.submit(encode_command(Compact(4)))
+        await until(lambda: "below its quota again" in caplog.text)
+
+
+async def test_the_leader_sets_the_quota_once_when_every_member_knows_the_command():
+    async with staged(quota_backend_bytes=5_000) as stage:
+        stage.show_level(0)
+        await looks()
+        assert commands(stage) == 0
+        stage.show_level(QUOTA_LEVEL + 1)
+        await until(lambda: stage.machine.quota_bytes == 5_000)
+        await looks()
+        assert commands(stage) == 1
+
+
+async def test_while_the_log_does_not_answer_nothing_more_is_proposed():
+    async with staged(quota_backend_bytes=5_000) as stage:
+        await until(lambda: stage.machine.quota_bytes == 5_000)
+        stage.hold()
+        stage.etcd._housekeeping._quota_bytes = 6_000
+        await looks()
+        assert commands(stage) == 2
+        stage.release()
+        await until(lambda: stage.machine.quota_bytes == 6_000)
+        assert commands(stage) == 2
+
+
+async def test_what_is_refused_is_put_off(monkeypatch):
+    async with staged(quota_backend_bytes=5_000) as stage:
+        submit = stage.etcd._own.submit
+
+        def refuse(command):
+            raise ResourceExhausted("too many")
+
+        monkeypatch.setattr(stage.etcd._own, "submit", refuse)
+        await looks()
+        monkeypatch.setattr(stage.etcd._own, "submit", submit)
+        await until(lambda: stage.machine.quota_bytes == 5_000)
+
+
+async def test_the_leader_compacts_by_itself(caplog):
+    caplog.set_level(logging.INFO)
+    async with staged(auto_compaction_retention="50ms") as stage:
+        for number in range(10):
+            stage.machine.execute(Put(b"k", b"%d" % number))
+        await until(lambda: "compacted by itself" in [record.message for record in caplog.records])
+        assert stage.machine.compacted_revision == 11
+        await looks()
+        assert commands(stage) == 1, "there is nothing new to compact"
+
+
+async def test_who_leads_no_more_forgets_what_it_saw():
+    async with staged(auto_compaction_retention="60ms") as stage:
+        forgotten = []
+        compaction = stage.etcd._housekeeping._compaction
+        compaction.forget = lambda: forgotten.append(True)
+        await looks()
+        assert not forgotten
+        await stage.set_leader(False)
+        await until(lambda: bool(forgotten))
+        assert stage.machine.compacted_revision == -1
+
+
+async def test_an_idle_server_drops_what_was_compacted():
+    async with staged() as stage:
+        await stage.set_leader(False)
+        for number in range(12 * TIDY_RECORDS):
+            stage.machine.execute(Put(b"k%d" % (number % 7), b"v"))
+        stage.machine.execute(Compact(stage.machine.revision))
+        assert stage.machine._store.is_untidy
+        await until(lambda: not stage.machine._store.is_untidy)
+
+
+async def test_nothing_is_done_while_the_state_is_replaced_nor_after_the_end():
+    async with staged(quota_backend_bytes=5_000) as stage:
+        stage.replica.installing(True)
+        await looks()
+        assert commands(stage) == 0
+        stage.replica.installing(False)
+        await until(lambda: stage.machine.quota_bytes == 5_000)
+        stage.etcd._housekeeping.stop()
+        stage.etcd._housekeeping._quota_bytes = 7_000
+        await looks()
+        assert stage.machine.quota_bytes == 5_000
+
+
+async def test_the_rules_begin_when_every_member_knows_them_and_then_change_without_all():
+    async with staged(quota_backend_bytes=2**30, max_txn_ops=500) as stage:
+        stage.show_level(RULES_LEVEL - 1)
+        await until(lambda: stage.machine.quota_bytes == 2**30)
+        await looks()
+        assert (stage.machine.rules, stage.machine.txn_ops_max) == (None, 128)
+        stage.show_level(RULES_LEVEL)
+        await until(lambda: stage.machine.rules == SetRules(2**30, 2**30 // 100, 500))
+        stage.show_level(0)  # a member is down
+        stage.etcd._housekeeping._txn_ops_max = 20
+        await until(lambda: stage.machine.txn_ops_max == 20)
+        assert commands(stage) == 3
+
+
+async def test_earlier_releases_are_only_excluded_when_the_store_nears_its_quota(caplog):
+    caplog.set_level(logging.INFO)
+    quota_bytes = RULES_ROOM_BYTES + 1_000
+    async with staged(
+        quota_backend_bytes=quota_bytes, auto_compaction_retention="7", auto_compaction_mode="revision"
+    ) as stage:
+        await until(lambda: stage.machine.quota_bytes == quota_bytes)
+        await looks()
+        assert stage.machine.rules is None
+        stage.machine.execute(Put(b"k", b"v" * 1_000))
+        await until(lambda: "servers of earlier releases are refused" in caplog.text)
+        assert stage.machine.rules.kept_revisions == 7
+
+
+async def test_every_server_logs_a_compaction_by_a_full_store_once(caplog):
+    caplog.set_level(logging.INFO)
+    async with staged(
+        quota_backend_bytes=5_000, auto_compaction_retention="2", auto_compaction_mode="revision"
+    ) as stage:
+        await until(lambda: stage.machine.rules is not None)
+        await stage.set_leader(False)
+        while stage.machine.compacted_revision < 0:
+            stage.machine.execute(Put(b"k", b"v"))
+        await until(lambda: "because the store reached its quota" in caplog.text)
+        await looks()
+        logged = [each.revision for each in caplog.records if "beyond the retention" in each.message]
+        assert logged == [stage.machine.compacted_revision]
+
+
+async def test_a_retention_in_revisions_is_a_rule_and_ends_with_a_leader_that_has_none():
+    async with staged(
+        quota_backend_bytes=5_000, auto_compaction_retention="7", auto_compaction_mode="revision"
+    ) as stage:
+        await until(lambda: stage.machine.rules is not None)
+        assert stage.machine.rules.kept_revisions == 7
+        stage.etcd._housekeeping._compaction = None
+        await until(lambda: stage.machine.rules.kept_revisions == 0)
+
+
+async def test_a_new_leader_makes_room_with_what_it_saw_expire_as_a_follower():
+    async with staged(quota_backend_bytes=5_000, auto_compaction_retention="1") as stage:
+        await until(lambda: stage.machine.rules is not None)
+        await stage.set_leader(False)
+        while not stage.machine.is_over_quota:
+            stage.machine.execute(Put(b"k", b"v"))
+        stage.etcd._housekeeping._compaction.forget()
+        stage.etcd._housekeeping._compaction._notes.appendleft(
+            (int(asyncio.get_running_loop().time() * 1000) - HOUR_MS, 9)
+        )
+        await stage.set_leader(True)
+        await until(lambda: not stage.machine.is_over_quota)
+        await looks()
+        assert (stage.machine.compacted_revision, commands(stage)) == (9, 2)

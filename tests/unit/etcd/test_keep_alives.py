@@ -1,0 +1,253 @@
+"""Streams of keep-alives to a server.
+
+``stage`` renews leases in the memory of a leader, ``logged`` by commands in the log.
+"""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+
+from paxos_rsm._proto import kv_pb2 as kv
+from paxos_rsm.core.api.identity import SERVER
+from paxos_rsm.core.replica.local_sessions import Attachment
+from paxos_rsm.errors import UnknownOutcome
+from paxos_rsm.etcd import keep_alives as streams
+from paxos_rsm.etcd import lease_service
+from paxos_rsm.machines.base import Timeout
+from paxos_rsm.machines.kv.access import Right
+from paxos_rsm.machines.kv.access_commands import Permission, RevokePermission
+from paxos_rsm.machines.kv.types import LeaseRevoke
+from paxos_rsm.wire.codes import StatusCode as Code
+from tests.calls import RawStream, refused
+from tests.stage import settle, simulated, until
+from tests.unit.server.fakes import FakeCall, guard
+
+pytestmark = simulated
+
+IN_FLIGHT_MAX = 16
+"""Replaces the limit of the service."""
+TICKS_S = 0.2
+"""Seconds in which a leader notices that it leads, or that a timer was armed. Only then can it restart the timer."""
+
+
+@pytest.fixture(autouse=True)
+async def leading(stage, monkeypatch):
+    monkeypatch.setattr(streams, "IN_FLIGHT_MAX", IN_FLIGHT_MAX)
+    await asyncio.sleep(TICKS_S)
+
+
+@pytest.fixture
+def logged(stage):
+    stage.replica.replica.timer_requests.are_known = lambda: False  # as with a member of an earlier version
+    return stage
+
+
+@pytest.fixture(params=["stage", "logged"])
+def either(request, stage):
+    return request.getfixturevalue(request.param)
+
+
+class KeepAlives(RawStream):
+    def __init__(self, stage, token=""):
+        super().__init__(stage.channel, "Lease/LeaseKeepAlive", token=token)
+
+    async def ask(self, *leases):
+        for lease in leases:
+            await self.send(kv.LeaseKeepAliveRequest(ID=lease))
+
+    async def renew(self, lease):
+        """Returns the new TTL."""
+        await self.ask(lease)
+        return (await self.receive()).TTL
+
+
+async def grant(stage, ttl_s, lease):
+    await stage.call(f"Lease/LeaseGrant TTL: {ttl_s} ID: {lease}")
+    await asyncio.sleep(TICKS_S)
+    return lease
+
+
+async def test_keep_alives_are_no_commands_if_the_leader_can_restart_the_timers(stage):
+    for lease in (7, 8, 9):
+        await grant(stage, 60, lease)
+    timers = stage.replica.replica.timers
+    timers.restart = lambda timer, ballot: -1 if timer == 8 else type(timers).restart(timers, timer, ballot)
+    armings = stage.machine._store.leases.armings
+    stream = KeepAlives(stage)
+    await stream.ask(7, 8, 9, 10)
+    stream.call.done_writing()
+    assert [(each.ID, each.TTL) for each in await stream.rest()] == [(7, 60), (8, 60), (9, 60), (10, 0)]
+    assert stage.machine._store.leases.armings == armings + 1
+
+
+async def test_many_keep_alives_of_many_streams_share_a_request_to_the_leader(stage, monkeypatch):
+    monkeypatch.setattr(streams, "MANY", 3)
+    asked = stage.replica.ask_timers = Mock(wraps=stage.replica.ask_timers)
+    opened = {await grant(stage, 60, lease): KeepAlives(stage) for lease in range(1, 7)}
+    for _ in range(2):  # A server that has just had many keep-alives waits for others.
+        window = asyncio.create_task(asyncio.sleep(1.2 * streams.WINDOW_S))
+        for lease, stream in opened.items():
+            await stream.ask(lease)
+            await asyncio.sleep(streams.WINDOW_S / 10)
+        assert [(await stream.receive()).TTL for stream in opened.values()] == [60] * len(opened)
+        await window
+    assert asked.call_count == len(opened) + 1
+    assert sorted(asked.call_args.args[0]) == list(opened)
+
+
+async def test_only_who_may_write_the_keys_of_a_lease_renews_it(stage):
+    await grant(stage, 60, 7)
+    await stage.call("KV/Put key: 'k' lease: 7")
+    guard(stage.machine, "ann", "bob", permission=Permission(Right.READ_WRITE, b"k"))
+    stage.machine.execute(RevokePermission("bob", b"k", b""), SERVER._replace(user="root"))
+
+    asked = stage.replica.ask_timers = Mock(wraps=stage.replica.ask_timers)
+    assert (await refused(KeepAlives(stage, "bob").renew(7)))[0] == Code.PERMISSION_DENIED
+    assert (await refused(KeepAlives(stage).renew(7)))[0] == Code.INVALID_ARGUMENT
+    assert not asked.called, "a refused keep-alive must not prolong the lease"
+    assert await KeepAlives(stage, "ann").renew(7) == 60
+
+
+async def test_a_lease_runs_out_unless_it_was_kept_alive(either):
+    stage = either
+    await grant(stage, 2, 7)
+    await stage.call("KV/Put key: 'k' lease: 7")
+    stream = KeepAlives(stage)
+    for _ in range(2):
+        await asyncio.sleep(1.5)
+        assert await stream.renew(7) == 2
+    await asyncio.sleep(2.5)
+    assert (len(stage.machine), await stream.renew(7)) == (0, 0)
+
+
+async def test_a_time_out_from_before_a_keep_alive_in_the_log_has_no_effect(logged):
+    await grant(logged, 60, 7)
+    stream, late = KeepAlives(logged), Timeout(7, logged.machine.lease(7).armed)
+    assert await stream.renew(7) == 60
+    logged.run_out(late)
+    assert await stream.renew(7) == 60
+
+
+async def test_a_renewal_of_which_the_leader_tells_late_is_repeated_in_the_log(stage, monkeypatch):
+    """A server that was cut off may hear of the renewal long after it, but before the end of the lease."""
+    await grant(stage, 60, 7)
+    monkeypatch.setattr(streams, "LATE_SHARE", 0.0)
+    armings = stage.machine._store.leases.armings
+    stream = KeepAlives(stage)
+    assert await stream.renew(7) == 60
+    assert stage.machine._store.leases.armings == armings + 1
+
+
+async def test_a_keep_alive_that_is_answered_late_says_whether_the_lease_is_there_still(logged, monkeypatch):
+    """A server that was cut off receives the keep-alive and the end of the lease at the same time."""
+    stage = logged
+    await grant(stage, 60, 7)
+    stream = KeepAlives(stage)
+    assert await stream.renew(7) == 60
+    reads = stage.reads
+    monkeypatch.setattr(lease_service, "LATE_SHARE", 0.0)
+    assert await stream.renew(7) == 60
+    assert stage.reads == reads + 1
+
+    # The keep-alive is executed before the lease ends, but its caller hears of it only afterwards.
+    def end():
+        stage.machine.execute(LeaseRevoke(7))
+
+    stage.replica.watch_applied(end)
+    assert await stream.renew(7) == 0
+
+
+async def test_keep_alives_are_answered_in_order_however_many_there_are(either):
+    stage = either
+    leases = [await grant(stage, 60, lease) for lease in range(1, 6)]
+    stream = KeepAlives(stage)
+    asked = leases * (3 * IN_FLIGHT_MAX // len(leases))
+
+    async def write():
+        for lease in asked:
+            await stream.ask(lease)
+        stream.call.done_writing()
+
+    writing = asyncio.create_task(write())
+    answered = [each.ID for each in await stream.rest()]
+    await writing
+    assert answered == asked
+
+
+async def test_a_stream_that_asks_faster_than_the_log_answers_is_not_read_on(logged):
+    stage = logged
+    await grant(stage, 60, 7)
+    stage.hold()
+    before = stage.machine._store.leases.armings
+    stream = KeepAlives(stage)
+    for _ in range(IN_FLIGHT_MAX + 50):
+        await stream.ask(7)
+    await settle()
+    assert stage.etcd._own.in_flight == IN_FLIGHT_MAX
+    stage.release()
+    stream.call.done_writing()
+    assert len(await stream.rest()) == IN_FLIGHT_MAX + 50
+    assert stage.machine._store.leases.armings == before + IN_FLIGHT_MAX + 50
+
+
+async def test_a_failure_ends_the_stream_with_its_reason(logged, monkeypatch):
+    stage = logged
+    await grant(stage, 60, 7)
+    monkeypatch.setattr(Attachment, "submit", Mock(side_effect=UnknownOutcome("the leader is gone")))
+    stream = KeepAlives(stage)
+    await stream.ask(7)
+    code, details = await refused(stream.receive())
+    assert code == Code.UNAVAILABLE
+    assert "possibly due to previous leader failure" in details
+
+
+async def test_a_client_that_leaves_leaves_nothing_behind(logged):
+    stage = logged
+    await grant(stage, 60, 7)
+    tasks = len(asyncio.all_tasks())
+    stage.hold()
+    stream = KeepAlives(stage)
+    for _ in range(5):
+        await stream.ask(7)
+    await until(lambda: len(asyncio.all_tasks()) > tasks)
+    stream.call.cancel()
+    stage.release()
+    await until(lambda: len(asyncio.all_tasks()) <= tasks)
+
+
+class SlowCall(FakeCall):
+    """A call whose client reads nothing until the test says so."""
+
+    def __init__(self):
+        super().__init__()
+        self.held = []
+        self.sent = []
+        self.on_message = None
+
+    def receive(self, lease):
+        data = kv.LeaseKeepAliveRequest(ID=lease).SerializeToString()
+        (self.on_message or self.held.append)(data)
+
+    def resume(self, on_message):
+        self.on_message, held, self.held = on_message, self.held, []
+        for data in held:
+            on_message(data)
+
+    def send(self, *responses):
+        self.sent += [kv.LeaseKeepAliveResponse.FromString(each).ID for each in responses]
+        self.has_unsent = True
+
+
+async def test_a_client_that_reads_no_responses_is_not_read_on(stage):
+    for lease in (7, 8):
+        await grant(stage, 60, lease)
+    call = SlowCall()
+    streams.KeepAlives(stage.replica, stage.machine, stage.etcd.calls, None).begin(call)
+    call.receive(7)
+    await until(lambda: call.sent == [7])
+    call.receive(8)
+    assert len(call.held) == 1
+    call.has_unsent = False
+    call.on_drained()
+    await until(lambda: call.sent == [7, 8])

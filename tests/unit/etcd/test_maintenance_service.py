@@ -1,0 +1,256 @@
+"""The Maintenance service of a server, under both its names."""
+
+import asyncio
+import hashlib
+
+import pytest
+
+from examples.counter import Counter
+from paxos_rsm._proto import maintenance_pb2 as pb
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.core.datadir.backup_format import check_backup, read_slices
+from paxos_rsm.core.paxos.membership import Member
+from paxos_rsm.etcd.maintenance_service import ALARM_LEVEL, BLOB_BYTES, DISK_FULL, ETCD_VERSION
+from paxos_rsm.lab.engine.memory import MemoryFiles
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, SetQuota
+from paxos_rsm.server.bootstrap.machine_loading import load_store
+from paxos_rsm.wire.codes import StatusCode as Code
+from tests.calls import refused
+from tests.databases import content, store_in
+from tests.stage import simulated, staged, staged_cluster
+from tests.unit.server.fakes import formed
+
+pytestmark = simulated
+
+THREE = formed(
+    Member(1, 0x39, "n1", "http://a:2380"),
+    Member(2, 0x32, "n2", "http://b:2380"),
+    Member(3, 0x33, "n3", "http://c:2380", learner=True),
+    Member(0, 0x34, "", "http://d:2380", learner=True),
+)
+
+
+async def snapshot(stage, service="paxos_rsm.v1.Maintenance"):
+    return await (await stage.stream(f"{service}/Snapshot")).rest()
+
+
+async def test_status_tells_the_log_and_the_leader_which_moves_on_request():
+    async with staged_cluster() as (first, second, third):
+        status = await second.call("Maintenance/Status")
+        assert (status.header.member_id, status.leader) == (second.config.member_id, first.config.member_id)
+        assert status.version == ETCD_VERSION
+        assert 0 < status.dbSize <= second.replica.status().log_bytes
+        assert (status.dbSizeInUse, status.dbSizeQuota) == (0, 0)
+        assert status.raftTerm == first.replica.ballot.round
+        assert status.raftIndex == status.raftAppliedIndex == first.replica.applied_slot
+        assert not status.errors
+        assert not status.isLearner
+        assert not status.downgradeInfo.enabled
+
+        move = f"Maintenance/MoveLeader targetID: {second.config.member_id}"
+        assert await third.refused(move) == (Code.FAILED_PRECONDITION, "etcdserver: not leader")
+        assert (await first.call(move)).header.cluster_id == first.config.cluster_id
+        ballot = second.replica.ballot
+        await second.call(move)  # it leads already
+        assert (second.node.role, second.replica.ballot) == ("leader", ballot)
+        await third.set_leader(False)
+        timed_out = (Code.UNAVAILABLE, "etcdserver: request timed out, leader transfer took too long")
+        assert await second.refused(f"Maintenance/MoveLeader targetID: {third.config.member_id}") == timed_out
+
+
+async def test_the_size_is_never_below_the_size_in_use(stage):
+    stage.machine.execute(Put(b"k", b"v" * 20_000))
+    status = await stage.call("Maintenance/Status")
+    assert status.dbSize == status.dbSizeInUse == stage.machine.state_bytes
+
+
+async def test_cancelling_a_downgrade_succeeds_without_one(stage):
+    assert (await stage.call("Maintenance/Downgrade action: CANCEL")).version == "3.7"
+
+
+async def test_a_full_state_is_an_alarm_that_ends_when_there_is_room(stage):
+    assert not (await stage.call("Maintenance/Alarm")).alarms
+    stage.machine.execute(Put(b"k", b"v"))
+    stage.etcd._housekeeping.stop()  # it would propose the quota of the settings
+    stage.machine.execute(SetQuota(stage.machine.state_bytes))
+    before = stage.reads
+    (alarm,) = (await stage.call("Maintenance/Alarm")).alarms
+    assert (alarm.memberID, alarm.alarm) == (stage.config.member_id, pb.NOSPACE)
+    assert stage.reads > before, "the list of alarms waits for a read index"
+    assert len((await stage.call("Maintenance/Alarm alarm: NOSPACE")).alarms) == 1
+    assert not (await stage.call("Maintenance/Alarm alarm: CORRUPT")).alarms
+    status = await stage.call("Maintenance/Status")
+    assert list(status.errors) == [f"memberID:{alarm.memberID} alarm:NOSPACE "]
+    assert status.dbSizeInUse == status.dbSizeQuota == stage.machine.state_bytes > 0
+    assert not (await stage.call("Maintenance/Alarm action: DEACTIVATE alarm: NOSPACE")).alarms
+    assert (await stage.call("Maintenance/Alarm")).alarms, "the alarm stays until there is space"
+    stage.machine.execute(DeleteRange(b"k"))
+    stage.machine.execute(Compact(stage.machine.revision))
+    assert not (await stage.call("Maintenance/Alarm")).alarms
+    assert not (await stage.call("Maintenance/Status")).errors
+
+
+async def test_an_alarm_that_a_person_sets_stays_until_a_person_ends_it(stage):
+    stage.machine.execute(Put(b"k", b"v"))
+    no_space = "alarm: NOSPACE memberID: 9"
+    for _ in range(2):
+        (alarm,) = (await stage.call(f"Maintenance/Alarm action: ACTIVATE {no_space}")).alarms
+        assert (alarm.memberID, alarm.alarm) == (9, pb.NOSPACE)
+        assert list((await stage.call("Maintenance/Alarm")).alarms) == [alarm]
+    assert list((await stage.call("Maintenance/Status")).errors) == ["memberID:9 alarm:NOSPACE "]
+    exceeded = (Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
+    assert await stage.refused("KV/Put key: 'k'") == exceeded
+    assert (await stage.call("KV/Range key: 'k'")).count == 1
+    await stage.call("KV/DeleteRange key: 'k'")
+    await stage.call("Maintenance/Alarm action: ACTIVATE alarm: CORRUPT")
+    assert await stage.refused("KV/DeleteRange key: 'k'") == (Code.DATA_LOSS, "etcdserver: corrupt cluster")
+    assert not (await stage.call("Maintenance/Alarm action: DEACTIVATE alarm: NOSPACE")).alarms, "of member 0"
+    assert list((await stage.call(f"Maintenance/Alarm action: DEACTIVATE {no_space}")).alarms) == [alarm]
+    assert len((await stage.call("Maintenance/Alarm action: DEACTIVATE alarm: CORRUPT")).alarms) == 1
+    assert not (await stage.call("Maintenance/Alarm")).alarms
+    await stage.call("KV/Put key: 'k'")
+
+
+async def test_alarms_wait_for_the_upgrade_of_every_member(stage):
+    stage.show_level(ALARM_LEVEL - 1)
+    code, words = await stage.refused("Maintenance/Alarm action: ACTIVATE alarm: NOSPACE")
+    assert (code, "upgrade or start" in words) == (Code.FAILED_PRECONDITION, True)
+    assert not (await stage.call("Maintenance/Alarm")).alarms
+
+
+async def test_an_alarm_can_be_ended_while_a_member_is_down(stage):
+    await stage.call("Maintenance/Alarm action: ACTIVATE alarm: CORRUPT")
+    stage.show_level(0)
+    assert len((await stage.call("Maintenance/Alarm action: DEACTIVATE alarm: CORRUPT")).alarms) == 1
+    assert not (await stage.call("Maintenance/Alarm")).alarms
+
+
+async def test_a_full_state_is_that_of_all_members_and_a_wrong_one_is_that_of_one(stage):
+    stage.show_status(configuration=THREE, divergent=frozenset({2, 77}))
+    assert list((await stage.call("Maintenance/Status")).errors) == ["memberID:50 alarm:CORRUPT "]
+    stage.machine.execute(Put(b"k", b"v"))
+    stage.machine.execute(SetQuota(1))
+    alarms = (await stage.call("Maintenance/Alarm")).alarms
+    assert [each.memberID for each in alarms if each.alarm == pb.NOSPACE] == [0x32, 0x33, 0x34, 0x39]
+    assert [each.memberID for each in alarms if each.alarm == pb.CORRUPT] == [0x32]
+
+
+async def test_a_full_disk_and_a_missing_leader_are_among_its_members_errors(stage):
+    stage.replica.on_storage_full(True)
+    await stage.set_leader(False)
+    status = await stage.call("Maintenance/Status")
+    assert (status.leader, list(status.errors)) == (0, ["etcdserver: no leader", DISK_FULL])
+    await stage.set_leader(True)
+    assert not (await stage.call("Maintenance/Alarm")).alarms, (
+        "no alarm, because the store still accepts puts"
+    )
+
+
+async def test_hashes_follow_the_state(stage):
+    empty = await stage.call("Maintenance/Hash")
+    await stage.call("Maintenance/Defragment")  # has nothing to do
+    assert (await stage.call("Maintenance/Hash")).hash == empty.hash
+    stage.machine.execute(Put(b"a", b"1"))
+    one, kv_one = await stage.call("Maintenance/Hash"), await stage.call("Maintenance/HashKV")
+    stage.machine.execute(Put(b"a", b"2"))
+    kv_two = await stage.call("Maintenance/HashKV")
+    kv_again = await stage.call("Maintenance/HashKV revision: 2")
+    assert empty.hash != one.hash
+    assert one.header.revision == kv_one.header.revision == 2
+    assert kv_one.compact_revision == -1
+    assert kv_again.hash == kv_one.hash != kv_two.hash
+    assert kv_again.header.revision == 3
+    assert [each.hash_revision for each in (kv_one, kv_two, kv_again)] == [2, 3, 2]
+
+
+def backup_in(data):
+    """Returns the head and the slices of a complete backup."""
+    files = MemoryFiles()
+    file = files.create("/backup", 0)
+    file.pwrite(data, 0)
+    backup = check_backup(file, "/backup")
+    return backup.head, list(read_slices(file, backup))
+
+
+async def test_a_snapshot_restores_the_state_of_its_beginning_and_ends_with_its_hash(stage):
+    for number in range(2_000):
+        stage.machine.execute(Put(b"key%d" % number, b"v" * 500))
+    expected = stage.machine.digest()
+    reading = await stage.stream("paxos_rsm.v1.Maintenance/Snapshot")
+    blobs = [await reading.receive()]
+    stage.machine.execute(Put(b"key1", b"changed"))
+    blobs += await reading.rest()
+    assert all(len(each.blob) <= BLOB_BYTES for each in blobs)
+    assert len(blobs) > 3
+    whole, last = b"".join(each.blob for each in blobs[:-1]), blobs[-1]
+    assert last.blob == hashlib.sha256(whole).digest()
+    # etcd's tools accept a file as complete only with this size.
+    assert (len(whole) + len(last.blob)) % 512 == 32
+    left = len(whole)
+    for each in blobs[:-1]:
+        left -= len(each.blob)
+        assert each.remaining_bytes == left
+    assert last.remaining_bytes == left == 0
+    head, slices = backup_in(whole + last.blob)
+    assert (head.revision, head.keys) == (blobs[0].header.revision, 2_000) == (2_001, 2_000)
+    assert (head.cluster_id, head.version) == (stage.config.cluster_id, 2)
+    restored = KeyValueMachine(KvCodec())
+    restored.restore(slices)
+    assert restored.digest() == expected
+
+
+async def test_etcds_tools_get_etcds_database(stage):
+    """They use etcd's name of the service, and every released ``paxos-rsm`` uses ours."""
+    for number in range(2_000):
+        stage.machine.execute(Put(b"key%d" % number, b"v" * 500))
+    stage.machine.execute(Compact(1_000))
+    expected = content(stage.machine)
+    blobs = await snapshot(stage, "etcdserverpb.Maintenance")
+    whole, last = b"".join(each.blob for each in blobs[:-1]), blobs[-1]
+    assert last.blob == hashlib.sha256(whole).digest()
+    assert blobs[0].remaining_bytes == len(whole) - len(blobs[0].blob)
+    assert (blobs[-2].remaining_bytes, last.remaining_bytes) == (0, 0)
+    assert {each.version for each in blobs} == {"3.7.0"}
+    assert content(store_in(whole)) == expected
+
+
+@pytest.mark.parametrize(
+    ("objects", "name"),
+    [
+        ({}, "paxos_rsm.machines.kv.machine:KeyValueMachine"),
+        ({"jobs": "paxos_rsm.recipes:Counter"}, "paxos_rsm.machines.kv.with_objects:StoreWithObjects"),
+    ],
+)
+async def test_a_backup_names_our_state_machines_as_earlier_releases_do(objects, name):
+    async with staged(load_store(objects)) as stage:
+        blobs = await snapshot(stage, "paxos_rsm.v1.Maintenance")
+    assert backup_in(b"".join(each.blob for each in blobs))[0].machine == name
+
+
+async def test_a_snapshot_needs_a_leader_and_there_are_only_some_at_once(stage):
+    stage.hold()
+    reading = [asyncio.create_task(snapshot(stage)) for _ in range(5)]
+    done, _ = await asyncio.wait(reading, return_when=asyncio.FIRST_COMPLETED)
+    error = done.pop().exception()
+    assert error.code == Code.RESOURCE_EXHAUSTED
+    stage.release()
+    ended = await asyncio.gather(*reading, return_exceptions=True)
+    assert [type(each) for each in ended].count(list) == 4
+    await stage.set_leader(False)
+    assert await refused(snapshot(stage)) == (Code.UNAVAILABLE, "etcdserver: no leader")
+
+
+async def test_another_state_machine_has_everything_but_revisions():
+    machine = Counter()
+    async with staged(machine) as stage:
+        before = (await stage.call("Maintenance/Hash")).hash
+        machine.total = 1
+        assert (await stage.call("Maintenance/Hash")).hash != before
+        code, words = await stage.refused("Maintenance/HashKV")
+        assert code == Code.UNIMPLEMENTED
+        assert "Counter" in words
+        whole = b"".join(each.blob for each in await snapshot(stage, "etcdserverpb.Maintenance"))
+        head, slices = backup_in(whole)
+        assert (slices, head.keys, head.machine) == ([b"1"], None, "examples.counter:Counter")
+        await stage.call("Maintenance/Status")

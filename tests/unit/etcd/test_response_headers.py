@@ -1,0 +1,27 @@
+from types import SimpleNamespace
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.core.paxos.types import Ballot
+from paxos_rsm.etcd.response_headers import Headers
+
+
+def test_a_header_names_cluster_member_round_and_the_newest_revision_or_that_of_the_result():
+    revision = 5
+    headers = Headers(SimpleNamespace(ballot=Ballot(7, 1)), 0xC1, 0x31, lambda: revision)
+    assert headers.make() == pb.ResponseHeader(cluster_id=0xC1, member_id=0x31, revision=5, raft_term=7)
+    revision = 6
+    assert [headers.make().revision, headers.make(3).revision, headers.make(0).revision] == [6, 3, 0]
+    for given, filled in ((3, 3), (0, 6)):
+        header = pb.ResponseHeader(revision=given)
+        headers.fill(header)
+        assert header == pb.ResponseHeader(cluster_id=0xC1, member_id=0x31, revision=filled, raft_term=7)
+
+
+def test_an_encoded_header_is_the_same():
+    replica = SimpleNamespace(ballot=Ballot(7, 1))
+    headers = Headers(replica, 0xC1, 0x31, lambda: 5)
+    for term in (7, 0, 300):  # 0: before the first election
+        replica.ballot = Ballot(term, 0)
+        for revision in (1, 1 << 20, 1 << 62):
+            response = pb.PutResponse(header=headers.make(revision))
+            assert headers.encode(revision) == response.SerializeToString()

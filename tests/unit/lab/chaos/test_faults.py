@@ -1,0 +1,66 @@
+"""Each fault affects the right servers and is undone at its end."""
+
+import itertools
+
+from paxos_rsm.lab.chaos.faults import make_fault
+from paxos_rsm.lab.chaos.kinds import KINDS
+from paxos_rsm.lab.chaos.plan import PlannedFault
+from tests.unit.lab.chaos.fakes import FakeCluster
+
+SEEDS = range(20)
+
+
+def made(kind, cluster, *, leader="n2", role="", pick=1):
+    planned = PlannedFault(0, KINDS[kind], role or KINDS[kind].roles[0], 0, 1, pick)
+    return make_fault(planned, cluster, leader)
+
+
+def test_every_kind_ends_with_all_servers_there():
+    for size, kind in itertools.product((3, 5, 7), KINDS.values()):
+        for pick, role in itertools.product(SEEDS, kind.roles if size >= kind.servers_min else ()):
+            case = f"{kind.name} of {role} among {size}, {pick}"
+            cluster = FakeCluster(size)
+            fault = made(kind.name, cluster, role=role, pick=pick)
+            assert cluster.done == [], f"{case}: creating a fault has an effect"
+            assert fault.begin()
+            fault.step(0.1)
+            fault.step(2.0)
+            fault.end()
+            assert all(server.running for server in cluster), case
+            assert len(cluster.done) >= 2, case
+            assert fault.problems == [], case
+            if role == "leader":
+                assert fault.victims[0] == "n2", case
+            elif role == "follower":
+                assert fault.victims[0] != "n2", case
+
+
+def test_a_quorum_is_left_where_it_is_to_be():
+    kinds = "minority-kill", "leader-cut-off", "partition"
+    for size, kind, pick in itertools.product((3, 5, 7), kinds, SEEDS):
+        fault = made(kind, FakeCluster(size), pick=pick)
+        assert len(set(fault.victims)) == len(fault.victims) == (size - 1) // 2
+        assert ("n2" in fault.victims) == (kind != "partition")
+
+
+def test_a_restart_that_does_not_end_in_order_is_a_problem():
+    cluster = FakeCluster()
+    fault = made("restart", cluster)
+    cluster["n2"].ends_by_sigterm_with = 1
+    fault.begin()
+    fault.end()
+    assert fault.problems == ["n2 ended with exit code 1 after SIGTERM"]
+    assert cluster["n2"].running
+
+
+def test_a_server_that_goes_on_after_a_failed_sync_is_a_problem_and_one_that_stops_is_none():
+    for goes_on in (True, False):
+        cluster = FakeCluster()
+        fault = made("sync-error", cluster, role="leader")
+        fault.begin()
+        assert cluster.done == ["n2.faults.sync_errors(1)"]
+        cluster["n2"].faults.syncs_failed = 1
+        cluster["n2"].running = goes_on
+        fault.end()
+        assert fault.problems == ["n2 is still running after a sync of its log has failed"] * goes_on
+        assert cluster["n2"].running

@@ -1,0 +1,50 @@
+"""Mounting a small disk, and the errors on systems without one."""
+
+import os
+import sys
+
+import pytest
+
+from paxos_rsm.lab.local import disks
+from paxos_rsm.lab.local.disks import SmallDisk
+from paxos_rsm.testing import FaultUnavailable, LocalClusterError
+
+SIZE_BYTES = 4 << 20
+
+
+@pytest.fixture
+def disk(tmp_path):
+    made = SmallDisk(tmp_path / "disk", SIZE_BYTES)
+    try:
+        made.mount()
+    except FaultUnavailable as error:
+        pytest.skip(str(error))
+    yield made
+    made.unmount()
+
+
+def test_mounted_once_and_gone_with_all_that_was_on_it(disk):
+    (disk.path / "file").write_bytes(b"x")
+    disk.mount()
+    assert (disk.path / "file").exists()
+    with (disk.path / "file").open("rb"):  # the file is still open
+        disk.unmount()
+    assert not disk.mounted
+    assert list(disk.path.iterdir()) == []
+    disk.unmount()
+    with pytest.raises(LocalClusterError, match="not mounted"):
+        disk.fill()
+
+
+def test_what_is_missing_is_said(tmp_path, monkeypatch):
+    disk = SmallDisk(tmp_path / "disk", SIZE_BYTES)
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    with pytest.raises(FaultUnavailable, match=r"takes root, and this is user 1000.*faults\.no_space"):
+        disk.mount()
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(disks, "_run", lambda *command: "permission denied")
+    with pytest.raises(FaultUnavailable, match=r"permission denied.*CAP_SYS_ADMIN"):
+        disk.mount()
+    monkeypatch.setattr(sys, "platform", "darwin")
+    with pytest.raises(FaultUnavailable, match="needs Linux"):
+        disk.mount()

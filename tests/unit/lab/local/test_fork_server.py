@@ -1,0 +1,78 @@
+"""Servers that are forked from a process which has imported everything."""
+
+import os
+import signal
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from paxos_rsm.lab.local import fork_server
+from paxos_rsm.lab.local.fork_server import CAN_FORK, fork_process
+from tests.integration.conftest import ROOT
+from tests.integration.waiting import eventually
+
+pytestmark = pytest.mark.skipif(not CAN_FORK, reason="servers are forked on Linux only")
+
+
+@pytest.fixture
+def output(tmp_path):
+    with (tmp_path / "output").open("w+b") as file:
+        yield file
+
+
+def run(output, *arguments, environment=None):
+    # With the same environment, it shares the fork server of the other tests.
+    environment = {**os.environ, "PYTHONPATH": str(ROOT), **(environment or {})}
+    return fork_process(arguments, environment, output.fileno())
+
+
+def kill(server):
+    server._process.kill()
+    server._process.wait()
+    server._control.close()
+
+
+def written(output):
+    output.seek(0)
+    return output.read().decode()
+
+
+def test_settings_come_from_the_environment_of_the_call(output):
+    assert run(output, "version").wait(30) == 0
+    servers = len(fork_server._servers)
+    environment = {"PAXOS_RSM_TICK_MS": "many", "PYTEST_CURRENT_TEST": "another one"}
+    assert run(output, "server", environment=environment).wait(30) == 128
+    assert "PAXOS_RSM_TICK_MS" in written(output)
+    assert len(fork_server._servers) == servers, "a new fork server would import everything again"
+
+
+def test_a_process_that_has_ended_keeps_its_number_until_its_end_is_known(output):
+    process = run(output, "watch", "key", "--endpoints", "127.0.0.1:1")
+    os.kill(process.pid, signal.SIGKILL)
+    state = Path(f"/proc/{process.pid}/stat")
+    eventually(lambda: state.read_text().rpartition(")")[2].split()[0] == "Z", "zombie")
+    assert process.wait(30) == -signal.SIGKILL
+    assert process.stdin.closed
+    eventually(lambda: not state.exists(), "end of the zombie")
+    process.kill()  # the process has ended, so the signal must not reach another one
+
+
+def test_waiting_ends_after_a_time(output):
+    process = run(output, "watch", "key", "--endpoints", "127.0.0.1:1")
+    with pytest.raises(subprocess.TimeoutExpired):
+        process.wait(0.01)
+    process.kill()
+    assert process.wait(30) == -signal.SIGKILL
+
+
+def test_another_fork_server_takes_the_place_of_one_that_was_killed(output, monkeypatch):
+    """Nothing is forked here, so the fork servers can be killed before their long imports."""
+    monkeypatch.setattr(fork_server, "_servers", {})
+    monkeypatch.setattr(fork_server._ForkServer, "fork", lambda server, *_: server)
+    first = run(output, "version")
+    assert run(output, "version") is first
+    kill(first)
+    second = run(output, "version")
+    assert second is not first
+    kill(second)

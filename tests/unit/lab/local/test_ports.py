@@ -1,0 +1,59 @@
+import socket
+
+import pytest
+
+from paxos_rsm.lab.local.ports import HIGHEST, LOWEST, PortHolder, port_is_free
+
+
+def test_ports_are_free_distinct_and_below_what_the_kernel_gives_out():
+    with PortHolder() as holder:
+        ports = holder.take(8)
+        assert len(set(ports)) == 8
+        assert all(LOWEST <= port < HIGHEST and port_is_free(port) for port in ports)
+        with socket.create_server(("127.0.0.1", ports[0])):
+            assert not port_is_free(ports[0])
+        assert port_is_free(ports[0])
+
+
+def test_held_port_is_not_given_out_twice(monkeypatch):
+    first, second = PortHolder(), PortHolder()
+    with first, second:
+        held = first.take(1)[0]
+
+        class Asked:
+            """A random generator that proposes the reserved port first."""
+
+            def __init__(self):
+                self.ports = iter([held, held, *range(held + 1, HIGHEST), *range(LOWEST, held)])
+
+            def randrange(self, *_):
+                return next(self.ports)
+
+        monkeypatch.setattr(second, "_random", Asked())
+        assert second.take(1) != [held]
+        assert port_is_free(held)  # the reservation does not prevent the server from listening
+
+
+def test_a_row_has_no_port_that_somebody_else_holds(monkeypatch):
+    first, second = PortHolder(), PortHolder()
+    with first, second:
+        row = first.take_row(6)
+        assert row == list(range(row[0], row[0] + 6))
+        tried = iter([row[0] - 5, row[5]])  # one port of each row is reserved
+        drawn = second._random.randrange
+        monkeypatch.setattr(
+            second._random, "randrange", lambda low, high: next(tried, None) or drawn(low, high)
+        )
+        other = second.take_row(6)
+        assert not {*other} & {*row}
+        assert sorted(second._held) == other, "ports that were not used are released"
+        assert next(tried, None) is None
+
+
+def test_gives_up_where_every_port_is_taken(monkeypatch):
+    with PortHolder() as holder:
+        monkeypatch.setattr("paxos_rsm.lab.local.ports.port_is_free", lambda port: False)
+        with pytest.raises(OSError, match="no row of 1 free ports"):
+            holder.take(1)
+        with pytest.raises(OSError, match="no row of 6 free ports"):
+            holder.take_row(6)

@@ -1,0 +1,109 @@
+"""Pauses and turns of simulated servers, and what the oracle sees of them."""
+
+import pytest
+
+from paxos_rsm.core.codec.kv import encode_command
+from paxos_rsm.core.replica.comparison import Difference, StateVerdict
+from paxos_rsm.core.replica.replica import Replica
+from paxos_rsm.core.replica.turns import REBUILDS_MAX
+from paxos_rsm.lab.engine.failure import Broken
+from paxos_rsm.lab.sim.checked_loop import CHECK_TURNS
+from paxos_rsm.lab.sim.scenario import TICK_UNITS
+from paxos_rsm.machines.base import Position
+from paxos_rsm.machines.kv.types import Put
+from tests.unit.lab.sim.helpers import (
+    broken,
+    busy,
+    busy_follower,
+    follower,
+    formed,
+    pass_units,
+    play,
+    the_leader,
+    wait_for_whole,
+)
+
+
+class TestInputs:
+    def test_a_paused_server_does_nothing_and_then_goes_on(self):
+        simulation = busy()
+        server = the_leader(simulation)
+        server.pause(30 * TICK_UNITS)
+        frozen = server.replica.node.ticks.now, server.replica.node.decided_through
+        pass_units(simulation.stage, 30 * TICK_UNITS - 1)
+        assert (server.replica.node.ticks.now, server.replica.node.decided_through) == frozen
+        others = [s for s in simulation.servers.values() if s is not server]
+        assert any(s.leads for s in others)
+        assert server.leads  # it does not know of the other leader
+        wait_for_whole(simulation)
+
+    def test_a_turn_that_never_ends_is_told(self, monkeypatch):
+        simulation = formed()
+        monkeypatch.setattr(Replica, "needs_turn", property(lambda replica: True))
+        with broken("liveness", "n2 still needs a turn after 200 turns"):
+            simulation.servers[2].feed(lambda: None)
+
+    def test_the_nodes_own_invariants_are_asked_now_and_then(self, monkeypatch):
+        simulation = formed()
+        server, asked = follower(simulation), 0
+        check = server.replica.node.check
+
+        def counted():
+            nonlocal asked
+            asked += 1
+            check()
+
+        monkeypatch.setattr(server.replica.node, "check", counted)
+        for _ in range(2 * CHECK_TURNS):
+            server.feed(lambda: None)
+        assert asked == 2
+
+
+def test_a_state_that_goes_wrong_again_and_again_stops_the_server():
+    simulation, server = busy_follower()
+    others = tuple(each.node for each in simulation.servers.values() if each is not server)
+    simulation.oracle.flaws.note(server.node, 5)
+    for times in range(REBUILDS_MAX + 1):
+        assert server.up, times
+        server.replica.differences.append(Difference(StateVerdict.MINORITY, others, 64, 0))
+        play(simulation, 2)
+    assert not server.up
+    assert simulation.stage.fired["stopped by its memory"] == 1
+
+
+class TestWhatTheOracleSees:
+    def test_nothing_is_sent_that_is_not_on_disk(self, monkeypatch):
+        """The server treats its writes as durable too early."""
+        simulation, server = busy_follower(sync_units=2000)
+        submit = server.loop.writer.submit
+
+        def hasty(batch, writes, sync=True):
+            submit(batch, writes, sync)
+            server.replica.durable(batch)
+
+        monkeypatch.setattr(server.loop.writer, "submit", hasty)
+        with pytest.raises(Broken) as caught:
+            play(simulation, 100)
+        assert caught.value.rule == "4"
+
+    def test_another_state_than_elsewhere(self):
+        simulation, server = busy_follower(digest_slots=1)
+        server.loop.compare_digest()
+        store = simulation.workload.machine()
+        store.apply(encode_command(Put(b"k0", b"nobody wrote this")), Position(1, 0))
+        server.loop.watched.restore(store.snapshot())
+        with broken("7", "has another state than others after slot"):
+            server.loop.compare_digest()
+
+    def test_a_slot_applied_twice(self, monkeypatch):
+        simulation, server = busy_follower()
+        turn = server.replica.turn
+
+        def twice(clock_us=None):
+            effects = turn(clock_us)
+            effects.decided += effects.decided[-1:]
+            return effects
+
+        monkeypatch.setattr(server.replica, "turn", twice)
+        with broken("7", "was told to apply slot"):
+            play(simulation, 100)

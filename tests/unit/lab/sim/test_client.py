@@ -1,0 +1,56 @@
+"""The errors that a simulated client must detect."""
+
+from paxos_rsm.errors import SessionExpired
+from tests.unit.lab.sim.helpers import broken, busy, the_leader, until
+
+
+def started(**changes):
+    """Returns a cluster with a leader and its only client, which has some results."""
+    simulation = busy(**changes)
+    return simulation, simulation.clients[0]
+
+
+class TestSessions:
+    def test_a_wrong_answer_and_a_wrong_end_are_told(self):
+        simulation, client = started()
+        with broken("11", "has ended, but the log has not ended it"):
+            client.failed(SessionExpired("it has ended"))
+        until(simulation, lambda: bool(client.window.in_flight))
+        with broken("11", "of session"):
+            client.results(next(iter(client.window.in_flight)), [b"not this"])
+
+
+class TestReads:
+    def test_one_from_the_state_of_another_slot_is_broken(self):
+        simulation, client = started()
+        server = client._server = the_leader(simulation)
+        with broken("8", "gets the state of another slot"):
+            server.feed(_read_at_once, client, server, 1)
+
+    def test_a_wrong_answer_is_broken(self, monkeypatch):
+        simulation, client = started()
+        server = client._server = the_leader(simulation)
+        simulation.oracle.applied_through = server.replica.machine.applied_slot
+        monkeypatch.setattr(server.replica.machine, "query", lambda request: b"nonsense")
+        with broken("11", "was answered b'nonsense'"):
+            server.feed(_read_at_once, client, server)
+
+    def test_a_stale_one_is_broken(self):
+        simulation, client = started()
+        server = client._server = the_leader(simulation)
+        simulation.oracle.applied_through = server.replica.machine.applied_slot
+        simulation.oracle.applied_through += (
+            1  # another server has applied a slot that this one does not know
+        )
+        with broken("8", "had been applied when it was asked"):
+            server.feed(_read_at_once, client, server)
+
+
+def _read_at_once(client, server, beyond=0):
+    """Grants a read at the current state, without asking the leader. ``beyond`` falsifies the reported slot."""
+    read = server.replica.read
+    try:
+        server.replica.read = lambda done: done(server.replica.machine.applied_slot + beyond)
+        client._read()
+    finally:
+        server.replica.read = read

@@ -1,0 +1,26 @@
+"""The simulator's copies of disks. tests/mutants/catalogue/copies.py has the bugs that they must show."""
+
+from collections import Counter
+
+from paxos_rsm.lab.sim.simulation import run_seed
+from tests.forms import long_only
+from tests.unit.lab.sim.helpers import quiet
+
+
+@long_only
+def test_copies_of_stopped_and_of_running_servers_are_put_back_and_cloned_and_refused():
+    wanted = {
+        "old copy put back",
+        "old copy of a running server put back",
+        "clone refused: IN_USE",
+        "clone refused: ROLLED_BACK",
+    }
+    fired = Counter()
+    for seed in range(1, 30):
+        changes = quiet(servers=3, clients=1, client_units=1000, calm=0.0, **{"old-copy": 0.2, "clone": 0.2})
+        result = run_seed(seed, events=1000, changes=changes)
+        assert result.failure is None, (seed, result.failure)
+        fired += result.fired
+        if wanted <= fired.keys():
+            break
+    assert wanted <= fired.keys()

@@ -1,0 +1,39 @@
+"""Files that are deleted under running servers."""
+
+import pytest
+
+from paxos_rsm.lab.sim.deletions import HARMS, Deletions
+from tests.unit.lab.sim.helpers import answered, busy, follower, until, wait_for_whole
+
+
+def with_snapshots():
+    """Returns a cluster whose servers have snapshots, and a source of deletions."""
+    simulation = busy()
+    for server in simulation.servers.values():
+        server.feed(server.snapshots.take)
+    answered(simulation, simulation.clients[0], 5)
+    return simulation, Deletions(simulation.network, simulation.oracle, "test")
+
+
+@pytest.mark.parametrize("harm", HARMS)
+def test_all_servers_lose_files_and_then_their_power(harm):
+    simulation, deletions = with_snapshots()
+    servers = simulation.servers.values()
+    for server in servers:
+        deletions._at_once(server, harm)
+        server.crash()
+    for server in servers:
+        server.boot()
+    wait_for_whole(simulation)
+    assert simulation.stage.fired["lost files noticed"] >= 3
+
+
+def test_one_server_counts_as_lost_until_it_has_written_its_files():
+    simulation, deletions = with_snapshots()
+    server = follower(simulation)
+    assert deletions._at_one(server, "directory")
+    assert not any(deletions._at_one(other, "log") for other in simulation.servers.values())
+    until(simulation, lambda: not server.spoilt, "the files are whole")
+    server.crash()
+    server.boot()
+    wait_for_whole(simulation)

@@ -1,0 +1,106 @@
+"""Restored clusters, wrong states, and lost data in clusters whose members change."""
+
+from dataclasses import replace
+
+import pytest
+
+from paxos_rsm.core.paxos.configuration_changes import AddMember
+from paxos_rsm.lab.sim.simulation import Simulation
+from tests.forms import of_form
+from tests.unit.lab.sim.helpers import broken, busy, busy_follower, is_whole, play, quiet, until
+
+SEEDS = pytest.mark.parametrize("seed", range(1, of_form(2, 40)))
+MEMBERS = {"change": 0.04, "flip": 0.1, "wipe": 0.02, "rot": 0.1, "old-copy": 0.03, "diverge": 0.0}
+
+
+def run(seed, events=1500, **changes):
+    simulation = Simulation(seed, events=events, changes=changes)
+    result = simulation.run()
+    assert result.failure is None, result.failure
+    return simulation
+
+
+def diverge(simulation):
+    """Makes the state of a server wrong, if the others can detect it."""
+    return simulation.nemesis._strike(simulation.nemesis._diverge)
+
+
+class TestRestored:
+    def test_the_first_members_begin_with_the_state_and_others_get_it(self):
+        simulation = busy(restored=True, change=0.001)
+        leader = next(server for server in simulation.servers.values() if server.leads)
+        assert {s.loop.watched.marks.beginning for s in simulation.servers.values() if s.up} == {7}
+        added = simulation.servers[4]
+        member = replace(added.introduction, member_id=204, promote=True)
+        leader.feed(leader.replica.member_requests.ask, 5, AddMember(member), lambda outcome: None)
+        play(simulation, 5)
+        configuration = leader.configuration
+        simulation.nemesis.start_added(configuration)
+        until(simulation, lambda: simulation.stage.fired["installed a snapshot"], "it has a state")
+        assert added.loop.watched.marks.beginning == 7
+        added.loop.compare_digest()
+
+    def test_a_state_that_began_elsewhere_is_seen(self):
+        simulation, server = busy_follower(restored=True)
+        server.loop.watched.marks.beginning = 0
+        until(simulation, lambda: is_whole(simulation))
+        for other in simulation.servers.values():
+            if other is not server:
+                other.loop.compare_digest()
+        with broken("7", "has another state than others"):
+            server.loop.compare_digest()
+
+    @SEEDS
+    def test_worlds(self, seed):
+        run(seed, restored=True, change=0.04 if seed % 2 else 0.0)
+
+
+class TestWrongStates:
+    def diverged(self):
+        settings = replace(quiet()["replica"], compare_ticks=4)
+        simulation = busy(diverge=0.001, replica=settings)
+        assert diverge(simulation)
+        return simulation
+
+    def test_one_is_found_and_rebuilt(self):
+        simulation = self.diverged()
+        fired = simulation.stage.fired
+        (server,) = [server for server in simulation.servers.values() if server.suspect]
+        until(simulation, lambda: server.wrong, "it finds out")
+        assert server.snapshots.installing
+        with broken("8", "its state is wrong or missing"):
+            server.loop.serves(1, 1)
+        until(simulation, lambda: fired["rebuilt"] == 1, "it is rebuilt")
+        assert not simulation._is_wrong(server)
+        assert not server.wrong
+        until(simulation, lambda: fired["states found equal"] > 0, "all are equal again")
+
+    def test_one_that_dies_while_it_is_rebuilt_is_rebuilt(self):
+        simulation = self.diverged()
+        (server,) = [server for server in simulation.servers.values() if server.suspect]
+        until(simulation, lambda: server.wrong and not server.snapshot_slots, "its snapshots are put aside")
+        server.crash()
+        server.boot()
+        until(simulation, lambda: not simulation._is_wrong(server) and server.up, "it has a state again")
+        until(simulation, lambda: is_whole(simulation))
+
+    def test_old_snapshots_of_one_that_was_rebuilt_are_seen(self):
+        _, server = busy_follower(diverge=0.001)
+        with broken("7", "still has snapshots of the old state"):
+            server.loop._expect_rebuilt()
+
+    @SEEDS
+    def test_worlds(self, seed):
+        run(seed, servers=3 + seed % 3, change=0.0, diverge=0.05)
+
+
+class TestChangingMembers:
+    @SEEDS
+    def test_worlds(self, seed):
+        run(seed, **MEMBERS)
+
+
+def test_an_older_version_is_sent_no_digests_and_is_upgraded_when_all_heals():
+    simulation = run(2, 2500, servers=3, old_server=2, change=0.001)
+    assert simulation.stage.fired["kept from an older version"]
+    assert not simulation.servers[2].is_old

@@ -1,0 +1,173 @@
+"""One simulated server: restarts, refusals, and the errors that it must report."""
+
+import errno
+
+import pytest
+
+from paxos_rsm.lab.engine import disk
+from paxos_rsm.lab.engine.disk import DATA_DIRECTORY
+from paxos_rsm.lab.engine.memory import CrashMode
+from tests.unit.lab.sim.helpers import (
+    answered,
+    broken,
+    busy,
+    busy_follower,
+    calm,
+    continue_with,
+    follower,
+    lose_power,
+    play,
+    start_again,
+    the_leader,
+    until,
+    wait_for_whole,
+)
+
+
+def only(monkeypatch, mode):
+    """Makes every power failure lose data in this way."""
+    monkeypatch.setattr(disk, "CRASH_MODES", (mode,))
+
+
+class TestLossOfPower:
+    @pytest.mark.parametrize("mode", disk.CRASH_MODES, ids=lambda mode: mode.value)
+    def test_nothing_that_was_said_is_lost(self, mode, monkeypatch):
+        only(monkeypatch, mode)
+        simulation = busy(sync_units=2000)
+        for number in (1, 2, 3, 1, 2, 3):
+            server = simulation.servers[number]
+            until(simulation, lambda s=server: s.files.unsynced_bytes(newest_segment(s)) > 0)
+            server.crash()
+            assert not server.up
+            server.boot()
+            wait_for_whole(simulation)
+        lost = simulation.stage.fired["unsynced writes lost"]
+        assert simulation.stage.fired[f"power loss: {mode.value}"] == 6
+        if mode is CrashMode.DROP:
+            assert lost == 6
+        if mode is CrashMode.KEEP:
+            assert lost == 0
+
+    def test_a_kill_leaves_the_page_cache(self):
+        simulation = busy(sync_units=2000)
+        server = the_leader(simulation)
+        until(simulation, lambda: server.files.unsynced_bytes(newest_segment(server)) > 0)
+        held = server.files.read(newest_segment(server))
+        server.kill()
+        assert server.files.read(newest_segment(server)) == held
+        server.boot()
+        assert simulation.stage.fired["unsynced writes lost"] == 0
+        wait_for_whole(simulation)
+
+    @pytest.mark.parametrize("leads", [True, False])
+    def test_between_any_two_effects(self, leads):
+        simulation = busy()
+        server = the_leader(simulation) if leads else follower(simulation)
+
+        def lose(effects):
+            lose_power(simulation, server, effects)
+            assert sum(n for name, n in simulation.stage.fired.items() if name.startswith("power loss")) == 1
+            assert server.armed is None
+
+        continue_with(range(10), lose)
+
+    def test_between_two_operations_of_the_disk(self):
+        simulation = busy()
+        server = the_leader(simulation)
+        continue_with(range(6), lambda operations: lose_power(simulation, server, 1 << 30, operations))
+
+    @pytest.mark.parametrize("operations", range(0, 14, 2))
+    def test_in_the_middle_of_the_very_first_start(self, operations):
+        simulation = calm()
+        one, *others = simulation.servers.values()
+        one.files.power_off_after(operations)
+        for server in (one, *others):
+            server.boot()
+        simulation.clients[0].start()
+        start_again(simulation, one)
+        assert not one.lost
+
+
+def newest_segment(server):
+    return max(path for path in server.files.paths(f"{DATA_DIRECTORY}/log") if not path.endswith(".new"))
+
+
+class TestDisks:
+    def test_a_sync_that_fails_stops_it_at_once(self):
+        simulation = busy()
+        server = the_leader(simulation)
+        server.files.fail("fdatasync", 1, errno.EIO)
+        until(simulation, lambda: not server.up, "it stops")
+        assert simulation.stage.fired["stopped by its disk"] == 1
+        assert not server.lost
+        server.boot()
+        wait_for_whole(simulation)
+
+    def test_a_full_disk_stops_it_until_there_is_room(self):
+        simulation, server = busy_follower(segment_bytes=16 << 10)
+        server.files.capacity_bytes = server.files.used_bytes
+        until(
+            simulation, lambda: not server.up, "the segment is full, and there is no room for another", 5000
+        )
+        server.boot()
+        assert not server.up
+        assert not server.lost
+        assert simulation.stage.fired["cannot start now"] == 1
+        server.files.capacity_bytes = None
+        server.boot()
+        wait_for_whole(simulation)
+
+    def test_damage_is_found_and_ends_it(self):
+        simulation, server = busy_follower()
+        server.kill()
+        server.spoilt = True
+        server.files.flip(f"{DATA_DIRECTORY}/identity", 77)
+        server.boot()
+        assert not server.up
+        assert "identity" in server.lost
+        assert server.lost in server.describe()
+        assert simulation.stage.fired["damage found"] == 1
+        server.files.flip(f"{DATA_DIRECTORY}/identity", 77)
+        server.boot()  # the damage remains
+        assert not server.up
+
+    def test_a_sound_directory_that_does_not_open_is_told(self):
+        _, server = busy_follower()
+        server.kill()
+        server.files.flip(f"{DATA_DIRECTORY}/identity", 77)
+        with broken("liveness", f"n{server.number} does not start on an undamaged directory"):
+            server.boot()
+
+    def test_a_log_that_forgot_what_was_synced_is_told(self):
+        simulation, server = busy_follower()
+        older = server.disk.copy()
+        answered(simulation, simulation.clients[0], 10)
+        server.kill()
+        server.disk.put_back(older)
+        with broken("4", "came back with promise"):
+            server.boot()
+
+    def test_a_wiped_one_is_refused_by_those_who_know(self):
+        simulation, server = busy_follower()
+        node = server.node
+        server.kill()
+        server.spoilt = True
+        server.disk.wipe()
+        server.boot()
+        assert (server.up, server.node != node) == (True, True)
+        until(simulation, lambda: not server.up, "it is refused")
+        assert "wiped or replaced" in server.lost
+        server.boot()
+        assert not server.up
+        answered(simulation, simulation.clients[0], 5)
+
+    def test_being_refused_on_its_own_directory_is_told(self):
+        simulation, server = busy_follower()
+        server.kill()
+        server.disk.wipe()
+        server.boot()
+        with broken("9", f"n{server.number} is refused although it has its own directory"):
+            play(simulation, 50)
+
+
+# ---- what it says of itself --------------------------------------------------------------------------------------

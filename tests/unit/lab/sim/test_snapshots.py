@@ -1,0 +1,201 @@
+"""Snapshots of simulated servers: created, fetched, installed, damaged, and interrupted at every step."""
+
+from dataclasses import replace
+
+from paxos_rsm.core.datadir.snapshot_files import SnapshotStore
+from paxos_rsm.core.paxos.types import Noop
+from paxos_rsm.core.replica.replica import Effects
+from paxos_rsm.core.transport.handshake import PeerBook
+from paxos_rsm.lab.sim import network
+from paxos_rsm.lab.sim.host import SNAPSHOTS
+from tests.unit.lab.sim import helpers
+from tests.unit.lab.sim.helpers import (
+    broken,
+    continue_with,
+    follower,
+    lose_power,
+    play,
+    quiet,
+    the_leader,
+    until,
+    wait_for_whole,
+)
+
+
+def busy(**changes):
+    """Returns a cluster with short logs and a client that has some results."""
+    settings = replace(quiet()["replica"], snapshot_log_bytes=1500)
+    return helpers.busy(**{"replica": settings, **changes})
+
+
+def compacted(server):
+    return server.replica.node.compacted_through
+
+
+def compacted_follower():
+    """Returns a whole cluster, and a follower that has compacted its log."""
+    simulation = busy()
+    server = follower(simulation)
+    until(simulation, lambda: compacted(server) > 20, "it has compacted", 4000)
+    wait_for_whole(simulation)
+    return simulation, server
+
+
+def leave_behind(simulation):
+    """Stops a follower until the others have compacted slots that it needs."""
+    server = follower(simulation)
+    server.kill()
+    simulation.network.went_down(server)
+    known = max(server.replica.node.log.slots)  # it needs no snapshot for slots in which it has voted
+    others = [other for other in simulation.servers.values() if other.up]
+    until(
+        simulation,
+        lambda: all(compacted(other) > known for other in others),
+        "the others have forgotten",
+        4000,
+    )
+    return server
+
+
+class TestTaking:
+    def test_the_power_goes_at_every_step(self):
+        simulation = busy()
+        server = follower(simulation)
+        until(simulation, lambda: server.snapshots.taking)
+        continue_with(range(14), lambda operations: lose_power(simulation, server, 1 << 30, operations))
+
+    def test_a_full_disk_is_no_reason_to_stop(self):
+        simulation = busy()
+        server = follower(simulation)
+        until(simulation, lambda: server.snapshots.taking)
+        server.files.capacity_bytes = 0
+        until(simulation, lambda: not server.snapshots.taking)
+        assert simulation.stage.fired["no space for a snapshot"] == 1
+        assert server.up
+        server.files.capacity_bytes = None
+        until(simulation, lambda: compacted(server) > 0, "the next one is taken", 2000)
+
+
+class TestFetching:
+    def test_the_power_goes_at_every_step(self):
+        simulation = busy()
+        server = leave_behind(simulation)
+        server.boot()
+        until(simulation, lambda: server.replica.transfer.fetching, "it asks for one", 2000)
+        continue_with(range(16), lambda operations: lose_power(simulation, server, 1 << 30, operations))
+
+    def test_and_between_any_two_effects_of_installing(self):
+        simulation = busy(sync_units=100)
+        server = leave_behind(simulation)
+        server.boot()
+        until(simulation, lambda: server.snapshots.installing, "it installs one", 2000)
+        continue_with(range(8), lambda effects: lose_power(simulation, server, effects))
+
+    def test_what_was_fetched_is_not_fetched_again(self):
+        simulation = busy(
+            replica=replace(quiet()["replica"], snapshot_log_bytes=1500, snapshot_part_bytes=200)
+        )
+        server = leave_behind(simulation)
+        server.boot()
+        parts = [path for path in server.files.paths(SNAPSHOTS) if path.endswith(".part")]
+        for _ in range(400):
+            if parts and server.files.read(parts[0]).rstrip(b"\0")[400:]:
+                break
+            simulation.stage.next()
+            parts = [path for path in server.files.paths(SNAPSHOTS) if path.endswith(".part")]
+        server.kill()
+        server.boot()
+        assert simulation.stage.fired["resuming the fetch of a snapshot"] == 1
+        wait_for_whole(simulation)
+
+
+class TestDamage:
+    def test_a_damaged_one_is_fetched_from_another(self):
+        simulation, server = compacted_follower()
+        server.kill()
+        for path in server.files.paths(SNAPSHOTS):
+            server.files.flip(path, 8 * 90)
+        server.rotten = True
+        server.boot()
+        assert server.up
+        assert simulation.stage.fired["state missing"] == 1
+        assert server.replica.node.log.waits_for_state
+        wait_for_whole(simulation)
+        assert not server.rotten
+        assert not server.replica.node.log.waits_for_state
+
+    def test_a_server_that_gave_up_its_right_state_may_start_without_one(self):
+        """If a wrong state has spread to a majority, the server with the right one puts its snapshots aside."""
+        simulation, server = compacted_follower()
+        server.wrong = True
+        server.snapshots._put_aside()
+        server.kill()
+        server.boot()
+        assert simulation.stage.fired["state missing"] == 1
+
+    def test_a_log_that_no_snapshot_reaches_is_told(self):
+        _, server = compacted_follower()
+        newest = server.snapshots._store.newest()
+        server.loop._expect_snapshot(newest.slot)
+        with broken("7", "has no durable snapshot of them"):
+            server.loop._expect_snapshot(newest.slot + 1)
+        server.kill()
+        for path in server.files.paths(SNAPSHOTS):
+            server.files.remove(path)
+        with broken("7", "but no snapshot reaches that slot"):
+            server.boot()
+
+    def test_one_that_is_not_durable_does_not_count(self, monkeypatch):
+        def adopt(store, temporary, size, meta):
+            store._files.sync_directory = lambda path: None
+            try:
+                return real(store, temporary, size, meta)
+            finally:
+                del store._files.sync_directory
+
+        real = SnapshotStore.adopt
+        simulation = busy(replica=replace(quiet()["replica"], snapshot_log_bytes=1 << 40))
+        monkeypatch.setattr(SnapshotStore, "adopt", adopt)
+        server = follower(simulation)
+        server.feed(server.snapshots.take)
+        with broken("7", "has no durable snapshot of them"):
+            until(simulation, lambda: not server.snapshots.taking)
+            server.loop._expect_snapshot(1)
+
+    def test_applying_to_a_state_that_is_replaced_is_told(self):
+        simulation = busy(sync_units=3000)
+        server = leave_behind(simulation)
+        server.boot()
+        until(simulation, lambda: server.snapshots.installing, "it installs one", 4000)
+        with broken("7", "applies slots while its state is being replaced"):
+            server.loop.apply(Effects(decided=[(1, Noop())]))
+
+
+class TestOldCopies:
+    def prepared(self):
+        simulation = busy()
+        server = follower(simulation)
+        server.spoilt = True  # pretends that it has lost data, so that the simulator accepts its old copy
+        copy = server.copy()
+        server.kill()
+        server.boot()
+        until(simulation, lambda: len(simulation.network.connected()) == 3, "all are connected")
+        play(simulation, 20)
+        return simulation, server, copy
+
+    def test_one_is_refused(self):
+        simulation, server, copy = self.prepared()
+        leader = the_leader(simulation)
+        server.put_back(copy)
+        assert not server.lost
+        simulation.network.introduce(server, leader)
+        assert "old copy of its data directory" in server.lost
+
+    def test_one_that_is_let_in_is_seen(self, monkeypatch):
+        simulation, server, copy = self.prepared()
+        monkeypatch.setattr(PeerBook, "rolled_back", lambda book, hello: None)
+        monkeypatch.setattr(network, "check_own_log", lambda mine, theirs: None)
+        server.spoilt = False
+        simulation.nemesis._may_lose = lambda server: True
+        with broken("9", "runs on an old copy of its disk, and no peer refuses it"):
+            simulation.nemesis._put_back(server, copy)

@@ -1,0 +1,50 @@
+"""The simulator's event loop reports errors, runs within another loop, and hashes every event."""
+
+import asyncio
+
+import pytest
+
+from paxos_rsm.lab.sim.scenario import TICK_UNITS
+from paxos_rsm.lab.sim.stage import Stage
+from tests.unit.lab.sim.helpers import pass_units
+
+
+def stage(seed=1, *, traced=False):
+    return Stage(seed, traced)
+
+
+def test_an_error_of_a_callback_is_raised_after_its_round():
+    at = stage()
+    at.loop.call_soon(int, "no number")
+    with pytest.raises(ValueError, match="no number"):
+        at.next()
+
+
+async def test_it_runs_its_own_event_loop_in_a_task_of_another():
+    outer, at = asyncio.get_running_loop(), stage()
+    task = at.loop.create_task(asyncio.sleep(1))
+    pass_units(at, 5 * TICK_UNITS)
+    assert task.done()
+    assert asyncio.get_running_loop() is outer
+
+
+def record(*events, mixed=b""):
+    """Returns the hash of a run. An event has its delay in units, kind, server, and two numbers."""
+    at = stage()
+    for after, kind, server, a, b in events:
+        at.schedule(after, at.event, kind, server, a, b)
+        at.next()
+    if mixed:
+        at.mix(mixed)
+    assert at.events == len(events)
+    return at.trace_hash
+
+
+def test_everything_of_an_event_is_in_the_hash():
+    one = (5, 1, 2, 3, 4)
+    assert record(one) == record(one)
+    others = [record(), record(one, one), record(one, mixed=b"x"), record(one, mixed=b"y")]
+    for place in range(5):
+        changed = tuple(number + (at == place) for at, number in enumerate(one))
+        others.append(record(changed))
+    assert len({record(one), *others}) == 10

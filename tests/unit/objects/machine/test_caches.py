@@ -1,0 +1,186 @@
+"""No cache carries anything from one call into a command."""
+
+from functools import cache, cached_property, lru_cache
+
+import pytest
+
+from paxos_rsm.machines.base import CLOCK, Timeout
+from paxos_rsm.objects import Replicated, command, query
+from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from tests.unit.objects.places import AT, call, lenient, restored, strict
+
+
+class OtherPackagesProperty:
+    def __init__(self, function):
+        self.function = function
+
+    def __get__(self, instance, _owner):
+        return self if instance is None else instance.__dict__.setdefault("foreign", self.function(instance))
+
+
+@cache
+def first_of(raffle):
+    return min(raffle.guests, default="nobody")
+
+
+class Raffle(Replicated):
+    guests: list[str]
+    winners: list[str]
+
+    def __init__(self):
+        vars(self).update(known={}, lazy=None)
+
+    def _first(self):
+        return min(self.guests, default="nobody")
+
+    kept = cached_property(_first)
+    foreign = OtherPackagesProperty(_first)
+    recent = lru_cache(8)(_first)
+    stacked = property(cache(_first))
+
+    def _by(self, way):
+        match way:
+            case "recent":
+                return self.recent()
+            case "function":
+                return first_of(self)
+            case "by hand":
+                return vars(self).setdefault("by_hand", self._first())
+            case "in a dict":
+                return self.known.setdefault("first", self._first())
+            case "instead of None":
+                object.__setattr__(self, "lazy", self.lazy or self._first())
+                return self.lazy
+        return getattr(self, way)
+
+    @command
+    def enter(self, guest: str) -> None:
+        self.guests.append(guest)
+
+    @command
+    def draw(self, way: str) -> str:
+        self.winners.append(self._by(way))
+        return self.winners[-1]
+
+    @query
+    def favourite(self, way: str) -> str:
+        return self._by(way)
+
+
+WAYS = pytest.mark.parametrize(
+    "way", ["kept", "foreign", "recent", "stacked", "function", "by hand", "in a dict", "instead of None"]
+)
+
+
+@WAYS
+@pytest.mark.parametrize("machine_of", [strict, lenient])
+def test_a_query_leaves_nothing_to_commands_or_to_queries_after_them(machine_of, way):
+    machine = machine_of(Raffle)
+    assert call(machine, "favourite", way) == "nobody"
+    call(machine, "enter", "Ann")
+    assert call(machine, "favourite", way) == call(machine, "draw", way) == "Ann"
+
+
+@WAYS
+def test_a_restored_server_does_what_the_others_do(way):
+    machine = strict(Raffle)
+    call(machine, "draw", way)
+    call(machine, "enter", "Ann")
+    assert call(machine, "draw", way) == call(restored(machine), "draw", way) == "Ann"
+
+
+@WAYS
+def test_the_application_may_read_the_object(way):
+    machine = strict(Raffle)
+    call(machine, "enter", "Ann")
+    machine.object._by(way)
+    vars(machine.object)["guests"].content[0] = "Bob"  # shows whether the next command computes it again
+    assert call(machine, "draw", way) == "Bob"
+
+
+@WAYS
+def test_the_log_of_an_earlier_release_keeps_the_caches_of_commands_until_the_strict_rules_begin(way):
+    machine = lenient(Raffle)
+    call(machine, "draw", way)
+    call(machine, "enter", "Ann")
+    assert call(machine, "favourite", way) == "Ann"
+    assert call(machine, "draw", way) == "nobody"
+    machine.time_out(machine.strict_notices(), AT)
+    assert call(machine, "draw", way) == "Ann"
+
+
+def test_objects_in_a_folder_have_no_caches_either():
+    folder = ObjectFolder(Raffle())
+    folder.apply(b"a\0draw\0\x91\xa4kept", AT)
+    folder.apply(b"a\0enter\0\x91\xa3Ann", AT)
+    assert folder.query(b"b\0favourite\0\x91\xa4kept") == b"\0\xa6nobody"
+    assert folder.query(b"a\0favourite\0\x91\xa4kept") == b"\0\xa3Ann"
+    assert folder.apply(b"a\0draw\0\x91\xa4kept", AT) == b"\0\xa3Ann"
+
+
+@lru_cache
+def doubled(text: str):
+    return text * 2
+
+
+class Clock(Replicated):
+    @cached_property
+    def number(self):
+        COMPUTED.append(None)
+        return len(COMPUTED)
+
+    @cached_property
+    def second(self):
+        return self.now.second
+
+    @command
+    def double(self) -> str:
+        return doubled("a")
+
+    @query
+    def count(self) -> int:
+        return self.number
+
+    @query
+    def time(self) -> int:
+        return self.second
+
+
+COMPUTED = []
+
+
+def test_caches_that_cannot_change_a_command_stay():
+    machine = strict(Clock)
+    assert call(machine, "count") == call(machine, "count")
+    assert call(machine, "double") == call(machine, "double")
+    assert doubled.cache_info().hits
+
+
+def test_a_query_does_not_keep_the_time():
+    machine = strict(Clock)
+    assert call(machine, "time") == 0
+    machine.time_out([Timeout(CLOCK, 7_000)], AT)
+    assert call(machine, "time") == 7
+
+
+def cached_method(function):
+    """Has the interface of ``cachetools.cachedmethod``, whose ``cache_clear`` needs the object."""
+
+    def run(self):
+        return self.known.setdefault("first", function(self))
+
+    run.cache_clear = lambda self: self.known.clear()
+    return run
+
+
+def test_a_cache_that_is_emptied_in_another_way_stops_no_server():
+    class Tombola(Raffle):
+        first = cached_method(Raffle._first)
+
+        def _by(self, _way):
+            return self.first()
+
+    machine = strict(Tombola)
+    assert call(machine, "draw", "") == "nobody"
+    call(machine, "enter", "Ann")
+    assert call(machine, "draw", "") == "Ann"

@@ -1,0 +1,278 @@
+"""Many objects of one class: they exist from their first change on, and all servers have the same ones."""
+
+import zlib
+from random import Random
+
+import pytest
+from msgspec import msgpack
+
+from paxos_rsm import Op
+from paxos_rsm.client.txn import txn_command
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.errors import CommandFailed, ConfigError, MachineFailed
+from paxos_rsm.machines.base import CLOCK, VERSION, Position, Timeout
+from paxos_rsm.objects import Events, Folder, Leased, Packing, Replicated, command, query
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.leasing import RENEW
+from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.with_objects import StoreWithObjects
+from paxos_rsm.objects.methods import Outcome
+from paxos_rsm.testing.drawn_calls import DrawnCalls
+from tests.forms import of_form
+from tests.unit.machines.helpers import Member
+
+AT = Position(5, 0)
+
+
+class Full(Exception):
+    pass
+
+
+class Cart(Replicated):
+    items: dict[str, int]
+    changes: int = 0
+    added: Events[str] = Events(keep=3)
+
+    @command(raises=Full)
+    def add(self, item: str, count: int = 1) -> int:
+        self.changes += 1
+        self.items[item] = self.items.get(item, 0) + count
+        self.added.send(item)
+        if self.items[item] > 9:
+            raise Full(item)
+        return self.items[item]
+
+    @command
+    def empty_after(self, seconds: int) -> int:
+        return self.after(abs(seconds), self._empty)
+
+    @command
+    def _empty(self) -> None:
+        self.items.clear()
+
+    @command
+    def delete_after(self, seconds: int) -> int:
+        return self.after(abs(seconds), self._end)
+
+    @command
+    def _end(self) -> None:
+        self.delete_object()
+
+    @command
+    def stop(self, timer: int) -> bool:
+        return self.cancel(timer)
+
+    @command
+    def reserve(self) -> Leased:
+        return self.lease(10, self._empty)
+
+    @command(raises=Full)
+    def check_out(self, is_paid: bool) -> dict[str, int]:
+        self.delete_object()
+        self.after(5, self._empty)
+        if not is_paid:
+            raise Full
+        return self.items.copy()
+
+    @query
+    def count(self, item: str) -> int:
+        return self.items.get(item, 0)
+
+
+def folder():
+    machine = ObjectFolder(Cart())
+    machine.time_out([Timeout(VERSION, 1)], AT)
+    return machine
+
+
+def call(machine, name, method, *arguments):
+    called = definition_of(Cart if name else Folder).methods[method]
+    request = name.encode() + b"\0" + called.call(arguments, {})
+    return called.result(machine.apply(request, AT) if called.is_command else machine.query(request))
+
+
+def names(machine):
+    return call(machine, "", "names")
+
+
+def test_an_object_exists_from_its_first_change_until_it_is_deleted():
+    carts = folder()
+    assert (call(carts, "42", "count", "bolt"), names(carts)) == (0, [])
+    with pytest.raises(Full):
+        call(carts, "42", "add", "bolt", 10)
+    assert carts.apply(b"42\0add\0\x91\x05", AT)[0] == Outcome.REFUSED
+    renew = definition_of(Cart).lease_commands[RENEW]
+    assert renew.result(carts.apply(b"42\0" + renew.call((1,), {}), AT)) is False
+    assert names(carts) == []
+
+    assert [call(carts, name, "add", "bolt", count) for name, count in (("42", 3), ("7", 1))] == [3, 1]
+    assert call(carts, "42", "count", "bolt") == 3
+    assert (names(carts), call(carts, "", "names", "42", 1)) == (["42", "7"], ["7"])
+
+    with pytest.raises(Full):
+        call(carts, "42", "check_out", False)
+    assert call(carts, "42", "check_out", True) == {"bolt": 3}
+    assert [call(carts, "", "delete", "7") for _ in range(2)] == [True, False]
+    assert (names(carts), call(carts, "42", "count", "bolt")) == ([], 0)
+
+
+def test_a_timer_ends_with_its_object_and_its_number_is_not_used_again():
+    carts = folder()
+    timers = [call(carts, "a", "empty_after", 5), call(carts, "b", "delete_after", 5)]
+    assert call(carts, "a", "stop", timers[1]) is False, "the timer of another object"
+    assert [(each.timer, each.duration_ms) for each in carts.take_timers()] == [
+        (each, 5000) for each in timers
+    ]
+    call(carts, "", "delete", "a")
+    assert [carts.is_armed(each) for each in timers] == [False, True]
+
+    restored = folder()
+    restored.restore(carts.snapshot())
+    assert [each.timer for each in restored.take_timers()] == [timers[1]]
+    for machine in (carts, restored):
+        assert call(machine, "a", "empty_after", 5) > max(timers)
+        call(machine, "a", "add", "bolt")
+        machine.time_out([Timeout(each, each) for each in timers], AT)
+        assert (names(machine), call(machine, "a", "count", "bolt")) == (["a"], 1)
+    assert [each.timer for each in restored.take_timers()] == [timers[1] + 1]
+
+
+def test_a_command_that_clients_cannot_call_leaves_the_object_as_it_was():
+    carts = folder()
+    call(carts, "a", "add", "bolt")
+    call(carts, "b", "empty_after", 5)  # the next change of "a" stores that this timer exists
+    digest = carts.digest()
+    assert carts.apply(b"a\0_empty\0\x90", AT)[0] == Outcome.REFUSED
+    assert carts.digest() == digest
+
+
+def test_a_snapshot_has_the_objects_of_its_moment():
+    carts = folder()
+    for number in range(600):
+        call(carts, str(number), "add", "bolt", 2)
+    digest, snapshot = carts.digest(), carts.snapshot()
+    parts = [next(snapshot) for _ in range(300)]  # the server goes on while it writes them
+    call(carts, "599", "add", "nut")
+    call(carts, "", "delete", "598")
+    call(carts, "new", "add", "bolt")
+    other = folder()
+    other.restore([*parts, *snapshot])
+    assert other.digest() == digest != carts.digest()
+
+
+class Untouched(dict):
+    """Objects that fail if something looks at all of them."""
+
+    def __iter__(self):
+        raise AssertionError("the work grows with the number of objects")
+
+    keys = values = items = copy = __iter__
+
+
+def test_the_work_for_an_entry_does_not_grow_with_the_number_of_objects():
+    carts = folder()
+    timer = call(carts, "a", "empty_after", 5)
+    call(carts, "b", "add", "bolt")
+    carts._objects.content = Untouched(carts._objects.content)
+    carts.time_out([Timeout(CLOCK, 60_000), Timeout(timer, timer)], AT)
+    call(carts, "c", "add", "bolt")
+    assert (names(carts), carts.has_changed()) == (["a", "b", "c"], True)
+    assert carts.take_timers() == []
+    assert carts.running_digest() != carts.running_digest()
+
+
+class Later:
+    class Cart(Cart):
+        changes: int = 100
+        note: str = "new"
+
+
+def test_servers_with_a_newer_class_make_the_same_objects():
+    old, new = folder(), ObjectFolder(Later.Cart())
+    call(old, "a", "add", "bolt")
+    new.restore(old.snapshot())
+    for machine in (old, new):
+        call(machine, "b", "add", "bolt")
+    assert [(each.object.changes, each.object.note) for each in new._objects.values()] == [(1, "new")] * 2
+    assert old.running_digest() == new.running_digest()
+    old.restore(new.snapshot())  # a server that has not been upgraded yet
+    assert call(old, "b", "add", "bolt") == 2
+
+
+def test_a_packing_has_no_effect_on_objects_in_a_folder():
+    class Packed(Cart):
+        packing = Packing(zlib.compress, zlib.decompress)
+
+    folder().restore(ObjectFolder(Packed()).snapshot())
+
+
+def test_what_is_not_possible_is_refused():
+    class Early(Cart):
+        def __init__(self):
+            self.after(5, self._empty)
+
+    with pytest.raises(ConfigError, match=r"Early.__init__ sets a timer"):
+        ObjectFolder(Early())
+    check_out = definition_of(Cart).methods["check_out"]
+    answer = ObjectMachine(Cart()).apply(check_out.call((True,), {}), AT)
+    with pytest.raises(CommandFailed, match=r"check_out raised NotInFolder"):
+        check_out.result(answer)
+    with pytest.raises(MachineFailed, match="does not have the state of this Cart"):
+        folder().restore([*folder().snapshot(), b"\0\0\0\1\xff"])
+
+
+# ---- all servers have the same objects ---------------------------------------------------------------------
+
+
+def store():
+    return StoreWithObjects(KvCodec(), {"carts/": ObjectFolder(Cart()), "cart": ObjectMachine(Cart())})
+
+
+def drawn_entry(rnd, calls, armed, slot):
+    def called():
+        name = rnd.choice([b"carts/a", b"carts/b", b"carts/c/d", b"cart"])
+        return b"\0%s\0%s" % (name, calls.command(rnd, 1, slot))
+
+    delete = b"\0carts/\0" + definition_of(Folder).methods["delete"].call((rnd.choice("ab"),), {})
+    match rnd.randrange(8):
+        case 0 if armed:
+            return [Timeout(each.timer, each.armed) for each in rnd.sample(armed, min(2, len(armed)))], []
+        case 1:
+            return [Timeout(CLOCK, 1_800_000_000_000 + slot)], []
+        case 2:
+            return [], [delete]
+        case 3 | 4:
+            txn, _ = txn_command([], [Op.put("a", str(slot))], [])
+            calls_of_txn = [called(), rnd.choice([delete, called()]), called()]
+            return [], [b"\0\0" + msgpack.encode((txn, calls_of_txn))]
+    return [], [called() for _ in range(rnd.randint(1, 3))]
+
+
+@pytest.mark.parametrize("seed", range(of_form(6, 40)))
+def test_servers_have_the_same_objects_after_crashes_and_snapshots(seed):
+    rnd, calls, armed = Random(seed), DrawnCalls(Cart), []
+    servers = [Member(store) for _ in range(3)]
+    first = [Timeout(CLOCK, 1_800_000_000_000), *(Timeout(each, 1) for each in servers[0].machine.versions)]
+    log = [(first, [])]
+    for slot in range(60):
+        if slot:
+            log.append(drawn_entry(rnd, calls, armed, slot))
+        [first, *others] = [server.execute(log[slot]) for server in servers]
+        assert others == [first] * 2
+        armed += servers[0].machine.take_timers()
+        if rnd.random() < 0.3:
+            rnd.choice(servers).keep()
+        if rnd.random() < 0.2:
+            rnd.choice(servers[1:]).restart(log)
+    assert len({server.machine.digest() for server in servers}) == 1
+    for server in servers:
+        running = [each for each in armed if server.machine.is_armed(each.timer)]
+        carts = server.machine.objects["carts/"]
+        assert names(carts) == sorted(carts._objects)
+        assert set(carts._timers) == {
+            timer for each in carts._objects.values() for timer in each.object._timers
+        }
+        assert {each.timer for each in running} == {
+            each.timer for each in armed if servers[0].machine.is_armed(each.timer)
+        }

@@ -1,0 +1,378 @@
+"""The state machine of an object: snapshots, versions, timers, and exceptions that must not stop the servers."""
+
+import logging
+from asyncio import CancelledError
+from datetime import UTC, datetime
+from enum import Enum
+from functools import cached_property
+
+import pytest
+
+from examples.inventory import Inventory
+from paxos_rsm.core.codec.frames import decode_frame, timeouts_frame
+from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
+from paxos_rsm.machines.base import CLOCK, VERSION, OneShot, Position, Timeout, VersionedStateMachine
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.objects import Events, Replicated, command, query
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.methods import Outcome
+from paxos_rsm.testing import simulate
+
+AT = Position(5, 0)
+
+
+class Colour(Enum):
+    RED = "red"
+
+
+class Alarm(Replicated):
+    """Version 2 counts double, and can be silenced."""
+
+    rings: int = 0
+    last: str = ""
+
+    @command
+    def set(self, seconds: float) -> int:
+        return self.after(seconds, self._ring)
+
+    @command
+    def set_at(self, moment: datetime) -> int:
+        return self.at(moment, self._ring)
+
+    @command
+    def _ring(self) -> None:
+        self.rings += 1
+        self.last = self.now.isoformat()
+
+    @command(since=2)
+    def ring(self) -> int:
+        self.rings += 2
+        return self.rings
+
+    @command(name="ring")
+    def ring_1(self) -> int:
+        self.rings += 1
+        return self.rings
+
+    @command(since=2)
+    def silence(self) -> None:
+        self.rings = 0
+
+    @command
+    def break_down(self, place: str) -> None:
+        self.rings = 99
+        {}[place]
+
+    @query
+    def rung(self) -> tuple[int, str]:
+        return self.rings, self.last
+
+    @command
+    def forget(self) -> None:
+        del self.rings
+
+    @query
+    def meddle(self) -> None:
+        self.break_down("x")
+
+    @query
+    def assign(self) -> None:
+        self.rings = 5
+
+
+def call(machine, name, *arguments):
+    method = definition_of(type(machine.object)).methods[name]
+    execute = machine.apply if method.is_command else lambda request, _: machine.query(request)
+    return method.result(execute(method.call(arguments, {}), AT))
+
+
+def test_a_snapshot_is_the_state_at_its_moment():
+    machine, other = ObjectMachine(Inventory()), ObjectMachine(Inventory())
+    for number in range(600):
+        call(machine, "add", f"item {number}", number + 1)
+    snapshot, digest = machine.snapshot(), machine.digest()
+    call(machine, "add", "item 0", 100)
+    stream = b"".join(snapshot)
+    shop = other.object
+    other.restore(stream[at : at + 7] for at in range(0, len(stream), 7))  # cut anywhere
+    assert other.digest() == digest != machine.digest()
+    assert list(shop.stock)[:2] == ["item 0", "item 1"]
+
+
+class Guests(Replicated):
+    names: list[str]
+
+    @cached_property
+    def known(self) -> frozenset[str]:
+        return frozenset(self.names)
+
+    @command
+    def add(self, name: str) -> bool:
+        if name in self.known:
+            return False
+        self.names.append(name)
+        del vars(self)["known"]
+        return True
+
+
+def test_a_restored_object_forgets_what_it_has_cached():
+    machine, late = ObjectMachine(Guests()), ObjectMachine(Guests())
+    assert call(machine, "add", "Ann")
+    assert late.object.known == set()
+    late.restore(machine.snapshot())
+    assert not call(late, "add", "Ann")
+    late.clear()
+    assert call(late, "add", "Ann")
+
+
+class Careless(Replicated):
+    """Each command makes another mistake with ``secret``."""
+
+    numbers: dict[str, int]
+    colour: Colour = Colour.RED
+
+    @command
+    def type(self, secret: str) -> None:
+        self.kind = secret
+
+    @command
+    def store(self, secret: str) -> None:
+        self.numbers[secret] = secret
+
+    @command
+    def paint(self, secret: str) -> None:
+        self.colour = secret
+
+    @command
+    def schedule(self, secret: str) -> None:
+        self.after(5, self.paint, 5)
+
+    @command
+    def answer(self, secret: str) -> object:
+        return object()
+
+
+def test_the_log_has_our_advice_but_no_values(caplog):
+    machine = ObjectMachine(Careless())
+    for name, advice in (
+        ("type", "Careless.kind has no declared type; write `self.kind: TYPE = ...` in __init__"),
+        ("store", "Careless.numbers: Expected `int`, got `str`"),
+        ("paint", "Careless.colour: this str cannot be stored"),
+        ("schedule", "Careless.paint: Expected `str`, got `int`"),
+        ("answer", "a object cannot be sent; use a dataclass"),
+    ):
+        caplog.clear()
+        with pytest.raises(CommandFailed):
+            call(machine, name, "secret")
+        assert f"its changes were undone. {advice}" in caplog.text
+        assert "secret" not in caplog.text
+
+
+def test_an_undeclared_exception_is_undone_logged_without_values_and_told(caplog):
+    machine = ObjectMachine(Alarm())
+    with (
+        caplog.at_level(logging.ERROR),
+        pytest.raises(CommandFailed, match=r"Alarm.break_down raised KeyError"),
+    ):
+        call(machine, "break_down", "my secret")
+    assert call(machine, "rung") == (0, "")
+    [record] = caplog.records
+    assert (record.method, record.error) == ("Alarm.break_down", "KeyError")
+    assert record.at.startswith(__file__)
+    assert f"KeyError at {record.at}" in record.getMessage()
+    assert "secret" not in str(vars(record))
+
+
+def test_a_method_may_raise_anything():
+    class Checked(Replicated):
+        calls: int = 0
+
+        @command
+        def check(self) -> None:
+            self.calls += 1
+            pytest.fail("not an Exception for Python")
+
+        @query
+        def wait(self) -> None:
+            raise CancelledError
+
+    machine = ObjectMachine(Checked())
+    for name in ("check", "wait"):
+        with pytest.raises(CommandFailed, match=name):
+            call(machine, name)
+    assert machine.object.calls == 0
+
+
+def test_a_query_cannot_change_the_state():
+    machine = ObjectMachine(Alarm())
+    with pytest.raises(CommandFailed, match=r"Alarm.meddle raised TypeError"):
+        call(machine, "meddle")
+    with pytest.raises(CommandFailed, match=r"Alarm.assign raised TypeError"):
+        call(machine, "assign")
+    assert call(machine, "rung") == (0, "")
+    assert machine.running_digest() == ObjectMachine(Alarm()).running_digest()
+
+
+def test_an_attribute_cannot_disappear():
+    machine = ObjectMachine(Alarm())
+    with pytest.raises(CommandFailed, match=r"Alarm.forget raised AttributeError"):
+        call(machine, "forget")
+    assert call(machine, "rung") == (0, "")
+
+
+class Before:
+    """Has the class that all servers had before ``Alarm``."""
+
+    class Alarm(Replicated):
+        rings: int = 0
+
+        @command
+        def ring(self) -> int:
+            return 1 // 0
+
+
+class After:
+    class Alarm(Replicated):
+        rings: int = 0
+        since_when: str = "today"
+
+        @command(since=2)
+        def ring(self) -> int:
+            return 1
+
+        @command(name="ring")
+        def ring_1(self) -> int:
+            return 1 // 0
+
+
+def test_servers_with_the_old_and_the_new_class_give_the_same_answers():
+    old, new = ObjectMachine(Before.Alarm()), ObjectMachine(After.Alarm())
+    for request in (b"ring\0\x90", b"ring\0\x91\x01", b"ring@2\0\x90"):
+        answers = set()
+        for machine in (old, new):
+            machine.time_out([Timeout(VERSION, 1)], AT)
+            answers.add(machine.apply(request, AT))
+        assert len(answers) == 1
+    assert old.running_digest() == new.running_digest()
+
+
+class Silent:
+    class Door(Replicated):
+        opened: int = 0
+
+        @command
+        def open(self) -> int:
+            self.opened += 1
+            return self.opened
+
+
+class Announced:
+    class Door(Replicated):
+        opened: int = 0
+        openings: Events[int] = Events()
+
+        @command(since=2)
+        def open(self) -> int:
+            self.openings.send(self.open_1())
+            return self.opened
+
+        @command(name="open")
+        def open_1(self) -> int:
+            self.opened += 1
+            return self.opened
+
+
+def test_a_class_gains_events():
+    old, new, newest = (ObjectMachine(cls()) for cls in (Silent.Door, Announced.Door, Announced.Door))
+    for machine in (old, new):
+        machine.time_out([Timeout(VERSION, 1)], AT)
+        assert machine.apply(b"open@2\0\x90", AT)[0] == Outcome.REFUSED
+        machine.apply(b"open\0\x90", AT)
+    assert old.running_digest() == new.running_digest()
+    newest.restore(old.snapshot())
+    old.restore(new.snapshot())
+    for machine in (new, newest):
+        machine.time_out([Timeout(VERSION, 2)], AT)
+        assert call(machine, "open") == 2
+        assert list(machine.object.openings) == [2]
+    assert new.digest() == newest.digest()
+
+
+def test_a_server_without_memory_stops():
+    class Greedy(Replicated):
+        @command
+        def eat(self) -> None:
+            raise MemoryError
+
+    with pytest.raises(MemoryError):
+        call(ObjectMachine(Greedy()), "eat")
+
+
+def test_a_new_method_waits_until_all_servers_have_it():
+    machine = ObjectMachine(Alarm())
+    machine.time_out([Timeout(VERSION, 1)], AT)
+    with pytest.raises(InvalidArgument, match=r"not all servers have the command 'silence@2' of Alarm"):
+        call(machine, "silence")
+    assert call(machine, "ring_1") == 1
+    machine.time_out([Timeout(VERSION, 2)], AT)
+    machine.time_out([Timeout(VERSION, 0)], AT)  # a member is down
+    assert call(machine, "ring") == 3
+    assert call(machine, "ring_1") == 4  # a program that was not updated
+
+
+def test_old_code_refuses_a_state_of_new_code():
+    machine = ObjectMachine(Inventory())
+    with pytest.raises(
+        MachineFailed,
+        match=r"^the cluster uses version 2 of Inventory, and this server has version 1; install the",
+    ):
+        SessionMachine(machine, decode_frame).apply_slot(1, [timeouts_frame([Timeout(VERSION, 2)])])
+
+
+def test_a_timer_calls_a_command_once_also_after_a_restore():
+    machine, other = ObjectMachine(Alarm()), ObjectMachine(Alarm())
+    assert isinstance(machine, VersionedStateMachine)
+    timer = call(machine, "set", 1.5)
+    assert machine.take_timers() == [OneShot(timer, timer, 1500, 1500)]
+    assert machine.take_timers() == []
+    other.restore(machine.snapshot())
+    assert other.take_timers() == [OneShot(timer, timer, 1500, 1500)]
+    for each in (machine, other):
+        each.time_out([Timeout(CLOCK, 60_000), Timeout(timer, timer), Timeout(timer, timer)], AT)
+        assert call(each, "rung") == (1, "1970-01-01T00:01:00+00:00")
+        assert not each.is_armed(timer)
+    with pytest.raises(InvalidArgument, match=r"names begin with an underscore"):
+        call(machine, "_ring")
+
+
+def test_a_timer_for_a_moment_waits_for_the_time_of_the_cluster():
+    machine, other = ObjectMachine(Alarm()), ObjectMachine(Alarm())
+    moment = datetime.fromtimestamp(60.0004, UTC)
+    timer = call(machine, "set_at", moment)
+    assert machine.take_timers() == [OneShot(timer, timer, 60_001)]
+    other.restore(machine.snapshot())
+    assert other.take_timers() == [OneShot(timer, timer, 60_001)]
+    for each in (machine, other):
+        each.time_out(
+            [Timeout(CLOCK, 60_000), Timeout(timer, timer)], AT
+        )  # the time that came with it is lost
+        assert call(each, "rung") == (0, "")
+        each.time_out([Timeout(CLOCK, 60_001), Timeout(timer, timer)], AT)
+        assert call(each, "rung") == (1, "1970-01-01T00:01:00.001000+00:00")
+    assert machine.digest() == other.digest()
+    with pytest.raises(CommandFailed, match="ValueError"):
+        call(machine, "set_at", datetime(2026, 1, 1))
+
+
+def test_an_attribute_without_a_value_is_named():
+    class Vague(Replicated):
+        size: int
+
+    with pytest.raises(TypeError, match=r"Vague.size has no value; set it in __init__"):
+        ObjectMachine(Vague())
+
+
+def test_all_replicas_agree_whatever_fails():
+    report = simulate(Inventory, seeds=3, hash_seeds=())
+    assert report.counts["snapshots restored"] > 20

@@ -1,0 +1,59 @@
+"""An attribute that was retired and is in use again has the same value on all servers."""
+
+import pytest
+
+from paxos_rsm.machines.base import VERSION, Position
+from paxos_rsm.objects import Replicated, Retired, command
+from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+
+AT = Position(5, 0)
+
+
+class Alarm(Replicated):
+    volume: int = 0
+    rings: int = 0
+
+    @command
+    def set(self, volume: int) -> None:
+        self.volume = volume
+        self.rings += 1
+
+
+class Retiring(Alarm):
+    old = Retired("set", "volume")
+
+
+Retiring.__name__ = Retiring.__qualname__ = Alarm.__qualname__
+
+
+def begin_form(*machines):
+    """Lets all machines begin the form of the last one."""
+    form = machines[-1].announcements({VERSION: 1}, lambda: {VERSION: set()})
+    for machine in machines:
+        machine.time_out(form, AT)
+
+
+@pytest.mark.parametrize("kind", [ObjectMachine, ObjectFolder])
+def test_an_attribute_that_is_in_use_again_has_its_first_value(kind):
+    """One server was killed, and executes the log since a snapshot that still has the attribute."""
+    prefix = b"a\0" if kind is ObjectFolder else b""
+    killed, stopped = kind(Alarm()), kind(Retiring())
+    begin_form(killed, stopped, kind(Alarm()))
+    for machine in (killed, stopped):
+        machine.apply(prefix + b"set\0\x91\x07", AT)
+    begin_form(killed, stopped)
+    started = kind(Alarm())
+    started.restore(stopped.snapshot())
+    begin_form(killed, started)
+    assert killed.digest() == started.digest()
+
+
+@pytest.mark.parametrize("kind", [ObjectMachine, ObjectFolder])
+def test_a_snapshot_that_is_being_taken_keeps_a_retired_attribute(kind):
+    machine = kind(Retiring())
+    begin_form(machine, kind(Alarm()))
+    machine.apply((b"a\0" if kind is ObjectFolder else b"") + b"set\0\x91\x07", AT)
+    whole, slow = b"".join(machine.snapshot()), machine.snapshot()
+    begin_form(machine)
+    assert b"".join(slow) == whole != b"".join(machine.snapshot())

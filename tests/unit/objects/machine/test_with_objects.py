@@ -1,0 +1,327 @@
+"""Keys and objects in one log: one transaction for both, one snapshot, and no object before all servers know it."""
+
+import pytest
+from msgspec import msgpack
+
+from examples.inventory import Inventory, OutOfStock
+from paxos_rsm import Compare, Op
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.client.transport.session import NOT_EXECUTED
+from paxos_rsm.client.txn import txn_command
+from paxos_rsm.core.api.identity import SERVER
+from paxos_rsm.core.codec.frames import decode_frame
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.core.paxos.core import Ticks
+from paxos_rsm.core.paxos.types import Ballot
+from paxos_rsm.core.replica.timers import NOT_RESTARTED, TWINS_LEVEL, Timers
+from paxos_rsm.errors import InvalidArgument, MachineFailed
+from paxos_rsm.etcd.files.etcd_database import read_objects, read_store
+from paxos_rsm.machines.base import CLOCK, FOR_TWIN, Caller, Position, Timeout
+from paxos_rsm.machines.kv.access_commands import AddRole, GrantPermission, GrantRole, Permission
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.store_snapshot import slices_of
+from paxos_rsm.machines.kv.types import LeaseGrant, Put, Range
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.objects import Replicated, command
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.with_objects import StoreWithObjects, _timers_of
+from paxos_rsm.objects.methods import Outcome
+from paxos_rsm.objects.remote import AsyncObject
+from paxos_rsm.objects.state import shapes
+from paxos_rsm.objects.state.shapes import PIECE_ITEMS, pieces
+from paxos_rsm.testing import InProcessCluster
+from tests.databases import database_of, opened
+from tests.unit.server.fakes import guard
+
+AT = Position(3, 0)
+
+
+class Bell(Replicated):
+    rings: int = 0
+
+    @command
+    def later(self, seconds: float) -> int:
+        return self.after(seconds, self._ring)
+
+    @command
+    def _ring(self) -> None:
+        self.rings += 1
+
+
+class Hourly(Bell):
+    def __init__(self) -> None:
+        self.after(3600, self._ring)
+
+
+def store():
+    return StoreWithObjects(KvCodec(), {"shop": ObjectMachine(Inventory()), "bell": ObjectMachine(Bell())})
+
+
+def known_to_all(machine):
+    machine.time_out([Timeout(timer, version) for timer, version in machine.versions.items()], AT)
+    return machine
+
+
+def call(machine, name, method, *arguments):
+    called = machine.objects[name]._definition.methods[method]
+    [answer] = machine.apply_batch([b"\0%s\0%s" % (name.encode(), called.call(arguments, {}))], AT)
+    return called.result(answer)
+
+
+def test_an_object_exists_when_all_servers_know_it():
+    machine, plain = store(), KeyValueMachine(KvCodec())
+    machine.time_out([Timeout(timer, 0) for timer in machine.versions], AT)
+    with pytest.raises(InvalidArgument, match="not all servers have the object 'shop' yet"):
+        call(machine, "shop", "add", "bolt", 1)
+    count = definition_of(Inventory).methods["count"]
+    assert count.result(machine.query(b"\0shop\0" + count.call(("bolt",), {}))) == 0
+    assert machine.digest() == plain.digest()
+    plain.restore(machine.snapshot())  # a server without objects can still use the snapshots
+    assert call(known_to_all(machine), "shop", "add", "bolt", 1) == 1
+
+
+def test_an_object_outside_a_folder_may_have_a_slash_in_its_name():
+    machine = known_to_all(StoreWithObjects(KvCodec(), {"my/shop": ObjectMachine(Inventory())}))
+    assert call(machine, "my/shop", "add", "bolt", 3) == 3
+
+
+def test_servers_with_and_without_objects_execute_the_same_part_of_a_transaction():
+    machine, plain = store(), KeyValueMachine(KvCodec())
+    shop = AsyncObject(None, Inventory, "shop")  # type: ignore[arg-type]
+    never = [Compare.exists("a")]
+    command, _ = txn_command(never, [Op.call(shop, Inventory.add, "bolt", 1)], [Op.put("b", "")])
+    for each in (machine, plain):
+        each.apply_batch([command], AT)
+    assert machine.digest() == plain.digest()
+    known_to_all(machine).apply_batch([command], AT)
+    assert machine.read(Range(b"b")).count == 1
+
+
+def test_invalid_transactions_stop_no_server():
+    machine = known_to_all(store())
+    for data in (b"", b"\xc1", b"\x92\xc4\x00\x90", b"\x92\xc4\x00\x91\xc4\x00"):
+        [answer] = machine.apply_batch([b"\0\0" + data], AT)
+        assert answer[0] == Outcome.REFUSED, data
+    txn = pb.KvCommand(txn=pb.TxnRequest(compare=[pb.Compare(key=b"a", target=9)])).SerializeToString()
+    call = b"\0shop\0" + definition_of(Inventory).methods["add"].call(("bolt", 1), {})
+    [answer] = machine.apply_batch([b"\0\0" + msgpack.encode((txn, [call]))], AT)
+    assert answer[0] == Outcome.RETURNED
+    assert machine.objects["shop"].object.stock == {}
+
+
+def test_a_server_that_lacks_an_object_stops_when_the_log_begins_to_use_it():
+    clock, versions = Timeout(CLOCK, 1_800_000_000_000), store().versions
+    for machine in (KeyValueMachine(KvCodec()), StoreWithObjects(KvCodec(), {"bell": ObjectMachine(Bell())})):
+        machine.time_out([clock, *(Timeout(timer, 0) for timer in versions)], AT)
+        with pytest.raises(MachineFailed, match="start it with the same --object"):
+            machine.time_out([clock, *(Timeout(timer, 1) for timer in versions)], AT)
+
+
+def test_a_new_object_has_the_same_time_on_all_servers():
+    early, late = store(), store()
+    # The time of a server whose clock is fast. `late` does not have the object yet.
+    early.time_out([Timeout(CLOCK, 90_000)], AT)
+    for machine in (early, late):
+        notice = [Timeout(timer, version) for timer, version in machine.versions.items()]
+        machine.time_out([Timeout(CLOCK, 60_000), *notice], AT)
+        assert machine.objects["bell"].object.now.timestamp() == 60
+
+
+def test_the_first_timers_of_an_object_begin_when_all_servers_have_it():
+    machine = StoreWithObjects(KvCodec(), {"bell": ObjectMachine(Hourly())})
+    assert machine.take_timers() == []
+    [timer] = known_to_all(machine).take_timers()
+    machine.time_out([Timeout(timer.timer, timer.armed)], AT)
+    assert machine.objects["bell"].object.rings == 1
+
+
+BELL = _timers_of("bell")
+"""The number that reports the version of the bell. Its first timer has the one below."""
+
+
+class Leader:
+    """Measures the timers of a machine in ticks of a second, and applies their time-outs."""
+
+    BALLOT = Ballot(1, 1)
+
+    def __init__(self, machine, level=5):
+        self.level = level
+        self.timers = Timers(Ticks(), 1_000, all_know_twins=lambda: self.level >= TWINS_LEVEL)
+        self.sessions = SessionMachine(machine, decode_frame)
+        self.armings = []
+
+    def wait(self, seconds):
+        for _ in range(seconds):
+            self.timers.ticks.now += 1
+            frames = self.timers.tick(self.BALLOT, True, self.sessions)
+            self.armings += [each.armed for frame in frames for each in decode_frame(frame).timeouts]
+            self.sessions.apply_slot(self.sessions.applied_slot + 1, frames)
+
+
+def with_lease_and_timer(lease, lease_s, timer_s):
+    """Both have the arming 1."""
+    machine = known_to_all(store())
+    machine.execute(LeaseGrant(lease_s, lease))
+    call(machine, "bell", "later", timer_s)
+    return machine
+
+
+def have_ended(machine):
+    return not machine.lease_count, machine.objects["bell"].object.rings == 1
+
+
+@pytest.mark.parametrize(
+    "lease", [2**63 - 1, -1, -2, BELL + 1, BELL, BELL - 1, BELL - 2, BELL - 2**31, -(2**62) - 7, -(2**63)]
+)
+@pytest.mark.parametrize(("lease_s", "timer_s"), [(5, 20), (20, 5)])
+def test_a_lease_with_any_id_and_a_timer_end_each_at_its_own_time(lease, lease_s, timer_s):
+    machine = store()
+    machine.restore(with_lease_and_timer(lease, lease_s, timer_s).snapshot())
+    leader = Leader(machine)
+    leader.wait(1)
+    assert leader.timers.remaining_ms(lease, leader.sessions) // 1_000 in range(lease_s, lease_s + 3)
+    leader.wait(10)
+    assert have_ended(machine) == (lease_s == 5, timer_s == 5)
+    leader.wait(15)
+    assert have_ended(machine) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("lease", "ended"),
+    [(-(2**63), (True, True)), (BELL - 2, (True, True)), (BELL, (False, True)), (BELL - 1, (False, False))],
+)
+def test_older_members_get_only_time_outs_that_they_understand(lease, ended):
+    machine = with_lease_and_timer(lease, 5, 5)
+    leader = Leader(machine, level=4)
+    leader.wait(10)
+    assert have_ended(machine) == ended
+    assert set(leader.armings) <= {1}
+    leader.level = 5
+    leader.wait(2)
+    assert have_ended(machine) == (True, True)
+
+
+def test_a_member_that_lacks_the_object_ends_a_twin_too():
+    machine = KeyValueMachine(KvCodec())
+    machine.execute(LeaseGrant(5, BELL))
+    machine.time_out([Timeout(BELL, 1 + FOR_TWIN)], AT)
+    assert not machine.lease_count
+
+
+def test_a_time_out_in_an_old_log_still_ends_both_twins():
+    machine = with_lease_and_timer(BELL - 1, 5, 5)
+    machine.time_out([Timeout(BELL - 1, 1)], AT)
+    assert have_ended(machine) == (True, True)
+
+
+def test_a_keep_alive_does_not_restart_the_timer_of_an_object():
+    machine = known_to_all(store())
+    leader = Leader(machine)
+    leader.wait(1)
+    call(machine, "bell", "later", 5)
+    leader.wait(1)
+    assert leader.timers.restart(BELL - 1, Leader.BALLOT) == NOT_RESTARTED
+
+
+def test_a_snapshot_has_keys_and_objects():
+    machine = known_to_all(store())
+    call(machine, "shop", "add", "bolt", 7)
+    timer = call(machine, "bell", "later", 5)
+    stream = b"".join(machine.snapshot())
+    other = store()
+    other.restore(chunk for at in range(0, len(stream), 11) for chunk in (b"", stream[at : at + 11]))
+    assert other.digest() == machine.digest()
+    assert other.objects["shop"].object.stock == {"bolt": 7}
+    [armed] = other.take_timers()
+    assert (armed.duration_ms, other.is_armed(armed.timer), other.is_armed(timer)) == (5000, True, False)
+    other.time_out([Timeout(armed.timer, armed.armed)], AT)
+    assert other.objects["bell"].object.rings == 1
+    with pytest.raises(
+        MachineFailed, match="the cluster has the object 'bell'; name it with --object on this server"
+    ):
+        StoreWithObjects(KvCodec(), {}).restore([stream])
+    with pytest.raises(MachineFailed, match="start it with the same --object"):
+        KeyValueMachine(KvCodec()).restore([stream])
+
+
+def test_a_database_for_etcd_has_the_objects_too():
+    machine = known_to_all(store())
+    machine.execute(Put(b"a", b"1"))
+    call(machine, "shop", "add", "bolt", 7)
+    database, again = opened(database_of(machine)), store()
+    again.restore([*read_objects(database), *slices_of(read_store(database))])
+    assert (again.digest(), again.revision) == (machine.digest(), 2)
+    assert again.objects["shop"].object.stock == {"bolt": 7}
+
+
+def test_a_large_object_is_encoded_while_its_snapshot_is_written(monkeypatch):
+    machine, encoded = known_to_all(store()), []
+
+    def observed(value, view):
+        for piece in pieces(value, view):
+            encoded.append(piece)
+            yield piece
+
+    monkeypatch.setattr(shapes, "pieces", observed)
+    for number in range(3 * PIECE_ITEMS):
+        call(machine, "shop", "add", f"item {number}", 1)
+    snapshot = machine.snapshot()
+    while not encoded:
+        next(snapshot)
+    assert len(encoded) == 1
+    assert sum(map(len, snapshot)) > 0
+    assert len(encoded) > 3
+
+
+def test_timers_work_after_billions_of_them():
+    machine = known_to_all(store())
+    bell = machine.objects["bell"].object
+    vars(bell)["_timers_made"] = 2**31 - 2
+    for _ in range(3):
+        call(machine, "bell", "later", 5)
+    armed = machine.take_timers()
+    assert [machine.is_armed(each.timer) for each in armed] == [True] * 3
+    machine.time_out([Timeout(each.timer, each.armed) for each in armed], AT)
+    assert bell.rings == 3
+
+
+async def test_a_transaction_changes_keys_and_objects_or_nothing():
+    async with InProcessCluster(3, machine=store) as cluster, cluster.client() as kv:
+        shop = kv.object(Inventory, "shop")
+        assert await shop.call(Inventory.add, "bolt", 3) == 3
+        bought = [Op.put("orders/1", "bolt"), Op.call(shop, Inventory.take, "bolt", 2), Op.get("orders/1")]
+        done = await kv.txn([Compare.missing("orders/1")], bought)
+        assert (done.succeeded, done.responses[1], done.responses[2].value) == (True, 1, b"bolt")
+
+        refused = await kv.txn([Compare.missing("orders/1")], bought, [Op.get("orders/1")])
+        assert (refused.succeeded, refused.responses[0].value) == (False, b"bolt")
+        with pytest.raises(OutOfStock):
+            await kv.txn([], [Op.put("orders/2", "bolt"), Op.call(shop, Inventory.take, "bolt", 2)])
+        assert (await kv.get("orders/2")).value is None
+        assert await shop.count("bolt") == 1
+
+
+def test_a_permission_for_a_prefix_is_one_for_all_objects_in_a_folder():
+    machine = known_to_all(StoreWithObjects(KvCodec(), {"shops/": ObjectFolder(Inventory())}))
+    guard(machine, "anna")
+    write = Permission(1, b"objects/shops/a", b"objects/shops/b")
+    for change in (AddRole("seller"), GrantPermission("seller", write), GrantRole("anna", "seller")):
+        machine.execute(change, SERVER._replace(user="root"))
+    add = definition_of(Inventory).methods["add"].call(("bolt", 1), {})
+    anna = Caller("anna", machine.access.revision)
+    names = [b"shops/a1", b"shops/a2", b"shops/b", b"shops/"]
+    answers = machine.apply_as(anna, [b"\0%s\0%s" % (name, add) for name in names], AT)
+    assert [answer[0] for answer in answers] == [Outcome.RETURNED] * 2 + [Outcome.REFUSED] * 2
+
+
+def test_calls_with_outdated_rights_are_refused_as_a_client_expects_it():
+    machine = known_to_all(store())
+    guard(machine, "anna")
+    outdated = Caller("root", machine.access.revision - 1)
+    add = b"\0shop\0" + definition_of(Inventory).methods["add"].call(("bolt", 1), {})
+    put, _ = txn_command([], [Op.put("a", "b")], [])
+    commands = [add, b"\0\0" + msgpack.encode((put, [add]))]
+    assert set(machine.apply_as(outdated, commands, AT)) <= NOT_EXECUTED
+    assert (machine.read(Range(b"a")).count, machine.objects["shop"].object.stock) == (0, {})

@@ -1,0 +1,86 @@
+"""A change of a collection after it was stored is never lost in silence."""
+
+import pytest
+
+from paxos_rsm.machines.base import Position
+from paxos_rsm.objects import Replicated, command
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.testing import SimulationFailed, simulate
+from tests.unit.objects.machine.test_forms_in_log import begun
+
+REASON = "Rows.rows: a list was changed after it was stored"
+
+
+def extend(row: list[int]) -> None:
+    row.append(1)
+
+
+class Rows(Replicated):
+    rows: dict[str, list[int]]
+
+    @command
+    def fill(self, key: str) -> None:
+        row = []
+        self.rows[key] = row
+        extend(row)
+
+    @command(raises=LookupError)
+    def give_up(self, key: str) -> None:
+        try:
+            self.put(key, [1])
+        finally:
+            raise LookupError(key)
+
+    @command
+    def put(self, key: str, row: list[int]) -> None:
+        self.rows[key] = row
+
+    @command
+    def put_twice(self, key: str, row: list[int]) -> None:
+        self.put(key, row)
+        row.append(5)
+        self.put(key, row)
+
+
+def test_a_test_without_servers_shows_it():
+    rows = Rows()
+    with pytest.raises(TypeError, match=REASON):
+        rows.fill("a")
+    assert not rows.rows
+
+
+def test_a_caller_may_go_on_with_its_own_list():
+    rows, mine = Rows(), [1]
+    rows.put("a", mine)
+    mine.append(2)
+    rows.put("b", mine)
+    rows.put_twice("c", mine)
+    assert rows.rows == {"a": [1], "b": [1, 2], "c": [1, 2, 5]}
+
+
+def play(machine):
+    methods = definition_of(Rows).methods
+    for name, arguments in (("give_up", ("a",)), ("put_twice", ("a", [1])), ("fill", ("b",))):
+        machine.apply(methods[name].call(arguments, {}), Position(1, 0))
+
+
+def test_the_command_fails(caplog):
+    [machine] = begun(ObjectMachine(Rows()))
+    play(machine)
+    assert machine.object.rows == {"a": [1, 5]}
+    [message] = caplog.messages
+    assert f"its changes were undone. {REASON}" in message
+
+
+def test_while_a_server_may_have_an_earlier_version_it_is_only_logged(caplog):
+    machine = ObjectMachine(Rows())
+    play(machine)
+    assert machine.object.rows == {"a": [1, 5], "b": []}
+    [message] = caplog.messages
+    assert message.startswith(REASON)
+
+
+def test_simulate_finds_it():
+    with pytest.raises(SimulationFailed, match=REASON):
+        simulate(Rows, seeds=1, hash_seeds=())

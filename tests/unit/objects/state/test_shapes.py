@@ -1,0 +1,73 @@
+"""What the state may contain, and that a stored value is the one that a snapshot gives back."""
+
+from collections import deque
+from dataclasses import dataclass, field
+
+from paxos_rsm.objects.state.journal import Journal
+from paxos_rsm.objects.state.shapes import encoder_of, pieces, shape_of
+from tests.raised import raised
+
+
+@dataclass
+class Loose:
+    number: int
+
+
+@dataclass(frozen=True)
+class Firm:
+    number: int
+    next: "Firm | None" = None
+    tags: frozenset[str] = field(default_factory=frozenset)
+
+
+@dataclass(frozen=True)
+class Seat:
+    owners: set[str]
+
+
+def test_a_value_is_stored_as_its_snapshot_will_have_it():
+    firm = Firm(1, Firm(2))
+    for annotation, given, stored in ((float, 1, 1.0), (tuple[int, ...], [1, 2], (1, 2)), (Firm, firm, firm)):
+        value = shape_of(annotation, "Shop.x").store(given, Journal())
+        assert (value, type(value)) == (stored, type(stored))
+
+
+def test_a_value_of_another_type_is_refused():
+    for annotation, value, reason in (
+        (int, "1", "Expected `int`, got `str`"),
+        (int, 2**64, ""),
+        (str, "\ud800", "surrogates"),
+        (Firm, Firm("1"), "Expected `int`, got `str` - at `$.number`"),
+        (dict[str, int], [1], "expected a dict, got list"),
+        (list[str], "abc", "expected elements, got str"),
+        (dict[str, int], {"a": None}, "Expected `int`, got `None`"),
+    ):
+        refusal = raised(TypeError, shape_of(annotation, "Shop.x").store, value, Journal())
+        assert refusal.startswith("Shop.x: "), value
+        assert reason in refusal
+
+
+def test_a_type_that_could_change_unseen_is_refused():
+    for annotation, reason in (
+        (Loose, "Shop.x: a Loose can change without the knowledge of the log"),
+        (
+            dict[str, tuple[list[int], int]],
+            "Shop.x: list is not supported here; inside keys and values use tuple",
+        ),
+        (object, "Shop.x: object is not supported here"),
+        (dict, "Shop.x: dict does not say what it contains; write, for example, dict[str, int]"),
+        (deque, "Shop.x: deque does not say what it contains; write, for example, deque[str]"),
+        (dict[str, Seat], "Seat.owners: set is not supported here"),
+    ):
+        assert raised(TypeError, shape_of, annotation, "Shop.x").startswith(reason), annotation
+
+
+def test_equal_sets_are_encoded_as_equal_bytes():
+    shape = shape_of(dict[str, list[frozenset[str]]], "x")
+    found = set()
+    for tags in ("abcdef", "fedcba", "cafebd"):
+        journal = Journal()
+        value = shape.store({"k": [frozenset(tags)]}, journal)
+        view = journal.view({"x": value})
+        found.add((journal.checksum, *map(encoder_of(view), pieces(value, view))))
+    assert len(found) == 1

@@ -1,0 +1,278 @@
+"""How deep a command may call is the same at every place of every process."""
+
+import gc
+import os
+import sys
+import threading
+from contextlib import suppress
+from copy import deepcopy
+from functools import cached_property, lru_cache, partial
+
+import msgspec
+import pytest
+
+from paxos_rsm.errors import CommandFailed
+from paxos_rsm.objects import Replicated, command, query
+from paxos_rsm.objects.methods import Outcome
+from paxos_rsm.objects.state.stack import CALLS_MAX, LARGE, is_on_own_stack, with_room
+from tests.unit.objects.places import AT, call, everywhere, lenient, recursion_limit, strict, with_frames_left
+
+
+def plain(levels):
+    return 0 if levels == 1 else 1 + plain(levels - 1)
+
+
+def in_comprehension(levels):
+    return 0 if levels == 1 else 1 + sum([in_comprehension(levels - 1) for _ in "x"])
+
+
+def through_c(levels):
+    return 0 if levels == 1 else 1 + max([levels - 1], key=_noted)
+
+
+def _noted(levels):
+    return through_c(levels)
+
+
+@lru_cache(None)
+def memoized(levels: int):
+    return 0 if levels == 1 else 1 + memoized(levels - 1)
+
+
+WAYS = {"plain": plain, "comprehension": in_comprehension, "memoized": memoized, "through C": through_c}
+
+
+class Diver(Replicated):
+    dives: list[int]
+    depths: dict[int, int]
+    drawn: list[float]
+
+    @command
+    def dive(self, way: str, levels: int) -> int:
+        self.dives.append(levels)
+        self.drawn.append(self.random.random())
+        return WAYS[way](levels)
+
+    @command(raises=ValueError)
+    def disguised(self, levels: int) -> int:
+        try:
+            return plain(levels)
+        except RuntimeError as error:
+            raise ValueError("too deep") from error
+
+    @command
+    def guarded(self, levels: int) -> int:
+        self.dives.append(levels)
+        with suppress(Exception):
+            return plain(levels)
+        return -1
+
+    @command
+    def resigning(self, levels: int) -> int:
+        try:
+            return plain(levels)
+        except RecursionError:
+            sys.exit()
+
+    @command
+    def bold(self, levels: int) -> int:
+        with recursion_limit(200_000):
+            return plain(levels)
+
+    @command
+    def descend(self, levels: int) -> None:
+        self.depths[levels] = levels
+        self.depths.pop(levels + 1, None)
+        self.dives.insert(0, levels)
+        if levels:
+            self.descend(levels - 1)
+
+    @command
+    def copy(self, levels: int) -> int:
+        value = []
+        for _ in range(levels):
+            value = [value]
+        return len(deepcopy(value))
+
+    @query
+    def sound(self, levels: int) -> int:
+        return plain(levels)
+
+
+def or_nothing(levels):
+    with suppress(Exception):
+        return plain(levels)
+    return -1
+
+
+@lru_cache(None)
+def remembered(levels: int):
+    return or_nothing(levels)
+
+
+class Logbook(Replicated):
+    @cached_property
+    def depth(self):
+        return or_nothing(200)
+
+    @command
+    def from_function(self) -> int:
+        return remembered(200)
+
+    @command
+    def from_property(self) -> int:
+        return self.depth
+
+    @query
+    def look(self) -> int:
+        return remembered(200)
+
+
+def outcome(machine, name, *arguments):
+    answer = machine.apply(name.encode() + b"\0" + msgspec.msgpack.encode(arguments), AT)
+    return Outcome(answer[0]), answer, machine.digest(), machine.running_digest()
+
+
+@pytest.mark.parametrize(
+    ("way", "deepest"),
+    [
+        ("plain", CALLS_MAX - 1),
+        ("comprehension", CALLS_MAX - 1),
+        ("memoized", CALLS_MAX - 1),
+        ("through C", 5_000),
+    ],
+)
+def test_the_limit_is_the_same_everywhere_and_in_every_python(way, deepest):
+    assert everywhere(lambda: outcome(strict(Diver), "dive", way, deepest))[0] is Outcome.RETURNED
+    failed = everywhere(lambda: outcome(strict(Diver), "dive", way, deepest + 1))
+    assert (failed[0], failed[2]) == (Outcome.FAILED, strict(Diver).digest())
+
+
+@pytest.mark.parametrize("name", ["disguised", "guarded", "resigning", "copy", "descend"])
+def test_a_command_does_not_notice_that_the_stack_of_its_server_is_short(name):
+    assert everywhere(lambda: outcome(strict(Diver), name, 1_200))[0] is Outcome.RETURNED
+
+
+def test_a_command_that_goes_too_deep_fails_even_if_it_catches_the_error(caplog):
+    machine = strict(Diver)
+    with pytest.raises(CommandFailed, match="raised RecursionError"):
+        call(machine, "guarded", CALLS_MAX)
+    assert not machine.object.dives
+    assert "calls may be nested 10000 deep at most" in caplog.text
+
+
+def test_a_command_notices_nothing_wherever_the_stack_runs_out():
+    found = {
+        with_frames_left(frames, lambda: outcome(strict(Diver), "guarded", 70)) for frames in range(65, 95)
+    }
+    assert found == {outcome(strict(Diver), "guarded", 70)}
+
+
+@pytest.mark.parametrize("machine_of", [strict, lenient])
+@pytest.mark.parametrize("name", ["from_function", "from_property"])
+def test_no_cache_keeps_what_a_command_has_made_of_a_short_stack(machine_of, name):
+    machine = machine_of(Logbook)
+    remembered.cache_clear()
+
+    def from_depth(levels):
+        return from_depth(levels - 1) if levels else call(machine, name)
+
+    assert with_frames_left(300, lambda: from_depth(220)) == 199
+
+
+def test_no_cache_passes_on_what_a_query_has_made_of_a_short_stack():
+    machine = strict(Logbook)
+    remembered.cache_clear()
+    with_frames_left(80, lambda: call(machine, "look"))
+    assert call(machine, "from_function") == 199
+
+
+def test_a_command_cannot_raise_its_limit():
+    assert outcome(strict(Diver), "bold", CALLS_MAX)[0] is Outcome.FAILED
+
+
+def test_a_batch_has_the_same_limit():
+    calls = [b"guarded\0" + msgspec.msgpack.encode([levels]) for levels in (CALLS_MAX - 1, CALLS_MAX, 2)]
+    for batch in (calls, [each.replace(b"guarded", b"disguised") for each in calls]):
+        answers = everywhere(partial(strict(Diver).apply_batch, batch, AT))
+        assert [Outcome(each[0]) for each in answers] == [Outcome.RETURNED, Outcome.FAILED, Outcome.RETURNED]
+
+
+def test_all_changes_are_undone_wherever_the_stack_runs_out():
+    found = {
+        with_frames_left(frames, lambda: outcome(strict(Diver), "descend", 40)) for frames in range(60, 75)
+    }
+    assert found == {outcome(strict(Diver), "descend", 40)}
+
+
+def test_a_repeated_command_draws_the_same_numbers_also_later_in_a_transaction():
+    def drawn(levels):
+        machine = strict(Diver)
+        mark = machine.begin()
+        for _ in range(3):
+            call(machine, "dive", "plain", levels)
+        machine.end(mark, undo=False)
+        return list(machine.object.drawn)
+
+    assert drawn(2_000) == drawn(1)
+    assert len(set(drawn(1))) == 3
+
+
+def test_a_query_has_the_same_room():
+    assert everywhere(lambda: call(strict(Diver), "sound", 2_000)) == 1_999
+    with pytest.raises(CommandFailed, match="raised RecursionError"):
+        call(strict(Diver), "sound", -1)
+
+
+def test_the_log_of_an_earlier_release_has_the_limit_of_python_but_not_the_depth_of_the_replay():
+    machine = lenient(Diver)
+    with recursion_limit(1_000):
+        assert call(machine, "dive", "plain", 985) == 984  # more than the stack of this test has left
+        assert call(machine, "guarded", 985) == 984
+        assert call(machine, "guarded", 1_000) == -1
+        with pytest.raises(CommandFailed):
+            call(machine, "dive", "plain", 1_000)
+    with recursion_limit(30_000):
+        assert call(machine, "dive", "plain", 20_000) == 19_999
+
+
+class Neighbour(Replicated):
+    """Lets another server of the process begin a deep call while its command runs."""
+
+    @command
+    def dive(self, levels: int) -> int:
+        MEANWHILE.pop()() if MEANWHILE else None
+        return plain(levels)
+
+
+MEANWHILE = []
+
+
+def test_a_command_does_not_profit_from_a_limit_that_is_raised_for_another_thread():
+    def with_high_limit():
+        LARGE.run(int)
+        sys.setrecursionlimit(50_000)
+
+    machine = strict(Neighbour)
+    MEANWHILE.append(with_high_limit)
+    with recursion_limit(1_000):
+        assert outcome(machine, "dive", CALLS_MAX)[0] is Outcome.FAILED
+
+
+def test_the_application_keeps_its_settings():
+    before = sys.getrecursionlimit(), threading.stack_size(), gc.isenabled()
+    assert with_room(plain, 20_000) == 19_999
+    assert (sys.getrecursionlimit(), threading.stack_size(), gc.isenabled()) == before
+    with pytest.raises(RecursionError):
+        plain(20_000)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_a_forked_process_gets_a_new_thread():
+    assert LARGE.run(is_on_own_stack)
+    if not (child := os.fork()):
+        try:
+            os._exit(0 if LARGE.run(is_on_own_stack) and not is_on_own_stack() else 1)
+        finally:
+            os._exit(2)
+    assert os.waitpid(child, 0)[1] == 0

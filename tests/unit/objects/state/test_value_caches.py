@@ -1,0 +1,83 @@
+"""The cached properties of values in the state."""
+
+from dataclasses import dataclass
+from functools import cached_property
+
+import attrs
+import pytest
+
+from paxos_rsm.objects import Replicated, command, query
+from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from tests.unit.objects.places import AT, call, lenient, restored, strict
+
+
+def _words(self):
+    return self.text.split()
+
+
+@dataclass(frozen=True)
+class Note:
+    text: str
+    words = cached_property(_words)
+
+
+@attrs.frozen
+class SlottedNote:
+    text: str
+    words = cached_property(_words)
+
+
+@attrs.frozen(slots=False)
+class OpenNote:
+    text: str
+    words = cached_property(_words)
+
+
+@pytest.mark.parametrize("kind", [Note, SlottedNote, OpenNote])
+def test_the_caches_of_values_in_the_state_last_for_one_call(kind):
+    class Board(Replicated):
+        notes: dict[str, tuple[kind, ...]]
+
+        @command
+        def pin(self, note: kind) -> None:
+            self.notes["top"] = (note,)
+
+        @command
+        def take(self) -> str:
+            return self.notes["top"][0].words.pop()
+
+        @query
+        def peek(self) -> str:
+            return self.notes["top"][0].words.pop()
+
+    for machine in (lenient(Board), strict(Board)):
+        call(machine, "pin", kind("one two"))
+        digest = machine.digest()
+        assert [call(machine, name) for name in ("peek", "peek", "take")] == ["two"] * 3
+    assert call(machine, "take") == "two"
+    assert machine.digest() == digest
+
+
+@attrs.frozen(slots=False)
+class CheckedNote:
+    text: str
+    words = cached_property(_words)
+
+    def __attrs_post_init__(self):
+        assert self.words
+
+
+class Wall(Replicated):
+    notes: list[CheckedNote]
+
+    @command
+    def pin(self) -> None:
+        self.notes.append(CheckedNote("one"))
+
+
+def test_a_restore_fills_none():
+    machine, folder = strict(Wall), ObjectFolder(Wall())
+    call(machine, "pin")
+    folder.apply(b"a\0pin\0\x90", AT)
+    assert restored(machine).digest() == machine.digest()
+    assert restored(folder).digest() == folder.digest()

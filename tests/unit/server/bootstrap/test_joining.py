@@ -1,0 +1,171 @@
+"""How a joining server learns its ids and publishes its addresses. Integration tests join real servers."""
+
+import asyncio
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+
+from paxos_rsm.config import ServerConfig
+from paxos_rsm.core.datadir.identity import IDENTITY_NAME, NEXT_IDENTITY_NAME, Identity, write_identity
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.core.transport.describe import Description
+from paxos_rsm.core.wal.files import RealFiles
+from paxos_rsm.errors import IdentityMismatch, LogDamaged, MembershipRefused, Unavailable
+from paxos_rsm.server.bootstrap import joining
+from tests.stage import simulated, until
+from tests.unit.server.fakes import formed
+
+INITIAL = "n1=http://h1:1,n2=http://h2:2"
+CONFIGURATION = Configuration(
+    77,
+    (Member(11, 101, "n1", "http://h1:1"), Member(0, 102, "", "http://h2:2", learner=True)),
+    QuorumSizes.majority(1),
+)
+
+
+def config(directory, state="existing"):
+    return ServerConfig(
+        name="n2",
+        data_dir=str(directory),
+        initial_cluster=INITIAL,
+        initial_cluster_state=state,
+        initial_advertise_peer_urls=("http://h2:2",),
+    )
+
+
+@pytest.fixture
+def asked(monkeypatch):
+    """Returns the list of addresses that were asked. The answer is always CONFIGURATION."""
+    calls = []
+
+    async def describe(urls, **options):
+        calls.append(urls)
+        return Description(77, CONFIGURATION)
+
+    monkeypatch.setattr(joining, "describe", describe)
+    return calls
+
+
+async def test_one_of_the_first_members_asks_nobody(tmp_path, asked):
+    first = config(tmp_path, "new")
+    assert await joining.identified(first, RealFiles()) is first
+    peers = await joining.first_members(first, formed=False)
+    ids = first.member_ids
+    assert peers == [Member(0, ids["n1"], "n1", "http://h1:1"), Member(0, ids["n2"], "n2", "http://h2:2")]
+    assert asked == []
+
+
+async def test_who_joins_finds_itself_by_its_peer_url(tmp_path, asked):
+    found = await joining.identified(config(tmp_path), RealFiles())
+    assert (found.cluster_id, found.member_id) == (77, 102)
+    assert asked == [["http://h1:1"]]
+
+
+async def test_who_comes_back_is_what_its_directory_says(tmp_path, asked):
+    """A server keeps the ids in its directory, even if the members have changed since its first start."""
+    for joined in (True, False):
+        write_identity(RealFiles(), str(tmp_path), Identity(88, 103, "n2", 5, joined=joined))
+        for state in ("new", "existing"):
+            found = await joining.identified(config(tmp_path, state), RealFiles())
+            assert (found.cluster_id, found.member_id) == (88, 103), (joined, state)
+    assert asked == []
+
+
+def test_a_member_may_get_a_new_name_that_no_other_has(tmp_path):
+    """For example, its host was renamed, and --initial-cluster still has the old name."""
+    new = replace(config(tmp_path), name="db2")
+    assert joining.renamed(new, "n2").members == {"n1": "http://h1:1", "db2": "http://h2:2"}
+    directory = SimpleNamespace(path=str(tmp_path), identity=Identity(77, 102, "n2", 12))
+    joining.check_name("db2", directory, CONFIGURATION)
+    with pytest.raises(IdentityMismatch, match="belongs to member n2"):
+        joining.check_name("n1", directory, CONFIGURATION)
+
+
+async def test_whom_to_dial_is_asked_until_the_configuration_is_known(tmp_path, asked):
+    joined = config(tmp_path).joined_as(77, 102)
+    assert await joining.first_members(joined, formed=False) == CONFIGURATION.members
+    assert len(asked) == 1
+    assert await joining.first_members(joined, formed=True) == ()
+    assert len(asked) == 1
+
+
+async def test_an_identity_that_does_not_hold_is_refused(tmp_path):
+    (tmp_path / IDENTITY_NAME).write_bytes(b"?")
+    with pytest.raises(LogDamaged):
+        await joining.identified(config(tmp_path), RealFiles())
+
+
+async def test_a_restored_directory_has_ids_of_its_own(tmp_path, asked):
+    plain = config(tmp_path, "new")
+    restored = replace(plain, restored_from="ab" * 32)
+    ids = restored.cluster_id, restored.member_id
+    write_identity(RealFiles(), str(tmp_path), Identity(*ids, "n2", 7, restored_from="ab" * 32))
+    found = await joining.identified(plain, RealFiles())
+    assert found.restored_from == "ab" * 32
+    assert found.cluster_id != plain.cluster_id
+    assert found.member_id == plain.member_id
+    assert asked == []
+
+
+async def test_a_directory_that_is_to_become_another_members_goes_by_its_new_ids(tmp_path, asked):
+    write_identity(RealFiles(), str(tmp_path), Identity(5, 6, "n2", 7))
+    write_identity(RealFiles(), str(tmp_path), Identity(8, 6, "n2", 9, joined=True), NEXT_IDENTITY_NAME)
+    found = await joining.identified(config(tmp_path, "new"), RealFiles())
+    assert (found.cluster_id, found.member_id) == (8, 6)
+
+
+# ---- addresses for clients -------------------------------------------------------------------------------------
+
+
+def publish(stage, url):
+    """Starts to publish other client URLs than the server had."""
+    return asyncio.create_task(
+        joining.publish_addresses(stage.replica, replace(stage.config, advertise_client_urls=(url,)))
+    )
+
+
+def published(stage):
+    return stage.node.configuration.members[0].client_urls
+
+
+@simulated
+async def test_other_addresses_for_clients_are_published(stage):
+    change = stage.replica.change = AsyncMock(
+        wraps=stage.replica.change, side_effect=Unavailable("no leader")
+    )
+    publishing = publish(stage, "http://h:9")
+    awaited = Member(0, stage.config.member_id, "", "http://h2:2", learner=True)
+    for configuration in (None, formed(CONFIGURATION.members[0], awaited)):
+        stage.show_status(configuration=configuration)
+        await asyncio.sleep(2 * joining.LOOK_S)
+    assert not change.called
+    stage.show_status()
+    await until(lambda: change.call_count > 1)
+    change.side_effect = None
+    await publishing
+    assert published(stage) == ("http://h:9",)
+
+
+@simulated
+async def test_what_is_known_or_refused_is_not_asked_for_again(stage):
+    change = stage.replica.change = AsyncMock(side_effect=MembershipRefused("no", 15))
+    await publish(stage, *published(stage))
+    assert not change.called
+    await publish(stage, "http://h:9")
+    assert change.call_count == 1
+
+
+@simulated
+async def test_no_change_is_asked_for_that_a_member_may_not_know(stage):
+    stage.show_level(0)
+    publishing = publish(stage, "http://h:9")
+    await asyncio.sleep(2 * joining.LOOK_S)
+    assert not stage.node.configuration.changes
+    stage.show_level(1)
+    await publishing
+    stage.show_level(0)  # after a change, all members are known to support them
+    await publish(stage, "http://h:8")
+    assert published(stage) == ("http://h:8",)

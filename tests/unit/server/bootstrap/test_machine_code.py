@@ -1,0 +1,303 @@
+"""A changed state machine must not execute old commands in a new way."""
+
+import json
+import logging
+import sys
+import types
+
+import pytest
+
+from paxos_rsm import Server, ServerConfig
+from paxos_rsm.core.wal.small_files import payload_of, replace_file
+from paxos_rsm.errors import ConfigError, MachineFailed
+from paxos_rsm.lab.engine.memory import MemoryFiles
+from paxos_rsm.lab.local.ports import PortHolder
+from paxos_rsm.machines.base import VERSION, Position, SimpleMachine, Timeout
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.recipes import Queue
+from paxos_rsm.server.bootstrap.machine_code import MAGIC, MachineCode, accept_new_code, code_of
+from paxos_rsm.server.bootstrap.machine_loading import as_machine
+from paxos_rsm.testing import InProcessCluster
+from tests.stage import until
+
+TOTAL = '''
+from paxos_rsm.machines.base import SimpleMachine
+
+class Total(SimpleMachine):
+    """Adds numbers."""
+    total = 0
+
+    def apply(self, command, at):
+        """Executes a command."""
+        if command.isdigit():
+            self.total += int(command)  # a comment
+        elif command in {"never", b"b", "a"} or NEW:
+            self.total *= 2
+        else:
+            return b"error"
+        return self.dump()
+
+    def query(self, request): return self.dump()
+    def dump(self): return b"%d" % self.total
+    def load(self, state): self.total = int(state)
+'''
+NEW = TOTAL.replace("or NEW", 'or command == b"double"')
+OLD = TOTAL.replace(" or NEW", "")
+
+
+def total(text):
+    module = types.ModuleType("total")
+    exec(text, vars(module))
+    return module.Total
+
+
+def test_only_a_change_of_the_code_counts():
+    same = OLD.replace("# a comment", "").replace("Executes", "Does").replace("import S", "import  S")
+    assert code_of(total(OLD)) == code_of(total(same))
+    changed = {name for name, digest in code_of(total(NEW)).items() if digest != code_of(total(OLD))[name]}
+    assert changed == {"apply"}
+    assert code_of(total(OLD.replace("total = 0", "total = 1")))["total"] != code_of(total(OLD))["total"]
+    assert code_of(SimpleMachine) == {}
+
+
+def test_annotations_do_not_count():
+    """Python 3.14 compiles them into a method."""
+    assert code_of(total(OLD.replace("total = 0", "total: int = 0"))) == code_of(total(OLD))
+
+
+def test_classes_with_one_name_are_told_apart_and_removed_methods_are_missed():
+    files = MemoryFiles()
+    files.mkdir("/data")
+
+    def code(*classes):
+        return MachineCode(types.SimpleNamespace(path="/data"), files, [cls() for cls in classes])
+
+    first, second = total(OLD), total(OLD)
+    second.__module__ = "other"
+    code(first, second).write(stopped=False)
+    code(first, second).check()
+    code(second).check()
+    del first.query
+    accept_new_code(files, "/data")  # keeps the record of a server that was killed
+    with pytest.raises(ConfigError, match=r"^total.Total.query changed since this server was killed"):
+        code(first, second).check()
+    code(total(OLD), second).write(stopped=True)  # the earlier code has executed its commands
+    assert not code(first, second).check()
+
+
+@pytest.mark.parametrize("release", ["3.10.0", f"{sys.version_info[0]}.{sys.version_info[1]}.999"])
+def test_after_a_crash_another_python_is_no_change_and_hides_none(release, tmp_path):
+    files = MemoryFiles()
+    files.mkdir("/data")
+
+    def code(name, text):
+        (tmp_path / name).write_text(text)
+        machine = total(compile(text, tmp_path / name, "exec"))()
+        return MachineCode(types.SimpleNamespace(path="/data"), files, [machine])
+
+    code("old.py", OLD).write(stopped=False)
+    record = json.loads(payload_of(files.read("/data/machine"), MAGIC))
+    record |= {"release": release, "python": release.rpartition(".")[0]}
+    record["classes"]["total.Total"]["dump"] = "other bytecode"
+    replace_file(files, "/data", "machine", (MAGIC, json.dumps(record).encode()), temporary="new")
+    code("same.py", OLD).check()
+    with pytest.raises(ConfigError, match=r"^total.Total.apply changed since this server was killed"):
+        code("new.py", NEW).check()
+
+
+async def test_new_code_continues_where_the_old_one_stopped(caplog):
+    installed = total(OLD)
+    async with InProcessCluster(2, machine=lambda: installed()) as cluster, cluster.client() as client:
+        assert await client.submit(b"5") == b"5"
+        assert await client.submit(b"double") == b"error"
+        installed = total(NEW)
+        with caplog.at_level(logging.INFO, "paxos_rsm"):
+            for server in cluster:
+                await server.restart()
+                assert await client.query(b"") == b"5"
+        assert [each.changed for each in caplog.records if hasattr(each, "changed")] == [
+            "total.Total.apply"
+        ] * 2
+        assert await client.submit(b"double") == b"10"
+
+
+async def test_a_new_member_does_not_execute_old_commands_in_the_new_way(tmp_path):
+    installed = total(OLD)
+    async with InProcessCluster(1, machine=lambda: installed()) as cluster, cluster.client() as client:
+        assert [await client.submit(each) for each in (b"5", b"double")] == [b"5", b"error"]
+        slots = cluster["n1"]._server._replica.replica.node.log
+        # Otherwise the next start removes them in any case.
+        await until(lambda: slots.marked_through == slots.decided_through)
+        installed = total(NEW)
+        await cluster["n1"].restart()
+        with PortHolder() as ports:
+            port, peer_port = ports.take(2)
+            url = f"http://127.0.0.1:{peer_port}"
+            await client.member_add(url)
+            config = ServerConfig(
+                name="n2",
+                data_dir=str(tmp_path),
+                listen_client_urls=(f"http://127.0.0.1:{port}",),
+                listen_peer_urls=(url,),
+                initial_cluster=f"{cluster['n1'].config.initial_cluster},n2={url}",
+                initial_cluster_state="existing",
+            )
+            machine = installed()
+            async with Server(config, machine):
+                assert await client.submit(b"1") == b"6"
+                await until(lambda: machine.total % 5 == 1)
+                assert machine.total == 6
+
+
+SHOP = """
+from paxos_rsm.objects import Replicated, command, query
+
+class Shop(Replicated):
+    sold: int = 0
+
+    @command
+    def sell(self, count: int) -> int:
+        self.sold += count
+        return self.sold
+
+    @query
+    def total(self) -> int:
+        return self.sold
+"""
+CHANGED = SHOP.replace("+= count", "+= 2 * count")
+NEXT_VERSION = f"""{CHANGED.replace("@command", "@command(since=2)")}
+    @command(name="sell")
+    def sell_1(self, count: int) -> int:
+        self.sold += count
+        return self.sold
+"""
+
+
+def shop(text):
+    module = types.ModuleType("shop")
+    exec(text, vars(module))
+    return module.Shop
+
+
+async def test_a_changed_command_needs_its_earlier_form_or_the_word_of_the_operator(tmp_path):
+    installed, record = shop(SHOP), tmp_path / "n1" / "machine"
+    cluster = InProcessCluster(1, machine=lambda: installed(), directory=tmp_path)
+    async with cluster, cluster.client() as client:
+        assert await client.object(installed).sell(5) == 5
+        await cluster["n1"].stop()
+        installed = shop(CHANGED)
+        with pytest.raises(
+            MachineFailed, match=r"^Shop.sell changed, compared with the class that the cluster"
+        ):
+            await cluster["n1"].start()
+        installed = shop(NEXT_VERSION)
+        await cluster["n1"].start()
+        assert await client.object(shop(SHOP)).sell(5) == 10
+        await cluster["n1"].stop()
+        installed = shop(CHANGED)
+        record.unlink()
+        for _ in range(2):
+            await cluster["n1"].start()
+            assert await client.object(installed).total() == 10
+            await cluster["n1"].stop()
+
+
+@pytest.mark.parametrize(
+    ("stopped", "words"), [(True, "without a new version"), (False, "since this server was killed")]
+)
+def test_the_record_counts_if_the_log_does_not_say_the_form(stopped, words):
+    files = MemoryFiles()
+    files.mkdir("/data")
+
+    def started(text):
+        machine = as_machine(shop(text)())
+        code = MachineCode(types.SimpleNamespace(path="/data"), files, [machine])
+        return code, machine
+
+    started(SHOP)[0].write(stopped=stopped)
+    code, machine = started(SHOP.replace("sold: int = 0", "sold: int = 0\n    name: str = ''"))
+    code.check()
+    assert bool(machine.changed) is not stopped, (
+        "a killed server repeats commands, which need the same attributes"
+    )
+    code, machine = started(CHANGED)
+    assert not code.check()
+    [first] = as_machine(shop(CHANGED)()).announcements({VERSION: 0}, lambda: {VERSION: {None}})
+    machine.time_out([first], Position(1, 0))  # the log begins with a form
+    code, machine = started(CHANGED)
+    code.check()
+    with pytest.raises(MachineFailed, match=rf"^shop.Shop.sell changed {words}"):
+        machine.time_out([Timeout(VERSION, 1)], Position(1, 0))
+
+
+def test_new_commands_wait_while_other_servers_have_an_earlier_release():
+    """The record of the earlier class says which commands they have, also after another restart."""
+    files = MemoryFiles()
+    files.mkdir("/data")
+    more = (
+        SHOP
+        + """
+    @command
+    def clear(self) -> None:
+        self.sold = 0
+"""
+    )
+
+    def started(text):
+        machine = as_machine(shop(text)())
+        code = MachineCode(types.SimpleNamespace(path="/data"), files, [machine])
+        code.check()
+        machine.time_out([Timeout(VERSION, 1)], Position(1, 0))
+        code.write(stopped=True)
+        return machine
+
+    MachineCode(types.SimpleNamespace(path="/data"), files, [as_machine(shop(SHOP)())]).write(stopped=True)
+    record = json.loads(payload_of(files.read("/data/machine"), MAGIC))
+    del record["earlier"]  # the earlier release does not write it
+    replace_file(files, "/data", "machine", (MAGIC, json.dumps(record).encode()), temporary="new")
+    clear = definition_of(shop(more)).methods["clear"].call((), {})
+    for _ in range(2):
+        machine = started(more)
+        assert b"not all servers have the command 'clear'" in machine.apply(clear, Position(2, 0))
+        assert machine.apply(b"sell\0\x91\5", Position(3, 0)) == b"\0\5"
+    [form] = machine.announcements({VERSION: 1}, lambda: {VERSION: {machine.forms[VERSION]}})
+    machine.time_out([form], Position(4, 0))
+    assert machine.apply(clear, Position(5, 0)) == b"\0\xc0"
+
+
+FIRST_START = types.SimpleNamespace(boot_count=1, restored_from="")
+
+
+class Jobs(Queue[str]):
+    pass
+
+
+def test_commands_of_the_library_do_not_wait():
+    """The record does not name them."""
+    files = MemoryFiles()
+    files.mkdir("/data")
+    for _ in range(2):
+        machine = as_machine(Jobs())
+        code = MachineCode(types.SimpleNamespace(path="/data", identity=FIRST_START), files, [machine])
+        code.check()
+        machine.time_out([Timeout(VERSION, 1)], Position(1, 0))
+        code.write(stopped=True)
+        assert machine.apply(b"put\0\x91\xa1a", Position(2, 0)) == b"\0\1"
+
+
+def test_a_new_version_is_no_change_of_the_earlier_one():
+    earlier, later = code_of(shop(SHOP)), code_of(shop(NEXT_VERSION))
+    assert later == earlier | {"sell@2": later["sell@2"]}
+    assert later["sell@2"] != earlier["sell"]
+
+
+def test_the_earlier_form_must_call_what_it_called():
+    both = """
+    @command
+    def sell_all(self) -> int:
+        return max(self.sell(each) for each in (1, 2))
+"""
+    earlier, careless = code_of(shop(SHOP + both)), code_of(shop(NEXT_VERSION + both))
+    assert careless["sell_all"] != earlier["sell_all"]
+    careful = code_of(shop(NEXT_VERSION + both.replace("self.sell(", "self.sell_1(")))
+    assert careful["sell_all"] == earlier["sell_all"]

@@ -1,0 +1,34 @@
+"""Which directories a server sets aside for a substitute. tests/integration/test_replacing.py has the whole story."""
+
+from dataclasses import replace
+
+import pytest
+
+from paxos_rsm.core.datadir.identity import read_identity
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.server.bootstrap.substitute import _is_obsolete
+from tests.unit.server.bootstrap.test_forcing import INCARNATION, LOG, OLD, PATH, survivor
+
+OTHER = Member(0x222, 2, "n2", "http://h2:2")
+SUBSTITUTE = Member(0, 9, "n1", "http://h1:1", learner=True)
+TOLD = Configuration(OLD.cluster_id, (OTHER, SUBSTITUTE), QuorumSizes.majority(1))
+
+
+@pytest.mark.parametrize(
+    ("story", "writes", "differences", "told", "is_obsolete"),
+    [
+        ("the replaced member", LOG, {"joined": True}, replace(TOLD, removed=(INCARNATION,)), True),
+        ("wiped, and started as an initial member", (), {}, TOLD, True),
+        ("the same in a cluster that was restored or forced", (), {"cluster_id": 5}, TOLD, True),
+        ("a member of the configuration", LOG, {}, OLD, False),
+        ("the substitute itself, before it has joined", (), {"joined": True, "member_id": 9}, TOLD, False),
+        ("a later member than the answer knows", LOG, {"joined": True}, TOLD, False),
+        ("a member of another cluster", LOG, {"cluster_id": 5}, TOLD, False),
+        ("restored for a new cluster", (), {"cluster_id": 5, "restored_from": "ab"}, TOLD, False),
+    ],
+)
+def test_only_useless_data_is_set_aside(story, writes, differences, told, is_obsolete):
+    files = survivor(writes)
+    identity = replace(read_identity(files, PATH), **differences)
+    assert _is_obsolete(files, PATH, identity, told) is is_obsolete, story

@@ -1,0 +1,156 @@
+"""The audit log: its lines, what it leaves out, and a file that cannot be written."""
+
+import json
+
+import pytest
+
+from paxos_rsm.core.api.identity import SERVER
+from paxos_rsm.core.codec.kv import KvCodec, encode_command
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.machines.base import Caller, Position
+from paxos_rsm.machines.kv.access import PERMISSION_DENIED, ROOT
+from paxos_rsm.machines.kv.access_commands import (
+    AddRole,
+    AddUser,
+    Authenticate,
+    ChangePassword,
+    GrantPermission,
+    GrantRole,
+    Permission,
+    RevokePermission,
+    Right,
+    SwitchAccessControl,
+)
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import (
+    Compact,
+    DeleteRange,
+    KvCompare,
+    LeaseGrant,
+    LeaseKeepAlive,
+    Put,
+    Range,
+    SetQuota,
+    SetRules,
+    Txn,
+)
+from paxos_rsm.server.monitoring import audit_log
+from paxos_rsm.server.monitoring.audit_log import AuditLog, described
+
+ANN = Caller("ann", 3)
+
+
+def lines(file):
+    return [json.loads(line) for line in file.read_text().splitlines()]
+
+
+def test_a_line_says_who_did_what_and_whether_it_was_allowed(tmp_path):
+    file = tmp_path / "audit.jsonl"
+    audit = AuditLog(str(file), "n1", lambda: 1_000.5)
+    assert file.stat().st_mode & 0o777 == 0o600
+    audit.command(ANN, Put(b"a/1", b"hidden"), None, 7)
+    audit.command(ANN, Range(b"b"), PERMISSION_DENIED, 0)
+    audit.login("ann", "etcdserver: authentication failed")
+    audit.call("ann", "/etcdserverpb.Cluster/MemberAdd")
+    audit.close()
+    head = {"time": "1970-01-01T00:16:40.500Z", "member": "n1", "user": "ann"}
+    assert lines(file) == [
+        head | {"action": "put", "key": "a/1", "allowed": True, "slot": 7},
+        head | {"action": "get", "key": "b", "allowed": False, "error": PERMISSION_DENIED.message},
+        head | {"action": "login", "allowed": False, "error": "etcdserver: authentication failed"},
+        head | {"action": "Cluster/MemberAdd", "allowed": True},
+    ]
+    assert "hidden" not in file.read_text()
+
+
+def test_a_command_is_described_without_secrets():
+    for command, what in (
+        (DeleteRange(b"a", b"b"), {"action": "delete", "key": "a", "range_end": "b"}),
+        (Put(b"\xff\\\n\xc3\xbc"), {"action": "put", "key": "\\xff\\\\\nü"}),
+        (Compact(9), {"action": "compact", "revision": 9}),
+        (Range(b"a", revision=9), {"action": "get", "key": "a"}),
+        (LeaseGrant(60, 5), {"action": "lease grant", "id": 5}),
+        (SwitchAccessControl(True), {"action": "auth enable"}),
+        (AddUser("ann", b"#secret"), {"action": "user add", "name": "ann"}),
+        (ChangePassword("ann", b"#secret"), {"action": "user passwd", "name": "ann"}),
+        (GrantRole("ann", "r"), {"action": "user grant-role", "name": "ann", "role": "r"}),
+        (AddRole("r"), {"action": "role add", "name": "r"}),
+        (
+            GrantPermission("r", Permission(Right.READ_WRITE, b"a", b"b")),
+            {
+                "action": "role grant-permission",
+                "role": "r",
+                "right": "read_write",
+                "key": "a",
+                "range_end": "b",
+            },
+        ),
+        (GrantPermission("r", None), {"action": "role grant-permission", "role": "r"}),
+        (RevokePermission("r", b"a", b""), {"action": "role revoke-permission", "role": "r", "key": "a"}),
+        (
+            Txn((KvCompare(b"c"),), (Put(b"a", b"hidden"),), (Txn(success=(DeleteRange(b"d"),)),)),
+            {
+                "action": "txn",
+                "operations": [
+                    {"action": "compare", "key": "c"},
+                    {"action": "put", "key": "a"},
+                    {"action": "txn", "operations": [{"action": "delete", "key": "d"}]},
+                ],
+            },
+        ),
+        (LeaseKeepAlive(5), None),
+        (SetQuota(5), None),
+        (SetRules(5, 1, 128), None),
+        (Authenticate("ann", "secret", 3), None),
+    ):
+        assert described(command) == what
+
+
+def test_every_command_of_a_user_is_told_with_its_slot_and_each_read():
+    machine = KeyValueMachine(KvCodec())
+    told = []
+    machine.on_check = lambda caller, command, error, slot: told.append(
+        (caller.user, type(command).__name__, error is None, slot)
+    )
+    machine.apply_batch([encode_command(Put(b"a"))], Position(1, 0))
+    assert told == []
+    for command in (
+        AddUser(ROOT, b"#"),
+        GrantRole(ROOT, ROOT),
+        AddUser("ann", b"#"),
+        SwitchAccessControl(True),
+    ):
+        machine.execute(command, SERVER, 2)
+    assert told == [
+        ("", name, True, 2) for name in ("AddUser", "GrantRole", "AddUser", "SwitchAccessControl")
+    ]
+    told.clear()
+    caller = Caller("ann", machine.access.revision)
+    machine.apply_as(caller, [encode_command(Put(b"a"))], Position(3, 0))
+    machine.apply_batch([encode_command(Put(b"a"))], Position(4, 0))
+    machine.query_refusal(caller._replace(user=ROOT), encode_command(Range(b"a")))
+    machine.refusal(caller._replace(user=ROOT), Range(b"a"), is_repeated=True)
+    assert told == [("ann", "Put", False, 3), ("", "Put", False, 4), (ROOT, "Range", True, 0)]
+
+
+def test_a_file_that_cannot_be_written_is_told_at_the_start_and_later_counts_lost_lines(
+    tmp_path, monkeypatch, caplog
+):
+    file = tmp_path / "logs" / "audit.jsonl"
+    with pytest.raises(ConfigError, match="--audit-log: cannot write"):
+        AuditLog(str(file), "n1")
+    file.parent.mkdir()
+    audit = AuditLog(str(file), "n1")
+    audit.close()
+    file.unlink()
+    file.parent.rmdir()
+    line = {"time": 0.0, "member": "n1", "user": "ann"}
+    audit._write([line, line])
+    audit._write([line])
+    assert len(caplog.records) == 1
+    monkeypatch.setattr(audit_log, "WAITING_MAX", 0)
+    audit.login("ann")
+    file.parent.mkdir()
+    audit._write([line])
+    audit._write([line])
+    assert [each.get("lost_lines") for each in lines(file)] == [4, None, None]

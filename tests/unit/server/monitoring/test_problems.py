@@ -1,0 +1,321 @@
+"""What is wrong with a cluster, and that the alerts for Prometheus and the manual say the same."""
+
+import re
+from pathlib import Path
+
+from paxos_rsm._proto import admin_pb2 as pb
+from paxos_rsm.server.monitoring import problems
+from paxos_rsm.server.monitoring.problems import CRITICAL, REMEDIES, problems_of
+
+ROOT = Path(__file__).parents[4]
+NOW = 1_800_000_000_000
+DAY = 86_400_000
+
+
+def server(number, leader="n1", decided=50_000, **more):
+    name = f"n{number}"
+    applied = more.pop("applied", decided)
+    status = pb.StatusResponse(
+        member_id=number, name=name, leader=leader, decided_slot=decided, applied_slot=applied, log_bytes=1000
+    )
+    healthy = {
+        "at_ms": NOW,
+        "started_at_ms": NOW - 9 * DAY,
+        "backup_at_ms": NOW - DAY if number == 1 else 0,
+        "certificate_ends_at_ms": NOW + 300 * DAY,
+        "state_bytes": 10,
+        "quota_bytes": 100,
+        "disk_bytes": 10**12,
+        "disk_free_bytes": 10**11,
+        "descriptors": 100,
+        "descriptors_max": 1_000,
+        "voters": 3,
+        "spare_voters": 1,
+        "sync_p99_us": 2_000,
+    }
+    return pb.ServerOverview(status=status, **(healthy | more))
+
+
+def silent(number):
+    status = pb.StatusResponse(member_id=number, name=f"n{number}")
+    return pb.ServerOverview(status=status, error="connection refused")
+
+
+def told(*servers):
+    return [(each.alert, each.text) for each in problems_of(servers, NOW)]
+
+
+def test_a_healthy_cluster_has_no_problem():
+    assert told(server(1), server(2), server(3)) == []
+    assert told(server(1, voters=1, spare_voters=0)) == []
+
+
+def test_each_problem_is_told_in_a_sentence():
+    for third, alert, text in (
+        ({"leader": ""}, "NoLeader", "n3 has no leader, so it serves no writes"),
+        ({"applied": 30_000}, "MemberBehind", "n3 is 20,000 slots behind"),
+        ({"divergent": [2]}, "ReplicasDiffer", "the state of n2 differs from that of a majority"),
+        ({"disk_free_bytes": 2**29}, "DiskFillsUp", "n3 has little space left on its disk: 512.0 MiB"),
+        (
+            {"state_bytes": 81, "old_bytes": 1},
+            "QuotaNearlyReached",
+            "the store has used 81 % of its quota: 80 B are live data, 1 B old versions",
+        ),
+        ({"at_ms": NOW - 12_000}, "ClocksDiffer", "the clock of n3 is 12 s behind the others"),
+        ({"leader_changes": 3}, "LeaderChanges", "the leader has changed 3 times in the last minute"),
+        ({"oldest_write_ms": 12_000}, "WritesWait", "the oldest write has waited for 12 s"),
+        ({"sync_p99_us": 300_000}, "SlowSyncs", "the disk of n3 needs up to 300 ms for a sync"),
+        ({"descriptors": 900}, "FewDescriptors", "n3 uses 90 % of its file descriptors"),
+        (
+            {"certificate_ends_at_ms": NOW + 3 * DAY},
+            "CertificateEnds",
+            "a certificate of n3 expires on 2027-01-18 08:00 UTC",
+        ),
+        (
+            {"certificate_ends_at_ms": NOW - 1, "certificate_file": "/etc/n3.crt"},
+            "CertificateEnds",
+            "the certificate /etc/n3.crt of n3 expired on 2027-01-15 07:59 UTC",
+        ),
+    ):
+        assert told(server(1), server(2), server(3, **third)) == [(f"Paxos{alert}", text)]
+
+
+def test_a_revocation_list_is_a_warning_once_it_has_expired():
+    lists = {"clients.crl": NOW - 1, "peers.crl": NOW + 1}
+    (problem,) = problems.problems_of(
+        [server(1), server(2), server(3, revocation_list_ends_at_ms=lists)], NOW
+    )
+    assert problem.text.startswith("the revocation list clients.crl of n3 expired on 2027-01-15 07:59 UTC")
+    assert not problem.critical
+
+
+def test_a_dead_member_leaves_no_spare_one_and_two_leave_no_leader():
+    assert told(server(1, spare_voters=0), server(2, spare_voters=0), silent(3)) == [
+        ("PaxosNoSpareVoter", "the next failure of a member stops the cluster"),
+        ("PaxosMemberDown", "n3 does not answer: connection refused"),
+    ]
+    found = told(server(1, leader="", spare_voters=-1), silent(2), silent(3))
+    assert [alert for alert, _ in found] == ["PaxosNoLeader", "PaxosMemberDown", "PaxosMemberDown"]
+    assert found[0][1] == "n1 has no leader, because n2 and n3 do not answer", "they may have one"
+    full = [server(number, leader="") for number in (1, 2)]
+    assert told(*full, silent(3))[0][1] == "there is no leader, so nothing can be written"
+    remedies = {each.remedy for each in problems_of([server(1, leader=""), silent(2), silent(3)], NOW)[1:]}
+    assert all("--force-new-cluster" in each for each in remedies), "a member is only replaced under a leader"
+
+
+def test_a_member_that_another_one_hears_is_not_replaced():
+    other = server(2)
+    other.status.members.append(pb.MemberStatus(member_id=3, name="n3", joined=True, connected=True))
+    [problem] = problems_of([server(1), other, silent(3)], NOW)
+    assert problem.text == "n3 cannot be asked, although n2 can hear it: connection refused"
+    assert "remove" not in problem.remedy
+
+
+def test_a_lost_member_is_replaced_by_two_commands():
+    asked = server(1)
+    asked.status.members.append(
+        pb.MemberStatus(member_id=3, name="n3", peer_url="http://c.example:2380", joined=True)
+    )
+    [*_, problem] = problems_of([asked, server(2), silent(3)], NOW)
+    assert problem.remedy.endswith("`paxos-rsm member replace n3`")
+
+
+def test_slow_disks_are_named_as_the_reason_for_what_they_cause():
+    slow = {"sync_p99_us": 600_000, "leader_changes": 7}
+    causes = problems_of([server(1, **slow), server(2, **slow), server(3, **slow)], NOW)
+    assert causes[0].critical
+    assert causes[0].text == (
+        "the leader has changed 7 times in the last minute, because the disks of n1, n2 and n3 need up to 600 ms for a "
+        "sync"
+    )
+
+
+def test_the_clocks_of_a_majority_are_right_unless_ntp_synchronises_others():
+    late, ntp = {"at_ms": NOW - 90_000}, {"clock_is_synchronised": True}
+    for second, third, fourth, texts in (
+        ({}, late, {}, ["the clock of n3 is 90 s behind the others"]),
+        (ntp, ntp | late, {}, ["the clock of n3 is 90 s behind the others"]),
+        (late, late | ntp, late, ["the clock of n1 is 90 s ahead of those that NTP synchronises"]),
+        (late, late, {}, ["the clocks of the members differ by 90 s"]),
+    ):
+        servers = [server(1), server(2, **second), server(3, **third), server(4, **fourth)]
+        assert [each.text for each in problems_of(servers, NOW)] == texts
+
+
+def test_slow_disks_that_no_write_can_avoid_are_told_together():
+    slow = {"sync_p99_us": 2_000_000}
+    both = "each write waits for slow disks: the disks of n1 and n2 need up to 2000 ms for a sync"
+    assert told(server(1, **slow), server(2, **slow), server(3)) == [("PaxosSlowSyncs", both)]
+
+
+def test_of_two_clocks_none_is_called_wrong():
+    assert told(server(1), server(2, at_ms=NOW + 9_000)) == [
+        ("PaxosClocksDiffer", "the clocks of the members differ by 9 s")
+    ]
+
+
+def test_a_reached_quota_is_critical_and_names_the_command_that_frees_space():
+    [problem] = problems_of([server(1, state_bytes=100, old_bytes=60, revision=1234)], NOW)
+    assert problem.critical
+    assert problem.text == (
+        "the store has reached its quota, so it refuses puts: 40 B are live data, 60 B old versions"
+    )
+    assert problem.remedy.startswith("`paxos-rsm compaction 1234`")
+    [problem] = problems_of([server(1, state_bytes=100, old_bytes=1)], NOW)
+    assert problem.remedy.startswith("Delete keys"), "a compaction would free too little"
+
+
+def test_a_full_disk_comes_first_and_costs_a_vote():
+    little = server(1, disk_free_bytes=2**29)
+    assert told(little, server(2), server(3, disk_full=True)) == [
+        ("PaxosDiskFillsUp", "the disk of n3 is full, so it neither votes nor leads"),
+        ("PaxosDiskFillsUp", "n1 has little space left on its disk: 512.0 MiB"),
+        ("PaxosNoSpareVoter", "the next failure of a member stops the cluster"),
+    ]
+    leaderless = [server(number, leader="", disk_full=number > 1) for number in (1, 2, 3)]
+    no_leader, disk, _ = problems_of(leaderless, NOW)
+    assert no_leader.alert == "PaxosNoLeader"
+    assert no_leader.remedy == disk.remedy, "with more space there is a leader again"
+
+
+def test_lost_files_are_a_problem_for_a_day_or_until_they_can_be_written():
+    recent = server(1, file_lost_at_ms=NOW - DAY // 2, lost_file="/d/log/1.log")
+    old = server(2, file_lost_at_ms=NOW - DAY)
+    stuck = server(3, file_lost_at_ms=NOW - 2 * DAY, repair_error="/d: Permission denied")
+    repaired, waiting = problems_of([recent, old, stuck], NOW)
+    assert (repaired.alert, repaired.member, repaired.critical) == ("PaxosFilesLost", "n1", True)
+    assert repaired.text.endswith("such as /d/log/1.log")
+    assert waiting.text.endswith("neither votes nor leads: /d: Permission denied")
+    assert waiting.remedy.startswith("Do not stop the server")
+
+
+def test_a_member_that_needs_a_snapshot_is_waited_for():
+    others = [server(1), server(2)]
+    for each in others:
+        each.status.compacted_slot = 49_900
+    assert told(*others, server(3, applied=49_900)) == []
+    [problem] = problems_of([*others, server(3, applied=49_899)], NOW)
+    assert problem.text == "n3 is 101 slots behind, and fetches a snapshot"
+    assert problem.remedy == "Wait for it before you stop another server"
+
+
+def test_a_member_that_was_added_and_never_came_is_started_or_removed():
+    awaited = pb.MemberStatus(member_id=0xAB, peer_url="http://n4.example:2380")
+    asked = server(1)
+    asked.status.members.append(awaited)
+    fourth = pb.ServerOverview(status=pb.StatusResponse(member_id=0xAB), error="it has not started yet")
+    [problem] = problems_of([asked, server(2), server(3), fourth], NOW)
+    assert problem.text == "ab has never started at http://n4.example:2380"
+    assert problem.remedy.endswith("`paxos-rsm member remove ab`")
+
+
+def test_servers_of_different_versions_are_told_last():
+    [*_, last] = problems_of([server(1, sync_p99_us=300_000), server(2), _older(3)], NOW)
+    assert last.text == "the servers run different versions (n1, n2: ; n3: 0.0.9)"
+
+
+def test_builds_of_one_commit_from_a_clone_and_an_archive_do_not_differ():
+    servers = [server(1), server(2), server(3)]
+    for each, count in zip(servers, ("", "2.", "2."), strict=True):
+        each.status.version = f"0.1.0.post20270105093000+{count}g1a2b3c4d"
+    assert not problems_of(servers, NOW)
+
+
+def _older(number):
+    found = server(number)
+    found.status.version = "0.0.9"
+    return found
+
+
+def test_a_quota_is_the_problem_of_the_cluster_and_told_once():
+    full = [server(number, state_bytes=90) for number in (1, 2, 3)]
+    [(_, text)] = told(*full)
+    assert text == "the store has used 90 % of its quota: 90 B are live data, 0 B old versions"
+
+
+def test_a_backup_of_any_member_counts_and_without_one_the_start_does():
+    assert told(server(1, backup_at_ms=NOW - 3 * DAY), server(2, started_at_ms=NOW - DAY)) == []
+    late = [server(1, backup_at_ms=NOW - 3 * DAY), server(2)]
+    assert told(*late) == [("PaxosBackupOld", "no backup was taken for 3 days")]
+
+
+def test_a_small_disk_is_well_until_it_is_half_full():
+    def found(free_mib):
+        return problems_of(
+            [server(1, disk_bytes=48 << 20, disk_free_bytes=free_mib << 20), server(2), server(3)], NOW
+        )
+
+    assert found(40) == []
+    [problem] = found(20)
+    assert "--log-segment-bytes 1MiB --snapshot-log-bytes 2MiB" in problem.remedy
+
+
+def test_alerts_and_manual_have_the_same_names_limits_and_remedies():
+    alerts = (ROOT / "deploy/prometheus/alerts.yml").read_text(encoding="utf-8").split("- alert: ")[1:]
+    rules = {rule.partition("\n")[0]: rule for rule in alerts}
+    assert set(rules) == set(REMEDIES)
+    assert {name for name, rule in rules.items() if "severity: critical" in rule} == CRITICAL
+    for name, limit in {
+        "PaxosLeaderChanges": f">= {problems.LEADER_CHANGES}",
+        "PaxosMemberBehind": f"> {problems.BEHIND_SLOTS}",
+        "PaxosSlowSyncs": f"> {problems.SLOW_SYNC_US / 1e6}",
+        "PaxosDiskFillsUp": "< 2 * paxos_rsm_log_bytes + 1e9",
+        "PaxosQuotaNearlyReached": f"> {problems.SHARE_MAX}",
+        "PaxosClocksDiffer": f"> {problems.CLOCKS_S}",
+        "PaxosFewDescriptors": f"> {problems.SHARE_MAX}",
+        "PaxosCertificateEnds": f"< {problems.CERTIFICATE_DAYS} * 86400",
+        "PaxosBackupOld": f"> {problems.BACKUP_DAYS} * 86400",
+    }.items():
+        assert limit in rules[name]
+    manual = (ROOT / "docs/OPERATIONS.md").read_text(encoding="utf-8")
+    unlinked = re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", manual)
+    rows = dict(re.findall(r"^\| `(Paxos\w+)` \| (.*) \|$", unlinked, re.MULTILINE))
+    assert set(rows) == set(REMEDIES)
+    assert [name for name, remedy in REMEDIES.items() if not rows[name].startswith(remedy)] == []
+
+
+def refusing(cause, member_id=3, **more):
+    """Returns the report of n1, which has refused a server."""
+    refused = pb.RefusedServer(member_id=member_id, cause=cause, boot_count=2, age_ms=more.pop("age_ms", 0))
+    return server(1, refused=[refused], **more)
+
+
+def test_a_refused_member_is_replaced_and_not_just_started():
+    for cause, words in (("CAUSE_COPY", "an old copy"), ("CAUSE_UNKNOWN_DIRECTORY", "wiped")):
+        [problem] = problems_of([refusing(cause), server(2), silent(3)], NOW)
+        assert re.match(f"n3 was refused, because it was started on .*{words}", problem.text)
+        assert "`paxos-rsm member replace n3`" in problem.remedy
+    [(_, text)] = told(refusing("CAUSE_IN_USE"), server(2), silent(3))
+    assert text.startswith("n3 does not answer"), "it may only have restarted"
+
+
+def test_a_clone_is_reported_for_a_while_and_a_restart_is_not():
+    [problem] = problems_of([refusing("CAUSE_IN_USE"), server(2), server(3)], NOW)
+    assert problem.text.startswith("a second server was started as n3")
+    assert told(refusing("CAUSE_COPY", age_ms=problems.TWIN_MS), server(2), server(3)) == []
+    restarted = server(3)
+    restarted.status.boot_count = 2
+    assert told(refusing("CAUSE_IN_USE"), server(2), restarted) == []
+
+
+def test_force_is_not_advised_where_something_else_saves_the_data():
+    expired = silent(2), silent(3)
+    for each in expired:
+        each.error = "TLS failed: its certificate has expired, or that of its authority"
+    for servers, first_step in (
+        ([refusing("CAUSE_COPY", leader=""), silent(2), silent(3)], "Start its server"),
+        ([server(1, leader=""), server(2, leader=""), silent(3)], "Start its server"),
+        ([server(1, leader=""), *expired], "Check the clocks"),
+    ):
+        found = problems_of(servers, NOW)
+        assert found[1].remedy.startswith(first_step)
+        assert not any("--force" in each.remedy for each in found)
+
+
+def test_a_report_without_a_time_has_no_wrong_clock():
+    assert told(server(1), server(2), server(3, at_ms=0)) == []
+
+
+def test_a_wrong_clock_makes_no_backup_old():
+    early = server(2, at_ms=NOW + 400 * DAY)
+    assert [each.alert for each in problems_of([server(1), early, server(3)])] == ["PaxosClocksDiffer"]

@@ -1,0 +1,51 @@
+"""The figures that a server keeps of its last minutes."""
+
+import asyncio
+
+from paxos_rsm.server.monitoring.samples import Sampler
+from paxos_rsm.util import system
+from paxos_rsm.wire.account import Account, Holding
+from tests.stage import simulated, until
+
+pytestmark = simulated
+
+
+async def test_each_sample_tells_what_has_changed_since_the_last(stage, tmp_path):
+    replica, local = stage.replica, stage.replica.replica.local
+    taken = Sampler(replica, tmp_path, {}, Account(1, 1, 1, 1))
+    running = asyncio.create_task(taken.run())
+    await until(lambda: taken.columns().at_ms)
+    local.executed += 7
+    replica.queries += 5
+    local.waits.add(0.5)
+    replica.read_waits.add(0.002)
+    count = len(taken.columns().at_ms)
+    await until(lambda: len(taken.columns().at_ms) >= count + 3)
+    running.cancel()
+    told = taken.columns()
+    assert len({len(getattr(told, field.name)) for field in told.DESCRIPTOR.fields}) == 1
+    busy = [at for at, rate in enumerate(told.writes_per_s) if rate]
+    assert len(busy) == 1
+    assert told.reads_per_s[busy[0]] > 0
+    assert 360_000 < told.write_median_us[busy[0]] <= told.write_p99_us[busy[0]] < 580_000
+    assert 1_000 < told.read_median_us[busy[0]] < 3_000
+    assert told.memory_bytes[0] > 1_000_000
+    assert 0 < taken.disk_free_bytes < taken.disk_bytes
+    assert taken.descriptors > 0
+
+
+async def test_without_samples_there_are_empty_columns(stage, tmp_path):
+    taken = Sampler(stage.replica, tmp_path / "missing", {}, Account(1, 1, 1, 1))
+    assert not taken.columns().at_ms
+    assert taken.sync_p99_us == 0
+
+
+async def test_memory_returns_to_the_system_once_after_a_burst(stage, tmp_path, monkeypatch):
+    account, returned = Account(1, 1, 1, 1), []
+    taken, holding = Sampler(stage.replica, tmp_path, {}, account), Holding(account.requests, "a", print)
+    for second, mb in enumerate((0, 100, 100, 1, 0, 0)):
+        monkeypatch.setattr(system, "return_free_memory", lambda second=second: returned.append(second))
+        holding.count(mb << 20)
+        holding.release()
+        taken._return_memory()
+    assert returned == [3]

@@ -1,0 +1,128 @@
+"""A lease counts as lost when its time is over or the cluster no longer knows it, and not because of one error."""
+
+import asyncio
+
+import pytest
+
+from paxos_rsm.errors import LeaseLost, Unavailable
+from paxos_rsm.util.locking import kept_alive
+from paxos_rsm.util.locking.kept_alive import KeptAlive
+from paxos_rsm.util.steady_clock import steady_s
+from tests.stage import until
+
+
+class Played(KeptAlive):
+    """Takes the answers to its keep-alives from a list."""
+
+    CONSEQUENCE = "Stop."
+    id = 7
+    ttl_s = 3.0
+
+    def __init__(self, *answers):
+        super().__init__()
+        self.answers = list(answers)
+
+    async def grant(self):
+        self._renewed(kept_alive.steady_s())
+        return self
+
+    async def revoke(self):
+        self.forget()
+
+    def abandon(self):
+        self.forget()
+
+    def _ask(self, timeout_s):
+        answered = asyncio.get_running_loop().create_future()
+        if self.answers:
+            answer = self.answers.pop(0)
+            (answered.set_exception if isinstance(answer, Exception) else answered.set_result)(answer)
+        return answered
+
+    def _granted_s(self, answer):
+        return answer
+
+
+@pytest.mark.parametrize(
+    ("answers", "why"),
+    [
+        ((Unavailable("wait"), 3, 0), "it had ended when its keep-alive came"),
+        ((0.1,), "no keep-alive of it was acknowledged within its"),
+    ],
+)
+async def test_work_is_cancelled_when_the_lease_is_lost(answers, why):
+    async with Played(*answers) as lease:
+        for _ in range(2):  # the second time, the lease is lost before the work begins
+            work = asyncio.create_task(asyncio.Event().wait())
+            with pytest.raises(LeaseLost, match=f"lease 7 is lost: {why}.*Stop"):
+                await lease.guard(work)
+            assert work.cancelled()
+
+
+async def test_guarded_work_that_ends_by_itself_or_is_cancelled():
+    async with Played() as lease:
+        assert await lease.guard(asyncio.sleep(0, "done")) == "done"
+        work = asyncio.create_task(asyncio.Event().wait())
+        guarded = asyncio.create_task(lease.guard(work))
+        await asyncio.sleep(0)
+        guarded.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await guarded
+        assert work.cancelled()
+    with pytest.raises(LeaseLost, match="it was revoked"):
+        lease.check()
+
+
+async def test_time_that_passes_without_a_timer():
+    """The process may have been paused, or the answer to the grant took longer than the lease."""
+    async with Played() as lease:
+        lease._deadline -= 3
+        assert not lease.alive
+        assert lease.lost.is_set()
+    late = Played()
+    late._renewed(steady_s() - 3)
+    with pytest.raises(LeaseLost, match="the answer took longer than its 3 s"):
+        late.check()
+
+
+async def test_leases_that_were_granted_at_different_times_are_renewed_together():
+    whole = asyncio.get_running_loop().time() // 0.3 * 0.3
+    leases = [Played() for _ in range(2)]
+    for lease, sent_at in zip(leases, (whole, whole + 0.04), strict=True):
+        lease._renewed(sent_at + steady_s() - asyncio.get_running_loop().time())
+    assert leases[0]._timer.when() == leases[1]._timer.when() == pytest.approx(whole + 0.9), "about a third"
+    for lease in leases:
+        await lease.revoke()
+
+
+@pytest.fixture
+def sleep(monkeypatch):
+    """Returns a function that lets the machine sleep: the clock of the event loop does not see that time."""
+    slept = []
+    monkeypatch.setattr(kept_alive, "steady_s", lambda: steady_s() + sum(slept))
+    monkeypatch.setattr(kept_alive, "LOOK_S", 0.001)
+    monkeypatch.setattr(Played, "ttl_s", 3_000)
+    return slept.append
+
+
+async def test_a_lease_is_not_alive_after_a_long_sleep(sleep):
+    async with Played() as lease:
+        sleep(3_000)
+        assert not lease.alive
+
+
+async def test_work_is_cancelled_after_a_long_sleep_although_no_timer_of_the_lease_is_due(sleep):
+    async with Played() as lease:
+        work = asyncio.Event().wait()
+        asyncio.get_running_loop().call_soon(sleep, 3_000)
+        with pytest.raises(LeaseLost, match="no keep-alive of it was acknowledged"):
+            await lease.guard(work)
+
+
+async def test_a_lease_is_renewed_at_once_after_a_short_sleep(sleep):
+    async with Played(3_000) as lease:
+        sleep(2_900)
+        await until(lambda: not lease.answers and not lease._asked)
+        sleep(2_900)
+        assert lease.alive
+    await until(lambda: asyncio.get_running_loop() not in kept_alive._kept)  # it stops looking

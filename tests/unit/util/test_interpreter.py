@@ -1,0 +1,66 @@
+"""Which program runs our other processes where ``sys.executable`` is not Python."""
+
+import runpy
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from paxos_rsm._pyinstaller import hook_folders
+from paxos_rsm.errors import ConfigError
+from paxos_rsm.util import interpreter
+from paxos_rsm.util.interpreter import freeze_support, module_command, python
+
+SERVER = "paxos_rsm.server.shared_process"
+
+
+@pytest.fixture(autouse=True)
+def fresh_process(monkeypatch):
+    monkeypatch.delitem(sys.modules, "multiprocessing.spawn", raising=False)
+    monkeypatch.setattr(interpreter, "_has_freeze_support", False)
+
+
+@pytest.fixture
+def frozen(monkeypatch):
+    monkeypatch.setattr(sys, "frozen", True, raising=False)
+    monkeypatch.setattr(sys, "executable", "/opt/theatre")
+
+
+@pytest.mark.parametrize("executable", ["/usr/bin/uwsgi", "", None])
+def test_a_program_that_contains_python_uses_that_of_its_environment(executable, monkeypatch, tmp_path):
+    monkeypatch.setattr(sys, "executable", executable)
+    monkeypatch.setattr(sys, "exec_prefix", str(tmp_path))
+    monkeypatch.setattr(sys, "base_exec_prefix", str(tmp_path))
+    with pytest.raises(ConfigError, match=r"not Python.*set_executable"):
+        python()
+    found = tmp_path / "bin" / f"python3.{sys.version_info.minor}"
+    found.parent.mkdir()
+    found.touch(0o700)
+    assert module_command(SERVER) == [str(found), "-m", SERVER]
+
+
+def test_a_frozen_application_is_only_started_again_if_it_will_run_the_module(frozen, monkeypatch):
+    with pytest.raises(ConfigError, match="freeze_support"):
+        module_command(SERVER)
+    freeze_support()
+    monkeypatch.setattr(sys, "argv", [*module_command(SERVER), "web1"])
+    ran = []
+    monkeypatch.setattr(runpy, "run_module", lambda module, run_name: ran.append((module, *sys.argv[1:])))
+    with pytest.raises(SystemExit):
+        runpy.run_path(str(Path(*hook_folders(), "rthooks", "run_paxos_rsm.py")))
+    assert ran == [(SERVER, "web1")]
+
+
+def test_a_frozen_application_runs_no_other_module(frozen, monkeypatch):
+    monkeypatch.setattr(sys, "argv", module := ["/opt/theatre", interpreter.RUN_FLAG, "this"])
+    freeze_support()
+    assert module[1:] == [interpreter.RUN_FLAG, "this"]
+
+
+def test_a_python_that_the_application_names_comes_first(frozen, monkeypatch):
+    freeze_support()
+    monkeypatch.setitem(
+        sys.modules, "multiprocessing.spawn", SimpleNamespace(get_executable=lambda: b"/opt/py")
+    )
+    assert module_command(SERVER) == ["/opt/py", "-m", SERVER]

@@ -1,0 +1,42 @@
+"""A Python without the dependencies, as ``python3`` in a clone whose environment is not active."""
+
+import subprocess
+import sys
+
+import pytest
+
+from paxos_rsm.util import missing_packages
+from paxos_rsm.util.missing_packages import CLONE, remedy
+
+
+@pytest.mark.parametrize(
+    "program",
+    [
+        "from paxos_rsm import Client",
+        "from paxos_rsm import Server",
+        "from paxos_rsm.client import AsyncClient",
+        "from paxos_rsm.testing import simulate",
+        "from paxos_rsm.recipes import Schedule",
+        "from paxos_rsm.cli import main; main()",
+    ],
+)
+def test_the_last_line_says_what_to_run(program):
+    command = [sys.executable, "-S", "-c", f"import sys; sys.prefix = sys.base_prefix; {program}"]
+    told = subprocess.run(command, cwd=CLONE, capture_output=True, text=True).stderr
+    assert "the environment of this clone is not active. Run: " in told.splitlines()[-1]
+    assert "No module named" not in told
+
+
+def test_the_remedy_depends_on_the_folder(tmp_path, monkeypatch):
+    monkeypatch.setattr(missing_packages, "CLONE", str(tmp_path))
+    monkeypatch.setattr(sys, "prefix", sys.base_prefix)
+    assert remedy("cli") == "pip install 'paxos-rsm[cli]'"
+    for name in ("Makefile", "pyproject.toml"):
+        (tmp_path / name).touch()
+    activate = tmp_path / ".venv/bin/activate"
+    assert remedy("cli").endswith(f"Run: make -C {tmp_path} setup && . {activate}")
+    activate.parent.mkdir(parents=True)
+    activate.touch()
+    assert remedy("cli").endswith(f"Run: . {activate}")
+    monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
+    assert remedy("cli") == "pip install 'paxos-rsm[cli]'"

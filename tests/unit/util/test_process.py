@@ -1,0 +1,43 @@
+"""A process without standard streams, without a home, and with a supervisor that repeats SIGTERM."""
+
+import os
+import pwd
+import signal
+import subprocess
+import sys
+
+import pytest
+
+from paxos_rsm.cli.shell import default_history
+from paxos_rsm.config import load_config
+from paxos_rsm.errors import ConfigError
+
+TWICE = """
+import signal, sys
+from paxos_rsm.util import process
+process.REPEAT_S = float(sys.argv[1])
+with process.on_sigterm(lambda: print("stopping", flush=True)):
+    signal.raise_signal(signal.SIGTERM)
+    signal.raise_signal(signal.SIGTERM)
+signal.raise_signal(signal.SIGTERM)
+"""
+
+
+@pytest.mark.parametrize(("repeat_s", "status"), [(600, 0), (0, -signal.SIGTERM)])
+def test_a_repeated_sigterm_counts_as_one_and_a_later_one_ends_the_process(repeat_s, status):
+    done = subprocess.run([sys.executable, "-c", TWICE, str(repeat_s)], capture_output=True, check=False)
+    assert (done.returncode, done.stdout) == (status, b"stopping\n")
+
+
+def test_a_command_runs_without_standard_streams():
+    command = ["sh", "-c", 'exec "$0" -m paxos_rsm --help <&- >&- 2>&-', sys.executable]
+    assert subprocess.run(command, check=False).returncode == 0
+
+
+def test_a_user_without_a_home_has_no_history_and_learns_why_a_tilde_fails(monkeypatch):
+    for name in {"HOME", "XDG_STATE_HOME"} & set(os.environ):
+        monkeypatch.delenv(name)
+    monkeypatch.setattr(pwd, "getpwuid", {}.__getitem__)
+    assert default_history() is None
+    with pytest.raises(ConfigError, match="give the full path, or set HOME"):
+        _ = load_config({"data_dir": "~/data"}, {}).directory

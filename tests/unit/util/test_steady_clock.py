@@ -1,0 +1,31 @@
+"""Each system has another clock that continues during sleep. The tests play the clocks of these systems."""
+
+import runpy
+import sys
+import time
+
+import pytest
+
+from paxos_rsm.util import steady_clock
+
+
+@pytest.mark.parametrize(
+    ("platform", "clocks", "read", "is_steady"),
+    [
+        ("linux", ["CLOCK_MONOTONIC_RAW", "CLOCK_BOOTTIME"], "CLOCK_BOOTTIME", True),
+        ("darwin", ["CLOCK_MONOTONIC_RAW"], "CLOCK_MONOTONIC_RAW", True),
+        ("win32", [], "monotonic", True),
+        ("sunos5", ["CLOCK_MONOTONIC_RAW"], "monotonic", False),
+    ],
+)
+def test_the_clock_of_each_system(monkeypatch, platform, clocks, read, is_steady):
+    with monkeypatch.context() as played:
+        played.setattr(sys, "platform", platform)
+        played.delattr(time, "CLOCK_BOOTTIME", raising=False)
+        for name in clocks:
+            played.setattr(time, name, name, raising=False)
+        played.setattr(time, "clock_gettime", lambda clock: clock)
+        played.setattr(time, "monotonic", lambda: "monotonic")
+        module = runpy.run_path(steady_clock.__file__)
+        found = module["steady_s"](), module["HAS_STEADY_CLOCK"]
+    assert found == (read, is_steady)

@@ -1,0 +1,72 @@
+"""Bodies of HTTP count in the server's account."""
+
+import asyncio
+
+import pytest
+
+from paxos_rsm.config import Tuning
+from paxos_rsm.core.api.pace import Pace
+from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.server.listening import client_account
+from paxos_rsm.wire import account as module
+from paxos_rsm.wire.account import Holding
+from tests.stage import simulated, until
+from tests.unit.server.http_stage import http_stage
+
+pytestmark = simulated
+
+HEAD = b"POST /v3/kv/range HTTP/1.1\r\nHost: h\r\nConnection: close\r\n"
+BODY = b'{"key": "YQ=="}'.ljust(70_000)
+WITH_LENGTH = HEAD + b"Content-Length: %d\r\n\r\n%b" % (len(BODY), BODY)
+IN_CHUNKS = HEAD + b"Transfer-Encoding: chunked\r\n\r\n%x\r\n%b\r\n0\r\n\r\n" % (len(BODY), BODY)
+
+
+@pytest.mark.parametrize("request_text", [WITH_LENGTH, IN_CHUNKS], ids=["with length", "in chunks"])
+async def test_a_large_body_waits_for_room_and_a_small_one_does_not(request_text):
+    async with http_stage() as http:
+        requests = http.account.requests
+        other = Holding(requests, "other", print)
+        other.take_room(1 << 30)
+        large = asyncio.create_task(http.said(request_text))
+        await until(lambda: requests.line)
+        assert b" 200 OK" in await http.said(HEAD + b"Content-Length: 15\r\n\r\n" + BODY[:15])
+        other.release()
+        assert b" 200 OK" in await large
+        assert requests.size_bytes == 0
+
+
+async def test_a_body_that_does_not_come_loses_its_room_to_one_that_waits(monkeypatch):
+    monkeypatch.setattr(module, "LOOK_S", 0.001)
+    async with http_stage() as http:
+        requests = http.account.requests
+        slow = asyncio.create_task(http.said(WITH_LENGTH[:1_000]))
+        await until(lambda: requests.large_bytes)
+        Holding(requests, "small", print).count(30 << 20)
+        has_room = asyncio.Event()
+        assert not Holding(requests, "other", print).ask(1 << 30, has_room.set)
+        await has_room.wait()
+        with pytest.raises(ConnectionResetError):
+            await slow
+
+
+async def test_a_client_keeps_an_answer_that_the_server_converts_slowly(monkeypatch):
+    async def step(_pace):
+        if answers.large_bytes and not answers.line:  # the answer is on its way
+            Holding(answers, "small", print).count(50 << 20)
+            assert not Holding(answers, "other", print).ask(1 << 30, print)
+            await until(lambda: answers.looks > 3 * module.SLOW_LOOKS)
+
+    monkeypatch.setattr(module, "LOOK_S", 0.001)
+    monkeypatch.setattr(Pace, "step", step)
+    async with http_stage() as http:
+        answers = http.account.answers
+        http.stage.machine.execute(Put(b"a", bytes(600_000)))
+        response = await http.said(HEAD + b"Content-Length: 15\r\n\r\n" + BODY[:15])
+        assert (b'"count":"1"' in response, answers.ended) == (True, 0)
+        assert answers.looks
+
+
+async def test_a_low_limit_for_one_session_does_not_limit_the_answers_of_all_clients():
+    answers = client_account(Tuning(results_bytes_max=64 << 10)).answers
+    Holding(answers, "backup", print).count(10 << 20)
+    assert not answers.is_crowded

@@ -1,0 +1,173 @@
+"""HTTP/1.1 connections, with correct and incorrect clients."""
+
+import asyncio
+import errno
+import gzip
+import logging
+import os
+import socket
+
+import pytest
+
+from paxos_rsm.wire.http1 import http_connection
+from tests.stage import simulated, until
+from tests.unit.server.fakes import other_work
+from tests.unit.server.http_stage import GET, LAST, LIVE, OK, VERSION, http_stage
+
+pytestmark = simulated
+
+
+async def test_one_connection_brings_many_requests_however_they_are_cut(http):
+    everything = LIVE + VERSION + LAST % b"/health"
+    whole = await http.said(everything)
+    assert whole.count(OK) == 3
+    assert whole.index(b"ok\n") < whole.index(b'"etcdserver"') < whole.index(b'"health"'), "in order"
+    in_pieces = await http.said(*(everything[at : at + 7] for at in range(0, len(everything), 7)))
+    assert in_pieces.count(OK) == 3
+
+
+async def test_old_clients_and_proxies_are_understood(http):
+    for request in (
+        b"\r\n\r\n" + LAST % b"/livez",
+        b"GET /livez HTTP/1.0\r\n\r\n",
+        b"GET /livez HTTP/1.1\nHost: h\nConnection: close\n\n",
+        LAST % b"http://h:2379/livez",
+    ):
+        assert (await http.said(request)).startswith(OK), request
+
+
+async def test_head_is_answered_without_a_body(http):
+    answer = await http.said(b"HEAD /livez HTTP/1.1\r\nHost: h\r\n\r\n" + LAST % b"/livez")
+    first, _, rest = answer.partition(b"\r\n\r\n")
+    assert b"Content-Length: 3" in first
+    assert rest.startswith(OK)
+    refusal = await http.said(b"HEAD /livez HTTP/9.1\r\n\r\n")
+    assert refusal.startswith(b"HTTP/1.1 505 ")
+    assert refusal.endswith(b"\r\n\r\n")
+
+
+async def test_a_client_that_sends_no_more_is_still_answered(http):
+    reader, writer = await http.connect()
+    writer.write(GET % b"/health" + GET % b"/readyz")
+    writer.write_eof()
+    assert (await reader.read()).count(OK) == 2
+    writer.close()
+
+
+async def test_a_body_for_monitoring_is_no_request_and_costs_no_answer(http):
+    """The client may still be sending a large body when it is refused. It must be able to read the response."""
+    head = b"POST /health HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 9000000\r\n\r\n"
+    answer = await http.said(head, LIVE, bytes(1_000_000))
+    assert answer.startswith(b"HTTP/1.1 405 Method Not Allowed\r\n")
+    assert answer.count(b"HTTP/1.1") == 1
+
+
+async def test_what_is_no_http_gets_a_sentence(http, caplog):
+    for garbage in (
+        b"\0" * 20_000,
+        b"\x16\x03\x01\x02\x00garbage",
+        b"hello\r\n\r\n",
+        b"PRI * HTTP/2.0\r\n\r\n",
+        b"GET / HTTP/3.0\r\nHost: h\r\n\r\n",
+        b"GET / HTTP/1.1\r\n\r\n",
+        b"GET / HTTP/1.1\r\nHost : h\r\n\r\n",
+        b"GET /" + b"a" * 20_000,
+    ):
+        assert b" port " in (await http.said(garbage)).splitlines()[-1], garbage[:20]
+    assert not [each for each in caplog.records if each.levelno >= logging.WARNING]
+
+
+async def test_a_request_that_never_ends_is_given_up(monkeypatch):
+    monkeypatch.setattr(http_connection, "REQUEST_S", 0.1)
+    async with http_stage() as http:
+        for start in (b"", b"GET / HTTP/1.1\r\nHost: h\r\n", LIVE):
+            reader, writer = await http.connect()
+            writer.write(start)
+            with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
+                await asyncio.wait_for(reader.readexactly(10_000), 30)
+            writer.close()
+        await until(lambda: not http.server.connections)
+
+
+async def test_a_client_that_asks_and_does_not_read_is_not_answered_without_end(http, monkeypatch):
+    monkeypatch.setattr(http_connection, "REQUEST_S", 1.0)
+    _, writer = await http.connect()
+    writer.write((GET % b"/") * 20_000)
+    await asyncio.sleep(http_connection.REQUEST_S / 2)
+    (connection,) = http.server.connections
+    assert connection.transport.get_write_buffer_size() < 100_000
+    assert writer.transport.get_write_buffer_size(), "the server does not read on"
+    await asyncio.sleep(http_connection.REQUEST_S)
+    assert not http.server.connections
+
+
+async def test_the_json_api_and_monitoring_share_a_connection(http):
+    body = b'{"key": "Zm9v", "value": "YmFy"}'
+    put = b"POST /v3/kv/put HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n\r\n%b" % (len(body), body)
+    answer = await http.said(LIVE + put, put + GET % b"/health" + LAST % b"/nothing")
+    assert answer.count(OK) == 4
+    assert b'"revision":"3"' in answer
+    assert b'{"health":"true","reason":""}' in answer
+    assert b"HTTP/1.1 404 Not Found" in answer
+    assert b"There is no /nothing here" in answer
+
+
+BOMB = gzip.compress(bytes(20 << 20), 1)
+
+
+async def test_a_body_that_is_not_what_its_headers_say_is_refused(http):
+    bodies = {
+        "no length of a chunk": b"Transfer-Encoding: chunked\r\n\r\nzz\r\n{}\r\n0\r\n\r\n",
+        "too much in a chunk": b"Transfer-Encoding: chunked\r\n\r\n2\r\n{}{}{}\r\n0\r\n\r\n",
+        "a negative length": b"Content-Length: -5\r\n\r\n{}",
+        "two lengths": b"Content-Length: 2\r\nContent-Length: 3\r\n\r\n{} ",
+        "a bomb": b"Content-Encoding: gzip\r\nContent-Length: %d\r\n\r\n%b" % (len(BOMB), BOMB),
+    }
+    for path in (b"kv/put", b"watch"):
+        head = b"POST /v3/%b HTTP/1.1\r\nHost: h\r\nConnection: close\r\n" % path
+        for name, body in bodies.items():
+            status = (await http.said(head + body)).split(b" ")[1:2]
+            # If a stream had begun, the server may close the connection without a response.
+            assert status in ([b"400"], [b"413"]) or (not status and path == b"watch"), name
+
+
+async def test_a_client_that_leaves_ends_its_request(http):
+    http.stage.hold()
+    _, writer = await http.connect()
+    writer.write(GET % b"/health")
+    await until(lambda: http.stage.reads == 1)
+    writer.transport.abort()
+    await until(lambda: not http.server.connections)
+
+
+async def test_a_reset_before_the_last_response_is_no_error(http):
+    class Reset(asyncio.Transport):
+        """The system knows that the client has reset the connection, and asyncio does not know it yet."""
+
+        abort = write = pause_reading = resume_reading = lambda *_: None
+
+        def get_extra_info(self, name, default=None):
+            return socket.socket() if name == "socket" else default
+
+        def can_write_eof(self):
+            return True
+
+        def write_eof(self):
+            raise OSError(errno.ENOTCONN, os.strerror(errno.ENOTCONN))
+
+    connection = http.server.connect()
+    connection.connection_made(Reset())
+    connection.data_received(LAST % b"/version")
+    await until(lambda: connection._is_closing)
+    connection.connection_lost(None)
+
+
+async def test_a_client_that_sends_much_in_little_pieces_does_not_hold_up_the_server(http):
+    """Each request has its turn of the event loop, and so has a number of chunks."""
+    key = b'{"key": "Zm9v"}'.ljust(5_000)
+    chunks = b"".join(b"1\r\n%c\r\n" % byte for byte in key) + b"0\r\n\r\n"
+    head = b"POST /v3/kv/range HTTP/1.1\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n"
+    for said, answers in ((LIVE * 1_000 + LAST % b"/livez", 1_001), (head + chunks + LAST % b"/livez", 2)):
+        async with other_work() as work:
+            assert (await http.said(said)).count(OK) == answers
+        assert work.turns > (1_000 if answers > 2 else 5_000 // http_connection.CHUNKS_AT_ONCE)
