@@ -39,6 +39,16 @@ def test_code_that_design_pages_name_exists():
             assert re.search(rf"\b{name}\b", classes.get(owner, "")), f"{page}.md names {owner}.{name}"
 
 
+def test_the_tree_of_the_architecture_page_has_all_packages():
+    tree = all_blocks((ROOT / "docs/ARCHITECTURE.md").read_text(encoding="utf-8"))[0].text
+    package = ROOT / "paxos_rsm"
+    found = {
+        file.parent.name
+        for file in [*package.glob("[a-z]*/__init__.py"), *package.glob("core/*/__init__.py")]
+    }
+    assert set(re.findall(r"^ +(\w+)/", tree, re.MULTILINE)) == found - {"local"}
+
+
 def test_make_targets_that_are_named_exist():
     makefile = (ROOT / "Makefile").read_text(encoding="utf-8")
     targets = set(re.findall(r"^([a-z][a-z-]*):", makefile, re.MULTILINE))
