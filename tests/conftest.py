@@ -1,4 +1,4 @@
-"""Settings for all tests: repeatable examples, and one mark for tests that start processes."""
+"""Settings for all tests: repeatable examples, and the markers that choose their tiers."""
 
 import gc
 import os
@@ -11,7 +11,16 @@ from hypothesis import HealthCheck, settings
 from tests.network import watch_loops, watch_sockets
 from tests.stage import simulated_loop, stage  # noqa: F401 (fixtures)
 
-INTEGRATION = f"{Path(__file__).parent / 'integration'}{os.sep}"
+FOLDER_MARKERS = {
+    "integration": ("integration", "slow"),
+    "etcd": ("integration", "slow", "etcd"),
+    "interop": ("integration", "nightly"),
+    "kubernetes": ("integration", "nightly"),
+    # The laboratory, and the tests of the tests.
+    **dict.fromkeys(("unit/lab", "unit/cli/lab", "unit/testing", "campaigns", "fuzz", "mutants"), ("slow",)),
+}
+"""The markers of all tests below each folder. pyproject.toml explains them."""
+TESTS = f"{Path(__file__).parent}{os.sep}"
 MEASURED = "measured"
 """The test property in which the fixture `tell` stores measured values."""
 
@@ -41,17 +50,32 @@ watch_sockets()
 watch_loops()
 
 
+def markers_of(item):
+    """Returns the markers that follow from the folder of a test, and from the use of tests/forms.py in its module."""
+    path = str(item.path).removeprefix(TESTS)
+    markers = {
+        name for folder, names in FOLDER_MARKERS.items() if path.startswith(f"{folder}/") for name in names
+    }
+    own = {marker.name for marker in item.iter_markers()}
+    if "fast" in own:
+        markers.discard("slow")
+    if {"of_form", "long_only"} & vars(item.module).keys() and not {"nightly", "etcd"} & (markers | own):
+        is_nightly = {"integration", "nightly_long_form"} & (markers | own)
+        markers.add("nightly_long_form" if is_nightly else "long_form")
+    return markers
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """Marks everything in tests/integration, so that no file can forget it, and spreads its files among the others.
+    """Adds the markers that no file should be able to forget, and spreads the files with real servers among the others.
 
     Tests with real servers mostly wait, and others mostly compute. Together they keep all processors busy.
     """
     kinds = {True: {}, False: {}}
     for item in items:
-        is_integration = str(item.path).startswith(INTEGRATION)
-        if is_integration:
-            item.add_marker(pytest.mark.integration)
-        kinds[is_integration].setdefault(item.path, []).append(item)
+        for marker in markers_of(item):
+            item.add_marker(marker)
+        kinds[item.get_closest_marker("integration") is not None].setdefault(item.path, []).append(item)
     places = [(at / len(files), file) for files in kinds.values() for at, file in enumerate(files.values())]
     places.sort(key=lambda each: each[0])
     items[:] = [item for _, file in places for item in file]

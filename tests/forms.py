@@ -1,4 +1,4 @@
-"""Tests with many cases. Many have two forms: a short one for every run, and a long one for ``make test-long``."""
+"""Tests with many cases. Many have two forms: a short one for every run, and a long one for CI or ``make nightly``."""
 
 import os
 from collections.abc import Callable

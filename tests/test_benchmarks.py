@@ -16,6 +16,8 @@ from benchmarks.peers.table import percentiles
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm.lab.local.in_process import InProcessCluster
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def store():

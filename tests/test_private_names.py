@@ -10,6 +10,8 @@ import threading
 from functools import cache
 from importlib import import_module
 
+import pytest
+
 from tests.test_house import package_modules
 
 ON_PURPOSE = {
@@ -67,6 +69,7 @@ def our_classes():
                 yield each
 
 
+@pytest.mark.slow
 def test_no_subclass_shares_a_private_name_with_the_standard_library():
     shared = [line for cls in our_classes() for line in shared_names(cls)]
     assert not shared, "rename these:\n" + "\n".join(shared)

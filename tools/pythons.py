@@ -47,13 +47,18 @@ def release_of(python: Path) -> tuple[int, ...]:
     return tuple(map(int, found.groups())) if found else ()
 
 
-def main() -> None:
+def other_pythons() -> dict[str, Path]:
+    """Returns the interpreters by their versions, such as ``313``."""
     lowest = lowest_version()
     releases = sorted((release_of(each), each) for each in candidates())
     newest = {release[:2]: python for release, python in releases if release >= lowest}
-    for version, python in newest.items():
-        if version != sys.version_info[:2]:
-            print(f"{version[0]}{version[1]} {python}")
+    newest.pop(sys.version_info[:2], None)
+    return {f"{major}{minor}": python for (major, minor), python in newest.items()}
+
+
+def main() -> None:
+    for version, python in other_pythons().items():
+        print(version, python)
 
 
 if __name__ == "__main__":

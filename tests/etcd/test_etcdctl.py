@@ -159,7 +159,6 @@ def test_endpoints(etcdctl: Etcdctl, cluster: LocalCluster) -> None:
     assert f"{dead.endpoint} is unhealthy" in health.out + health.err
 
 
-@pytest.mark.slow
 def test_check_perf(etcdctl: Etcdctl, tell: Callable[[str], None]) -> None:
     """150 writes a second for a minute. The result depends on the machine, but every write must be answered."""
     said = etcdctl.run("check", "perf", "--load", "s", timeout_s=180)

@@ -11,5 +11,5 @@ Requests to a server need no targets: targets_calls.py draws whole calls from th
 decoders with a second way to the same result, which a whole call cannot compare, have their own.
 
 ``python -m tests.fuzz --inputs 1000000`` (``make fuzz``) uses all cores and prints a table. test_fuzz.py plays a part
-of it in ``make test``. test_complete.py fails if no input reaches a decoder.
+of it in ``make test-slow``. test_complete.py fails if no input reaches a decoder.
 """

@@ -1,4 +1,4 @@
-"""A part of the fuzzing for every `make test`, and proof that it finds bugs."""
+"""A part of the fuzzing for `make test-slow`, and proof that it finds bugs."""
 
 import re
 from collections import Counter

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.manual
+
 RULES = Path(__file__).parents[2] / "deploy" / "prometheus" / "alerts_test.yml"
 
 

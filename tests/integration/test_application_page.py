@@ -3,10 +3,14 @@
 import socket
 from contextlib import closing
 
+import pytest
+
 from paxos_rsm.testing import PortHolder
 from tests.integration.terminal import Terminal
 from tests.integration.waiting import eventually
 from tests.manual import blocks
+
+pytestmark = pytest.mark.manual
 
 FRAMEWORKS = {
     "fastapi": """

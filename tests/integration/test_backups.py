@@ -36,6 +36,7 @@ def backup(old, tmp_path_factory):
     return saved(old, tmp_path_factory.mktemp("backup") / "backup.db")
 
 
+@pytest.mark.fast
 def test_a_new_cluster_begins_with_the_state_of_the_old_one(new_cluster, backup):
     cluster = new_cluster(3)
     for server in cluster:

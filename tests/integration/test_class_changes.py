@@ -16,6 +16,8 @@ from tests.compatibility.record import unpack_package
 from tests.integration.conftest import ROOT
 from tests.integration.load import PAUSE_S, Load
 
+pytestmark = pytest.mark.upgrade
+
 RELEASE = "41cd1283"
 """A release that has replicated objects, and does not compare their classes."""
 PLACES = {"": {"machine": "jobs:Jobs"}, "jobs": {"objects": {"jobs": "jobs:Jobs"}}}

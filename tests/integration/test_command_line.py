@@ -13,12 +13,15 @@ import termios
 from itertools import takewhile
 from pathlib import Path
 
+import pytest
+
 from paxos_rsm import Client
 from paxos_rsm.testing import PortHolder
 from tests.integration.command_line import TIMEOUT_S, ask, command, environment, printed, running, said
 from tests.integration.waiting import eventually
 
 
+@pytest.mark.fast
 def test_a_watch_goes_on_when_its_server_dies(cluster):
     printed(cluster, "put", "w/1", "a")
     revision = json.loads(printed(cluster, "get", "w/1", "-w", "json"))["header"]["revision"]
@@ -32,6 +35,7 @@ def test_a_watch_goes_on_when_its_server_dies(cluster):
         assert watch.end() == 5
 
 
+@pytest.mark.fast
 def test_a_lock_excludes_and_ends_its_command_with_it(cluster, tmp_path):
     code = "import os, time; print(os.getpid(), flush=True); time.sleep(600)"
     with running("lock", "one", sys.executable, "-c", code, endpoints=cluster.endpoints) as holder:

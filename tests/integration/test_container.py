@@ -13,6 +13,8 @@ import pytest
 from tests.forms import long_only
 from tests.integration.conftest import ROOT
 
+pytestmark = pytest.mark.manual
+
 DEPLOY = ROOT / "deploy"
 TIMEOUT_S = 3_600
 """Seconds for the whole test, which installs Debian and Python packages."""

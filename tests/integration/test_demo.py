@@ -3,10 +3,13 @@ import subprocess
 import sys
 import time
 
+import pytest
+
 TIMEOUT_S = 90
 """Seconds. This is three times the usual duration, for busy machines."""
 
 
+@pytest.mark.fast
 def test_demo(tell):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PAXOS_RSM_")}
     began = time.monotonic()

@@ -3,11 +3,15 @@
 import signal
 from contextlib import closing
 
+import pytest
+
 from paxos_rsm.testing import PortHolder
 from tests.integration.conftest import ROOT
 from tests.integration.terminal import Terminal, typed
 from tests.integration.waiting import eventually
 from tests.manual import blocks
+
+pytestmark = pytest.mark.manual
 
 
 def test_callers_use_the_copies_that_run(tmp_path):

@@ -28,6 +28,8 @@ from tests.integration.conftest import ROOT
 from tests.integration.namespaces import Network
 from tests.integration.waiting import TIMEOUT_S, eventually
 
+pytestmark = pytest.mark.manual
+
 MANIFEST = ROOT / "deploy" / "kubernetes" / "paxos.yaml"
 PORTS = (2379, 2380, 2381)
 

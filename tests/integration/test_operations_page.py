@@ -10,6 +10,8 @@ from tests.integration.terminal import Terminal, typed
 from tests.integration.waiting import eventually
 from tests.manual import blocks
 
+pytestmark = pytest.mark.manual
+
 NAMES = "n1", "n2", "n3"
 SERVER = """
 name = "{name}"

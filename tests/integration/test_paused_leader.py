@@ -7,6 +7,7 @@ its successor. Each must return the new value or fail.
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
+import pytest
 
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto.session_pb2 import Read
@@ -19,6 +20,7 @@ READ = "KV/Range key: 'paused'"
 QUERY = kv_pb2.KvCommand(range=kv_pb2.RangeRequest(key=b"paused")).SerializeToString()
 
 
+@pytest.mark.fast
 def test_no_stale_read_from_a_paused_leader(new_cluster, tell):
     """The leader's ticks stop during the pause. The clock of its read lease does not."""
     cluster = new_cluster(options={"read-lease-ms": 400})

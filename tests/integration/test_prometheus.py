@@ -16,7 +16,7 @@ from tests.integration.raw import Calls
 from tests.integration.test_gateway import ETCD_SERIES
 from tests.integration.waiting import eventually
 
-pytestmark = pytest.mark.integration
+pytestmark = pytest.mark.manual
 
 ETCD_JOB = '{job=~".*etcd.*"}'
 """The clusters that etcd's dashboard and alerts look at."""

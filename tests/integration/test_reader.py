@@ -18,6 +18,8 @@ from tests.integration.terminal import Terminal, typed
 from tests.integration.waiting import eventually
 from tests.manual import blocks
 
+pytestmark = pytest.mark.manual
+
 ENDLESS = re.compile("python examples/worker.py")
 ELSEWHERE = {"make": "", "etcdctl": "etcdctl", "curl": "curl"}
 """Commands that need other programs, or the whole repository."""

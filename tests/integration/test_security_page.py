@@ -5,9 +5,13 @@ import re
 import shlex
 from contextlib import closing
 
+import pytest
+
 from paxos_rsm.testing import PortHolder
 from tests.integration.terminal import Terminal, typed
 from tests.manual import blocks
+
+pytestmark = pytest.mark.manual
 
 
 def test_clients_with_a_certificate_and_with_a_password(tmp_path, monkeypatch):

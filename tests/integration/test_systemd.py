@@ -20,6 +20,8 @@ from tests.integration.waiting import TIMEOUT_S, eventually
 from tests.manual import blocks
 from tests.unit.cli.helpers import refused
 
+pytestmark = pytest.mark.manual
+
 UNITS = ROOT / "deploy" / "systemd"
 WATCHDOG_S = 2
 

@@ -13,6 +13,8 @@ from tests.integration.clients import DEADLINE_S, at_each_server, check_written,
 from tests.integration.load import Load
 from tests.integration.waiting import eventually
 
+pytestmark = pytest.mark.upgrade
+
 HOST = "127.0.0.1"
 
 

@@ -108,6 +108,7 @@ def has_moved_leader(cluster, name):
             return None
 
 
+@pytest.mark.fast
 def test_every_server_restarted_in_turn_under_load(cluster):
     with Load(writer("rolling", cluster.endpoints)) as load:
         for server in cluster:
@@ -164,6 +165,7 @@ def leading_ballot(cluster):
     return Ballot(ballot.round, ballot.node)
 
 
+@pytest.mark.fast
 def test_nothing_is_lost_and_no_ballot_is_used_again_when_all_are_killed(cluster):
     """SIGKILL keeps the kernel's cache, so this does not test syncs. The simulator does."""
     places = at_each_server(cluster)

@@ -20,6 +20,8 @@ from tests.integration.units import Host, settings_of
 from tests.integration.waiting import TIMEOUT_S
 from tests.manual import RUN_BY, blocks
 
+pytestmark = pytest.mark.manual
+
 SHIPPED = {file.name: file.read_text() for file in (ROOT / "deploy" / "systemd").glob("*.service")}
 IN_MANUAL = {
     block.file.rpartition("/")[2]: block.text

@@ -8,6 +8,8 @@ import pytest
 
 from tests.integration.conftest import ROOT
 
+pytestmark = pytest.mark.manual
+
 VALIDATORS = {
     "promtool check config --syntax-only": ("prometheus.yml", "apt-get install -y prometheus"),
     "promtool check rules --lint-fatal": ("alerts.yml", "apt-get install -y prometheus"),

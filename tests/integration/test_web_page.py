@@ -16,6 +16,8 @@ pytestmark = [
     pytest.mark.skipif(
         CHROMIUM is None, reason="NOT TESTED: there is no chromium (Debian: apt install chromium)"
     ),
+    pytest.mark.nightly,
+    pytest.mark.browser,
 ]
 
 

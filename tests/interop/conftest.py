@@ -35,10 +35,8 @@ TIMEOUT_S = 400
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Gives these tests more time, because they start processes and may install programs."""
     for item in items:
-        if FOLDER in item.path.parents:
-            item.add_marker(pytest.mark.integration)
-            if item.get_closest_marker("timeout") is None:
-                item.add_marker(pytest.mark.timeout(TIMEOUT_S))
+        if FOLDER in item.path.parents and item.get_closest_marker("timeout") is None:
+            item.add_marker(pytest.mark.timeout(TIMEOUT_S))
 
 
 @pytest.hookimpl(wrapper=True)

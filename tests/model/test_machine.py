@@ -260,6 +260,7 @@ def fails(steps):
     return False
 
 
+@pytest.mark.slow
 def test_the_machine_answers_like_the_model():
     for seed in range(EXAMPLES):
         steps = drawn_steps(seed)

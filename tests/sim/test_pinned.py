@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from paxos_rsm.lab.checks.workload import KvWorkload
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.lab.sim.member_run import MemberRun, pin, read_pin
@@ -20,6 +22,7 @@ def failures(directory):
     return told
 
 
+@pytest.mark.slow
 def test_what_was_pinned_is_green():
     told = failures(PINNED)
     assert not told, "\n" + "\n".join(told)

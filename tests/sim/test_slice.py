@@ -6,10 +6,9 @@ from paxos_rsm.lab.sim.member_run import MemberRun
 from tests.forms import of_form
 
 EVENTS = 5000
-SEEDS = of_form(2, 48)
+SEEDS = of_form(6, 48)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(0)
 @pytest.mark.parametrize("seed", range(1, SEEDS + 1))
 def test_a_seed_is_green(seed):

@@ -21,6 +21,7 @@ def test_the_errors_of_the_client_are_all_exported():
             assert name in paxos_rsm.__all__
 
 
+@pytest.mark.slow
 def test_a_reader_finds_what_a_replicated_object_needs():
     from paxos_rsm import Events, Leased, Replicated, command, query
 

@@ -28,5 +28,6 @@ def test_a_job_runs_again_after_a_failure_and_in_the_next_interval():
     assert [job.result for job in jobs.of("anna")] == [None] * 5
 
 
+@pytest.mark.slow
 def test_all_servers_plan_the_same():
     assert simulate(Scheduler, seeds=2, hash_seeds=()).seeds == 2

@@ -34,6 +34,8 @@ from paxos_rsm import (
 from tests.forms import of_form
 from tests.integration.waiting import eventually
 
+pytestmark = pytest.mark.nightly_long_form
+
 # ---- it cannot drift -------------------------------------------------------------------------------------
 
 
@@ -303,6 +305,7 @@ print(int(kv.get('handler').value) == handled, int(kv.get('main').value) == writ
 """
 
 
+@pytest.mark.slow
 async def test_a_signal_handler_may_call_it_while_a_call_is_interrupted(server):
     """The first signal comes while the first call starts the client."""
     assert await run(server, SIGNALS, SIGNALS=str(of_form(60, 200))) == "b'1' b'0'\nTrue True\n"

@@ -23,6 +23,8 @@ from tests.unit.client.interrupted import (
     until_nothing_is_left,
 )
 
+pytestmark = [pytest.mark.slow, pytest.mark.nightly_long_form]
+
 
 @pytest_asyncio.fixture
 async def cluster(monkeypatch):

@@ -166,10 +166,12 @@ def test_the_log_says_where_the_end_of_a_lease_failed(caplog):
     assert re.search(r"KeyError at \S+test_leasing.py:\d+ without declaring it", caplog.text)
 
 
+@pytest.mark.slow
 def test_all_replicas_agree():
     assert simulate(Desks, seeds=2, hash_seeds=()).seeds == 2
 
 
+@pytest.mark.slow
 async def test_a_desk_is_free_when_its_user_leaves_dies_or_is_lost():
     async with InProcessCluster(3, machine=Desks) as cluster, cluster.client(timeout_s=30) as client:
         desks = client.object(Desks)

@@ -245,6 +245,7 @@ def test_a_wrong_declaration_is_refused():
         type("Market", (SMALL,), {"other": Packing()})()
 
 
+@pytest.mark.slow
 def test_simulations_find_a_mistake():
     simulate(SMALL, seeds=1, events=300, hash_seeds=())
     with pytest.raises(SimulationFailed, match=r"names does not return the names") as found:

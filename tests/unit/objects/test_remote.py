@@ -17,6 +17,7 @@ from paxos_rsm.testing import InProcessCluster
 class AsyncInventory(Inventory, AsyncStub): ...
 
 
+@pytest.mark.slow
 async def test_a_shop_is_kept_by_three_servers():
     async with InProcessCluster(3, machine=Inventory) as cluster, cluster.client() as client:
         shop = client.object(Inventory)

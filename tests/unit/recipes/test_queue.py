@@ -57,5 +57,6 @@ def test_long_work_keeps_its_item():
     assert jobs.size() == 0
 
 
+@pytest.mark.slow
 def test_all_replicas_agree():
     assert simulate(Jobs, seeds=1, hash_seeds=()).seeds == 1

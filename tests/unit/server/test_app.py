@@ -367,6 +367,7 @@ def started(config):
     return subprocess.Popen([sys.executable, "-c", PROGRAM], env=environ, stderr=subprocess.PIPE, text=True)
 
 
+@pytest.mark.slow
 async def test_a_signal_ends_it_in_order(place, clients):
     config = place.config()
     process = started(config)

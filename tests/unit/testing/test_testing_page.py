@@ -15,6 +15,8 @@ from examples.lock_workload import LockWorkload
 from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.contract import ADVICE
 
+pytestmark = pytest.mark.manual
+
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = (ROOT / "docs" / "TESTING.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"(?:<!-- (\w+) -->\n)?```(\w+)\n(.*?)```", PAGE, re.DOTALL)

@@ -9,6 +9,7 @@ from paxos_rsm.util import missing_packages
 from paxos_rsm.util.missing_packages import CLONE, remedy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     [

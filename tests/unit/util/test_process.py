@@ -29,6 +29,7 @@ def test_a_repeated_sigterm_counts_as_one_and_a_later_one_ends_the_process(repea
     assert (done.returncode, done.stdout) == (status, b"stopping\n")
 
 
+@pytest.mark.slow
 def test_a_command_runs_without_standard_streams():
     command = ["sh", "-c", 'exec "$0" -m paxos_rsm --help <&- >&- 2>&-', sys.executable]
     assert subprocess.run(command, check=False).returncode == 0

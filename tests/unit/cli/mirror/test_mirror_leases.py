@@ -7,6 +7,7 @@ from tests.unit.cli.mirror.two_clusters import EACH, copy_all, require_equal_his
 clusters = two_clusters.clusters
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key_bytes", [3, 12_000], ids=["in many places", "larger than a request"])
 async def test_the_end_of_a_lease_with_many_keys(clusters, key_bytes):
     source, copied, settings = clusters

@@ -27,6 +27,7 @@ from tests.unit.cli.mirror.two_clusters import (
 clusters = two_clusters.clusters
 
 
+@pytest.mark.slow
 async def test_transactions_may_overtake_others_and_come_twice(clusters, monkeypatch):
     source, copied, settings = clusters
     random, call, lost = Random(1), MirroredCluster.call, []

@@ -79,6 +79,7 @@ async def test_success_is_only_reported_after_a_comparison(clusters, monkeypatch
     assert "both clusters" not in capsys.readouterr().out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "moment", ["before the start", "during the comparison", "before the watch", "while disconnected"]
 )
@@ -136,6 +137,7 @@ async def test_pages_of_the_comparison_shrink_until_they_arrive_in_time(clusters
     assert "both clusters are at revision 2" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 async def test_writes_are_refused_while_a_member_is_down(monkeypatch, capsys):
     """The first server has not met the missing member since its restart, so the second one sets the alarm."""
     monkeypatch.setattr(mirroring, "PAUSE_S", 0.01)

@@ -82,6 +82,7 @@ def test_twelve_clients_use_the_server_of_their_continent_and_return_to_it():
     play(story)
 
 
+@pytest.mark.slow
 def test_all_streams_move_and_lose_nothing_but_not_to_a_server_without_a_leader(moves):
     async def story(world):
         cluster = await world.cluster()
@@ -108,6 +109,7 @@ def test_all_streams_move_and_lose_nothing_but_not_to_a_server_without_a_leader(
     play(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("round_trips", [(0, 0, 0), (0.020, 0.024, 0.028)], ids=["rack", "region"])
 def test_clients_spread_over_equally_near_servers_and_stay(round_trips, moves, monkeypatch):
     surveyed, original = [], survey.survey
@@ -131,6 +133,7 @@ def test_clients_spread_over_equally_near_servers_and_stay(round_trips, moves, m
     play(story)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tls", [False, True])
 def test_a_distant_client_stays_and_wastes_no_round_trip(moves, tls):
     async def story(world):
@@ -170,6 +173,7 @@ def test_a_client_stays_beside_a_server_whose_leader_is_far_away(moves):
     play(story)
 
 
+@pytest.mark.slow
 def test_in_a_rack_a_stopped_server_costs_as_little_as_its_limits():
     async def story(world):
         cluster = await world.cluster()
@@ -188,6 +192,7 @@ def test_in_a_rack_a_stopped_server_costs_as_little_as_its_limits():
     play(story)
 
 
+@pytest.mark.slow
 def test_a_near_server_without_a_leader_does_not_keep_a_client_from_the_distant_ones(moves):
     async def story(world):
         cluster = await world.cluster()
@@ -203,6 +208,7 @@ def test_a_near_server_without_a_leader_does_not_keep_a_client_from_the_distant_
     play(story)
 
 
+@pytest.mark.slow
 def test_the_wait_for_the_next_keep_alive_is_no_distance():
     async def story(world):
         cluster = await world.cluster()

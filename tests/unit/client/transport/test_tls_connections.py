@@ -41,6 +41,7 @@ MISMATCHES = {
 }
 
 
+@pytest.mark.slow
 async def test_the_reason_comes_at_once(start_server, authority, subtests):
     """The client does not wait for its time-out, because another attempt would fail, too."""
     for reason in MISMATCHES:

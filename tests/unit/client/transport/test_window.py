@@ -302,6 +302,7 @@ class Chaos:
             self.serve(last)
 
 
+@pytest.mark.slow
 def test_whatever_happens_each_command_is_executed_once_in_order(loop, subtests):
     for seed in range(100):
         with subtests.test(seed=seed):

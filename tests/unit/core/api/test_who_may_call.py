@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 
 import aiohttp
+import pytest
 from google.protobuf import json_format, text_format
 from google.protobuf.descriptor_pool import Default
 from google.protobuf.message_factory import GetMessageClass
@@ -140,6 +141,7 @@ def rows_of(allowed):
         yield f"| {rule} | {'. '.join([*named, ', '.join(pages)]).removesuffix('. ')} |"
 
 
+@pytest.mark.slow
 async def test_the_manual_says_who_may_call_what(tmp_path):
     authority = Authority(tmp_path / "certs")
     own, strange = authority.server(), authority.client("stranger")

@@ -1,3 +1,4 @@
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -31,6 +32,7 @@ def fetch(sizes, lost_slot=0):
     return rounds
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from([0, 100, 500, 3_000]), min_size=1, max_size=80))
 def test_each_slot_arrives_once_whatever_the_sizes(sizes):
     rounds = fetch(sizes)

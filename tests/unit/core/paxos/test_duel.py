@@ -26,6 +26,7 @@ def duel(seed, count, contenders):
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "contenders", "seeds"), [(3, 2, 1_000), (5, 2, 300), (5, 3, 300)])
 def test_a_duel_ends_within_ten_ballots(count, contenders, seeds):
     ballots = Counter(

@@ -118,6 +118,7 @@ def overloaded(queue_bytes):
     return servers, idle, gone
 
 
+@pytest.mark.slow
 def test_with_a_growing_queue_only_the_session_of_a_client_that_is_gone_expires():
     servers, idle, gone = overloaded(queue_bytes=1_000_000)
     assert (exists(servers, idle), exists(servers, gone)) == (True, False)

@@ -3,6 +3,7 @@
 from itertools import pairwise, product
 from random import Random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -96,6 +97,7 @@ def test_a_record_that_misses_sectors_is_torn():
             assert is_torn(bytes(torn), start), (payload[:9], start, f"{missing:b}")
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_is_damage():
     """Flips every bit of short records, and every seventh bit of long ones."""
     for payload, start in product(PAYLOADS, STARTS[::2]):

@@ -134,6 +134,7 @@ def test_what_a_failed_sync_lost_is_written_again_before_it_is_believed():
 # ------------------------------------------------------------------------------------------- damage
 
 
+@pytest.mark.slow
 def test_a_flipped_bit_is_found_or_changes_nothing():
     """Both logs have two open segments. test_repair.py tests damage that only loses an entry."""
     rng = Random(1)

@@ -55,6 +55,7 @@ def random_buckets(random):
     return buckets
 
 
+@pytest.mark.slow
 def test_random_buckets_come_back():
     for seed in range(of_form(60, 1_000)):
         random = Random(seed)

@@ -18,6 +18,7 @@ from tests.forms import of_form
 from tests.unit.machines.kv.invariants import require_invariants
 
 
+@pytest.mark.slow
 def test_random_stores_come_back():
     for seed in range(of_form(200, 3_000)):
         machine = random_store(Random(seed))

@@ -23,6 +23,8 @@ from tests.unit.lab.sim.helpers import (
     wait_for_whole,
 )
 
+pytestmark = pytest.mark.long_form
+
 
 def only(monkeypatch, mode):
     """Makes every power failure lose data in this way."""

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from paxos_rsm.core.datadir.snapshot_files import SnapshotStore
 from paxos_rsm.core.paxos.types import Noop
 from paxos_rsm.core.replica.replica import Effects
@@ -20,6 +22,8 @@ from tests.unit.lab.sim.helpers import (
     until,
     wait_for_whole,
 )
+
+pytestmark = pytest.mark.long_form
 
 
 def busy(**changes):

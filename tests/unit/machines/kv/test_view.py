@@ -44,6 +44,7 @@ def shaken(machine, rnd, commands):
             machine.execute(Compact(max(1, machine.revision - back)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_views_taken_at_any_time_and_read_at_any_pace_show_their_moment(machine, seed):
     rnd = random.Random(seed)

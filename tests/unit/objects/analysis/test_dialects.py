@@ -13,6 +13,7 @@ PRINTED = {(3, 11): 0x1EBFB79D, (3, 12): 0x045EA812, (3, 13): 0xF7C64339, (3, 14
 """Checksums of the ``repr`` of all characters, as these versions of Python compute it."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("python", PRINTED)
 def test_all_characters_are_printed_as_by_the_version(python):
     """If this fails with a new version of Python, add its characters to NEW_CHARACTERS."""

@@ -116,6 +116,7 @@ def next_version(cls):
     return type(cls.__name__, (cls,), body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(of_form(8, 25)))
 def test_every_object_survives_crashes_snapshots_and_an_upgrade(seed):
     rnd = Random(seed)

@@ -16,6 +16,8 @@ from tests.campaigns.class_versions import draw_versions
 from tests.forms import of_form
 from tests.unit.machines.helpers import Member
 
+pytestmark = [pytest.mark.slow, pytest.mark.nightly_long_form]
+
 DAY_MS = 1_800_000_000_000
 SLOTS = 60
 PLACES = {"": b"", "jobs": b"\0jobs\0", "jobs/": b"\0jobs/%d\0"}

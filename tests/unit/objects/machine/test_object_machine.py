@@ -373,6 +373,7 @@ def test_an_attribute_without_a_value_is_named():
         ObjectMachine(Vague())
 
 
+@pytest.mark.slow
 def test_all_replicas_agree_whatever_fails():
     report = simulate(Inventory, seeds=3, hash_seeds=())
     assert report.counts["snapshots restored"] > 20

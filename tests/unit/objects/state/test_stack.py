@@ -191,6 +191,7 @@ def test_a_command_cannot_raise_its_limit():
     assert outcome(strict(Diver), "bold", CALLS_MAX)[0] is Outcome.FAILED
 
 
+@pytest.mark.slow
 def test_a_batch_has_the_same_limit():
     calls = [b"guarded\0" + msgspec.msgpack.encode([levels]) for levels in (CALLS_MAX - 1, CALLS_MAX, 2)]
     for batch in (calls, [each.replace(b"guarded", b"disguised") for each in calls]):

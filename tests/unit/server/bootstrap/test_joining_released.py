@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from paxos_rsm import AsyncClient, Replicated, Server, ServerConfig, command
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.lab.local.in_process import HOST
@@ -35,6 +37,7 @@ class Released(ObjectMachine):
         super().time_out(timeouts, at)
 
 
+@pytest.mark.slow
 async def test_a_client_calls_the_new_server_before_it_has_caught_up():
     async with InProcessCluster(3, machine=Released) as cluster, cluster.client() as client:
         total = client.object(Total)

@@ -33,6 +33,7 @@ async def used_alone(server, config, use):
         return running.config.cluster_id
 
 
+@pytest.mark.slow
 async def test_empty_clusters_of_one_give_way(pair, tmp_path):
     with_object = replace(unedited(pair["n2"]), objects=("counter=paxos_rsm.recipes:Counter",))
     async with Server(unedited(pair["n1"])), Server(with_object):
@@ -70,6 +71,7 @@ async def test_an_empty_one_gives_way_to_join_a_running_cluster(pair, tmp_path):
     assert (tmp_path / "n2/set-aside/1/identity").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("story", ["it was founded with the setting", "it has had another member"])
 async def test_elsewhere_later_settings_are_ignored(pair, story):
     n1, is_planned = pair["n1"], "setting" in story

@@ -105,6 +105,7 @@ def test_after_a_crash_another_python_is_no_change_and_hides_none(release, tmp_p
         code("new.py", NEW).check()
 
 
+@pytest.mark.slow
 async def test_new_code_continues_where_the_old_one_stopped(caplog):
     installed = total(OLD)
     async with InProcessCluster(2, machine=lambda: installed()) as cluster, cluster.client() as client:
@@ -179,6 +180,7 @@ def shop(text):
     return module.Shop
 
 
+@pytest.mark.slow
 async def test_a_changed_command_needs_its_earlier_form_or_the_word_of_the_operator(tmp_path):
     installed, record = shop(SHOP), tmp_path / "n1" / "machine"
     cluster = InProcessCluster(1, machine=lambda: installed(), directory=tmp_path)

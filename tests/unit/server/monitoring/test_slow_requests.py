@@ -39,6 +39,7 @@ def call(cluster, method, request):
     return ask_one(cluster.endpoints[0], path_of(method), request, message_types(method)[1], 10)
 
 
+@pytest.mark.slow
 def test_a_slow_request_says_where_its_time_went():
     async def program(world):
         records = Records()
