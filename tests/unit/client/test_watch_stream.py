@@ -147,6 +147,23 @@ async def test_progress_moves_the_place_so_that_compaction_does_not_overtake_it(
         assert await take(watch, 1) == [("put", b"quiet", b"x", 7)]
 
 
+async def test_progress_does_not_move_a_watch_that_the_server_has_not_created_yet(server, client_of):
+    kv = client_of(server)
+    async with kv.watch("other") as other:
+        await kv.put("k", "old")
+        server.hold()
+        late = kv.watch("k", start_revision=2)
+        starting = asyncio.create_task(late.start())
+        await until(lambda: len(server.creates) == 2)
+        # The reply to a progress request that was sent before the new watch.
+        progress = watch_pb2.WatchResponse(watch_id=-1, header={"revision": 2})
+        server.calls_of("Watch")[0].send(progress.SerializeToString())
+        await until(lambda: other.resume_revision == 3)
+        server.release()
+        await starting
+        assert await take(late, 1) == [("put", b"k", b"old", 2)]
+
+
 async def test_what_is_compacted_meanwhile_is_said(start_server, client_of):
     one, two = await start_server(), await start_server()
     kv, writer = client_of(one, two), client_of(two)

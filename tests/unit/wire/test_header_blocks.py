@@ -30,6 +30,15 @@ def test_a_repeated_block_is_decoded_once():
     assert decoder.decode(block).fields == first.fields
 
 
+def test_the_same_block_has_another_meaning_after_the_table_has_changed():
+    encoder, decoder = Encoder(), HeaderDecoder(1 << 20)
+    blocks = []
+    for token in (b"ann", b"ann", b"bob", b"bob"):
+        blocks.append(encoder.encode([(b"token", token)]))
+        assert decoder.decode(blocks[-1]).get(b"token") == token
+    assert blocks[1] == blocks[3], "both refer to the newest entry"
+
+
 def test_a_list_that_is_too_large_is_refused():
     for has_table in (True, False):
         encoder, decoder = Encoder(), HeaderDecoder(1000)

@@ -67,6 +67,17 @@ def test_a_stream_too_many_is_refused_and_was_never_processed():
     assert calls[1].reset_by[2]
 
 
+def test_data_for_a_cancelled_call_is_credited_to_the_window_of_the_connection():
+    client = End(is_client=True)
+    call = client.core.open(Recorder)
+    call.send_head(HEAD)
+    call.reset()
+    client.answers()
+    answers = client.hear(HELLO, upload(CONNECTION_CREDIT_BYTES))
+    updates = [(each.stream_id, each.payload) for each in answers if each.kind == WINDOW_UPDATE]
+    assert updates == [(0, pack(">L", CONNECTION_CREDIT_BYTES))]
+
+
 # ---- the result does not depend on how the bytes arrive ----------------------------------------------------------
 
 

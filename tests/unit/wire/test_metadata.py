@@ -1,5 +1,5 @@
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from paxos_rsm.wire.metadata import (
@@ -40,6 +40,8 @@ def test_any_message_survives(text):
 
 
 @given(st.floats(0, 1e8))
+@example(100)  # 10**8 microseconds
+@example(100_000)  # 10**8 milliseconds
 def test_a_timeout_is_never_shortened(seconds):
     value = encode_timeout(seconds)
     assert len(value) <= 9

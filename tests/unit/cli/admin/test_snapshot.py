@@ -115,6 +115,25 @@ def test_the_next_server_is_asked_unless_a_pipe_has_a_part(start, tmp_path):
         assert pipe.read() == b"part" * 20
 
 
+def test_nothing_remains_of_a_longer_backup_that_broke_off(start, tmp_path):
+    async def break_off(call):
+        await call.write(SnapshotResponse(blob=bytes(50_000)).SerializeToString())
+        raise StatusError(*NO_LEADER)
+
+    first, second = start(2)
+    first.etcd.maintenance._send_backup = break_off
+    file = tmp_path / "b"
+    saved = shown("snapshot", "save", str(file), "--endpoints", f"{first.endpoint},{second.endpoint}")
+    assert file.stat().st_size == saved["size"] < 50_000
+
+
+def test_take_asks_every_server_and_fails_if_one_does(server, nobody):
+    result = run("snapshot", "take", "--endpoints", f"{nobody},{server.endpoint}")
+    assert result.exit_code == 1
+    assert nobody in result.stderr
+    assert result.stdout.startswith(f"{server.endpoint}: snapshot of slot")
+
+
 async def test_standard_output_gets_the_backup_without_messages():
     async with InProcessCluster(1) as cluster:  # another process cannot reach the stage
         done = await asyncio.to_thread(spawn, "snapshot", "save", "-", "--endpoints", *cluster.endpoints)

@@ -6,8 +6,9 @@ import random
 
 import pytest
 
+from paxos_rsm import AsyncClient
 from paxos_rsm._proto import lease_pb2 as pb
-from paxos_rsm.client.transport.calls import Calls, ask_one
+from paxos_rsm.client.transport.calls import ATTEMPT_S, Calls, ask_one
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
 from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.lab.local.proxy import REVERSE, Link
@@ -47,6 +48,20 @@ async def test_a_server_that_does_not_answer_is_left_after_a_while(start_server,
         Unavailable, match=r"no server answered within 0\.3 s; the last one tried: .*DEADLINE"
     ):
         await ask(calls(one), timeout_s=0.3)
+
+
+@simulated
+async def test_slow_servers_get_more_time_in_each_round(start_server):
+    def answer(call):
+        if not call.is_over:
+            call.answer(pb.LeaseLeasesResponse(leases=[{"ID": 7}]).SerializeToString())
+
+    servers = await start_server(), await start_server()
+    for server in servers:
+        server.says("LeaseLeases", None)
+        server.admit = lambda call: asyncio.get_running_loop().call_later(3 * ATTEMPT_S, answer, call)
+    async with AsyncClient([server.endpoint for server in servers], timeout_s=20 * ATTEMPT_S) as kv:
+        assert await kv.leases() == [7]
 
 
 @simulated

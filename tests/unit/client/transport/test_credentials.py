@@ -18,11 +18,12 @@ from paxos_rsm.client.transport.credentials import (
 from paxos_rsm.client.transport.endpoints import advertised, credentials_of, parse_endpoints
 from paxos_rsm.client.transport.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, UNKNOWN_USER
 from paxos_rsm.client.transport.session import WITHOUT_USER, _refusals
+from paxos_rsm.config import Tuning
 from paxos_rsm.machines.kv.access import Permission, Right
 from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
-from tests.stage import settle, simulated, until
+from tests.stage import TUNING, settle, simulated, until
 from tests.unit.client.calls import LONG_S
 from tests.unit.client.test_watch_stream import cancel_all
 from tests.unit.server.fakes import guard
@@ -96,6 +97,16 @@ async def test_a_refused_token(refusal, server, ann):
     end_tokens()
     assert await ann.leases() == []
     assert (await ann.get("k")).version == 2
+
+
+async def test_full_frames_leave_room_for_the_name_of_the_user(server, machine):
+    name = "n" * 256
+    guard(machine, name, permission=Permission(Right.READ_WRITE, b"\0", b"\0"))
+    half = Tuning(**TUNING).frame_bytes_max // 2
+    async with AsyncClient(server.endpoint, timeout_s=LONG_S, user=name, password="pw") as kv:
+        for size in range(half - 300, half, 50):
+            await asyncio.gather(kv.put("a", bytes(size)), kv.put("b", bytes(size)))
+    assert {len(frame.commands) for frame in server.frames} == {1, 2}, "the sizes cross the limit"
 
 
 async def test_a_watch_is_refused_because_of_its_token(server, ann, cluster):

@@ -105,6 +105,14 @@ def test_no_more_than_the_window_is_in_flight(loop):
     assert [future.result() for future in futures[:4]] == [b"A", b"B", b"C", b"D"]
 
 
+def test_commands_that_were_not_executed_are_repeated_in_order_before_later_ones(driver):
+    driver.add("a", "b", "c")
+    assert driver.sent() == [(1, "a b c")]
+    driver.add("d")
+    driver.window.results(1, [b"A", b"refused", b"refused"], not_executed={b"refused"})
+    assert driver.sent() == [(4, "b c d")]
+
+
 def test_no_more_bytes_than_the_limit_are_in_flight_but_one_command_always_is(loop):
     driver = Driver(loop, in_flight_bytes_max=10)
     driver.add("x" * 20, "y" * 6, "z" * 4, "w")

@@ -244,6 +244,20 @@ async def test_progress_is_never_ahead_of_events(server):
             told.update(dict.fromkeys(about, response.header.revision))
 
 
+async def test_progress_waits_for_the_slowest_watch(server):
+    server.hub.slice_records = 3  # so that a watch needs many turns for the history
+    for _ in range(300):
+        newest = server.put(b"k")
+    stream = server.stream()
+    await stream.created(b"idle")
+    await stream.create(b"k", start_revision=2)
+    await stream.progress()
+    revisions = []
+    while (response := await stream.receive()).watch_id != -1:
+        revisions += [event.kv.mod_revision for event in response.events]
+    assert (response.header.revision, revisions) == (newest, list(range(2, newest + 1)))
+
+
 async def test_all_responses_with_old_events_have_the_newest_revision(server):
     for _ in range(100):
         newest = server.put(b"k", bytes(10_000))
