@@ -1,1 +1,1 @@
-"""Planted bugs, which show that the simulator finds bugs. Run them with `python -m tests.mutants`."""
+"""Planted bugs, which show that the simulator and the tests find bugs. Run `python -m tests.mutants`."""

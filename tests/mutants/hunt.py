@@ -1,9 +1,10 @@
-"""Plays seeds of the simulator with one planted bug until a seed fails.
+"""Plays seeds of the simulator with one planted bug until a seed fails, or runs the tests that the bug names.
 
-    python -m tests.mutants.hunt NAME FIRST LAST [--like OTHER] [--events N]
+    python -m tests.mutants.hunt NAME SEEDS... [--like OTHER] [--events N]
 
-plays the seeds FIRST..LAST (``none`` for NAME plants nothing). It prints one JSON object: the seed that failed or
-null, the failure, the number of seeds, and the seconds. ``--like`` plays them in the way that finds another bug.
+SEEDS are numbers or ranges, such as ``77 1-50``. ``none`` for NAME plants nothing. It prints one JSON object: the seed
+that failed or null, the failure, the number of played seeds, and the seconds. ``--like`` plays them in the way that
+finds another bug.
 
 It needs a separate process, because a bug can only be planted before the product is imported. If the planted code
 uses a name that does not exist, the catalogue is wrong, and there is no result. A seed also fails if the bug breaks
@@ -11,6 +12,7 @@ the simulator itself, or if the run does not end.
 """
 
 import argparse
+import gc
 import json
 import os
 import re
@@ -20,6 +22,7 @@ import sys
 import time
 from contextlib import contextmanager, redirect_stdout
 from dataclasses import asdict, dataclass
+from pathlib import Path
 from types import MappingProxyType
 
 import pytest
@@ -34,6 +37,8 @@ SEED_SECONDS_MAX = 60
 """Processor time after which a seed counts as endless. Normal ones take a fraction of a second."""
 
 OTHER_HASHES = "4711"
+
+MAKEFILE = Path(__file__).resolve().parents[2] / "Makefile"
 
 
 @dataclass(frozen=True)
@@ -123,13 +128,21 @@ class _Failures:
             self.first = f"{report.nodeid.rpartition('::')[2]}: {why}"
 
 
-def run_tests(tests):
-    """Runs tests. Returns the first failure, or an empty string. Raises BrokenMutant if they cannot run."""
+def run_tests(tests, fast):
+    """Runs tests. Returns the first failure, or an empty string. Raises BrokenMutant if they cannot run.
+
+    ``fast``: runs only those that `make test` runs.
+    """
     failures = _Failures()
     # Rewritten assertions would replace the finder that plants the bug.
     options = ["-q", "-x", "-n", "0", "-p", "no:cacheprovider", "--assert=plain"]
+    if fast:
+        (markers,) = re.findall(r"^FAST := (.+)", MAKEFILE.read_text(), re.MULTILINE)
+        options += ["-m", markers]
     with redirect_stdout(sys.stderr):
         status = pytest.main([*options, *tests], plugins=[failures])
+    if status == pytest.ExitCode.NO_TESTS_COLLECTED and fast:
+        raise BrokenMutant(f"`make test` does not run {', '.join(tests)}")
     if status not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
         raise BrokenMutant(f"pytest ended with {status!r}")
     return failures.first
@@ -138,7 +151,7 @@ def run_tests(tests):
 @contextmanager
 def _twin(given):
     """Starts a second process that plays the same seeds with other hashes. Yields the hash of each trace."""
-    command = [sys.executable, "-m", "tests.mutants.hunt", given.name, str(given.first), str(given.last)]
+    command = [sys.executable, "-m", "tests.mutants.hunt", given.name, *given.seeds]
     environment = {**os.environ, "PYTHONHASHSEED": OTHER_HASHES}
     with subprocess.Popen(
         [*command, "--traces", "--events", str(given.events)],
@@ -156,7 +169,7 @@ def _twin(given):
 def _player(way, given):
     """Yields a function that plays a seed in the way that finds the bug ``way``, and returns the failure."""
     if way.tests:
-        yield lambda seed: run_tests(way.tests)
+        yield lambda seed: run_tests(way.tests, way.fast)
     elif way.program:
         yield lambda seed: play_program(way.program, seed)
     elif way.core:
@@ -175,11 +188,17 @@ def _player(way, given):
             yield play_both
 
 
+def _seeds(given):
+    for each in given.seeds:
+        first, _, last = each.partition("-")
+        yield from range(int(first), int(last or first) + 1)
+
+
 def _hunt(way, given):
     started = time.monotonic()
     played = 0
     with _player(way, given) as play_seed:
-        for seed in range(given.first, given.last + 1):
+        for seed in _seeds(given):
             failure = play_seed(seed)
             played += 1
             if failure:
@@ -195,17 +214,17 @@ def main(arguments):
         prog="python -m tests.mutants.hunt", description="Hunts one planted bug."
     )
     parser.add_argument("name")
-    parser.add_argument("first", type=int)
-    parser.add_argument("last", type=int)
+    parser.add_argument("seeds", nargs="+")
     parser.add_argument("--like", help="play in the way that finds this bug")
     parser.add_argument("--events", type=int, default=3000)
     parser.add_argument("--traces", action="store_true", help="only print the hash of the trace of each seed")
     given = parser.parse_args(arguments)
     mutants = {mutant.name: mutant for mutant in MUTANTS}
+    gc.set_threshold(50_000)  # with Python's default, the collector takes a tenth of the time
     if given.name != NOTHING:
         plant(mutants[given.name])
     if given.traces:
-        for seed in range(given.first, given.last + 1):
+        for seed in _seeds(given):
             sys.stdout.write(in_time(play, seed, given.events)[1] + "\n")
             sys.stdout.flush()
         return 0

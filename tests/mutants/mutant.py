@@ -76,6 +76,7 @@ class Mutant(Edit):
     ``program``: this whole program finds it (tests/campaigns/worlds.py), because it is in the server's services or in
     the client library. ``world``: parameters of all its worlds (fields of lab/sim/scenario.py, rates of faults), for
     bugs that random worlds rarely trigger. ``tests``: pytest's ids of tests that find it, for what is never simulated.
+    ``fast``: they count only if `make test` runs them.
     """
 
     name: str
@@ -87,11 +88,12 @@ class Mutant(Edit):
     program: str = ""
     world: tuple[tuple[str, float], ...] = ()
     tests: tuple[str, ...] = ()
+    fast: bool = False
 
     @property
     def way(self):
         """How seeds are played to find it."""
-        return self.hash_seeds, self.core, self.program, self.world, self.tests
+        return self.hash_seeds, self.core, self.program, self.world, self.tests, self.fast
 
     @property
     def edits(self):

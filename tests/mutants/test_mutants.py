@@ -1,6 +1,8 @@
 """Every planted bug fits the present code, and one is found at once."""
 
 import builtins
+import json
+import re
 import subprocess
 import symtable
 import sys
@@ -128,15 +130,31 @@ except DoesNotApply as error:
     assert QuorumSizes.majority(5).phase1 == 3
 
 
-def test_a_bug_is_found_and_the_same_seeds_pass_without_it(capfd):
+@pytest.fixture
+def run(tmp_path, capfd):
+    """Runs the command line. Returns its exit status and its output."""
+    return lambda *line: (main([*line, "--seeds-file", str(tmp_path / "seeds")]), capfd.readouterr().out)
+
+
+def test_a_bug_is_found_and_the_same_seeds_and_tests_pass_without_it(run, tmp_path):
     """A part of `make mutants`."""
-    limits = ["--limit", "200", "--events", "300", "--workers", "1"]
-    assert main(["--only", "promise-not-persisted", *limits]) == 0, capfd.readouterr().out
-    told = capfd.readouterr().out
-    assert "1 of 1 found" in told
-    assert "the same seeds are green" in told
+    (tmp_path / "seeds").write_text('{"promise-not-persisted": 7}')
+    status, output = run(
+        "--only=promise-not-persisted", "--only=goaway-repeats-the-last-call", "--limit=200", "--events=300"
+    )
+    assert status == 0, output
+    assert "2 of 2 found: 1 within 7 seeds of 300 events, 1 by named tests" in output
+    assert len(json.loads((tmp_path / "seeds").read_text())) == 2
 
 
-def test_what_is_not_found_is_said(capfd):
-    assert main(["--only", "deposed-leader-learns-and-announces", "--limit", "1", "--events", "10"]) == 1
-    assert "not found: deposed-leader-learns-and-announces" in capfd.readouterr().out
+def test_what_is_not_found_is_said(run):
+    status, output = run("--only=deposed-leader-learns-and-announces", "--limit=1", "--events=10")
+    assert status == 1
+    assert "not found: deposed-leader-learns-and-announces" in output
+
+
+def test_each_named_test_exists():
+    for test in {test for mutant in MUTANTS for test in mutant.tests}:
+        file, *names = test.partition("[")[0].split("::")
+        source = (ROOT / file).read_text()
+        assert all(re.search(rf"(def|class) {name}\b", source) for name in names), test

@@ -4,6 +4,7 @@ Each must be found within 10,000 seeds. Most are found by the simulator; a few b
 the protocol's core (`tests/unit/core/paxos/fuzz.py`); bugs of services and of the client library by whole programs
 (`tests/campaigns/worlds.py`). A bug that depends on PYTHONHASHSEED shows only between two processes, so both play each
 seed and their traces are compared. A bug in something that is never simulated names the tests that find it.
+The bugs in `services`, `client`, `commands` and `wire` measure `make test`: their tests must belong to it.
 
 Some changes look like bugs and are not listed, because another part of the protocol prevents all harm:
 
@@ -27,6 +28,8 @@ Bugs of the storage thread are missing, too: the simulator has no threads. `make
 """
 
 from tests.mutants.catalogue.access import ACCESS
+from tests.mutants.catalogue.client import CLIENT
+from tests.mutants.catalogue.commands import COMMANDS
 from tests.mutants.catalogue.copies import COPIES
 from tests.mutants.catalogue.disk import DISK
 from tests.mutants.catalogue.forms import FORMS
@@ -39,11 +42,13 @@ from tests.mutants.catalogue.programs import PROGRAMS
 from tests.mutants.catalogue.promises import PROMISES
 from tests.mutants.catalogue.read_ways import READ_WAYS
 from tests.mutants.catalogue.reads import READS
+from tests.mutants.catalogue.services import SERVICES
 from tests.mutants.catalogue.sessions import SESSIONS
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.states import STATES
 from tests.mutants.catalogue.store import STORE
 from tests.mutants.catalogue.values import VALUES
+from tests.mutants.catalogue.wire import WIRE
 
 MUTANTS = (
     *PROMISES,
@@ -64,4 +69,8 @@ MUTANTS = (
     *ACCESS,
     *FORMS,
     *PROCESSES,
+    *SERVICES,
+    *CLIENT,
+    *COMMANDS,
+    *WIRE,
 )
