@@ -107,15 +107,15 @@ class Stage:
         """The simulated computer, with the disk ``files``."""
         self.endpoint = f"{host.address}:{CLIENT_PORT}"
         self.channel = Channel(self.endpoint, CHANNEL)
-        surroundings = ServerHost(host.files, PlayedWriter, has_threads=False, watch=self._take_replica)
+        surroundings = ServerHost(host.files, PlayedWriter, has_threads=False, watch=self._take_loop)
         self.server = Server(config, machine, host=surroundings)
         self._held = []
         self._reads_at_start = 0
 
-    def _take_replica(self, replica, _directory):
-        self.replica, self.node = replica, replica.replica.node
+    def _take_loop(self, replica_loop, _directory):
+        self.loop, self.node = replica_loop, replica_loop.replica.node
         self.node._core.random.seed(self.host.name)
-        loop, clock = asyncio.get_running_loop(), replica.turns.clock
+        loop, clock = asyncio.get_running_loop(), replica_loop.clock
         clock.read_us = lambda: int(self.host.monotonic(loop.now) * 1e6)
         clock.day_ms = lambda: int(self.host.wall(loop.now) * 1e3)
 
@@ -124,6 +124,8 @@ class Stage:
         await self.process.run(self.server.start())
         self.config, self.machine, self.etcd = self.server.config, self.server._machine, self.server._etcd
         self.queries, self.identities = self.server._queries, self.server._queries.identities
+        self.replica = self.queries.replica
+        """The handle that the services use. ``loop`` is the ReplicaLoop behind it."""
 
     async def _stop(self):
         await self.channel.close()
@@ -171,7 +173,7 @@ class Stage:
         held, self._held = self._held, []
         for method, argument in held:
             method(self.node, argument)
-        self.replica.ask_turn()
+        self.loop.ask_turn()
 
     async def set_leader(self, leads):
         """Makes this server win an election, or makes it resign and stay out of elections."""
@@ -181,19 +183,19 @@ class Stage:
         else:
             self.node.start_election = lambda: None
             self.node.resign()
-        self.replica.ask_turn()
+        self.loop.ask_turn()
         await until(lambda: (self.node.role == "leader") is leads)
         await settle()
 
     def run_out(self, *timeouts):
         """Proposes that timers have expired."""
         self.node.propose([timeouts_frame(timeouts)])
-        self.replica.ask_turn()
+        self.loop.ask_turn()
 
     @property
     def reads(self):
         """Number of read indexes requested since the test began. The reads of one turn share one."""
-        return self.replica.replica._next_read - self._reads_at_start
+        return self.loop.replica._next_read - self._reads_at_start
 
     # ---- what the services learn about the cluster, without the members to cause it ------------------------
 
@@ -203,7 +205,7 @@ class Stage:
 
     def show_level(self, level):
         """Makes it seem that a member n2 has this protocol level. 0: it has not been seen."""
-        self.replica.network = _NetworkAtLevel(self.replica.turns.peers, level)
+        self.replica.peers = _NetworkAtLevel(self.loop.network, level)
 
     # ---- the store, without the log: only for a cluster of one ---------------------------------------------
 
@@ -211,7 +213,7 @@ class Stage:
         """Executes commands at once, as if in one turn. Returns the new revision."""
         for command in commands:
             self.machine.execute(command)
-        for applied in self.replica._applied_watchers:
+        for applied in self.loop.applied_watchers:
             applied()
         return self.machine.revision
 

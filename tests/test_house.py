@@ -67,6 +67,15 @@ def test_the_name_of_a_class_is_unique():
     assert {name: count for name, count in names.items() if count > 1} == SHARED_NAMES
 
 
+def test_no_service_reaches_through_the_replica_handle():
+    """mypy and `.importlinter` keep services to the interface in core/replica/api.py, except for private names."""
+    private = re.compile(r"(?:\b|_)(?:replica|timers|admin)\._(?:loop|replica)\b")
+    assert private.search("self._replica._loop.writer")
+    assert not [
+        each for each in package_modules() if private.search((ROOT / each).read_text(encoding="utf-8"))
+    ]
+
+
 def committed_texts():
     """Yields the name and text of every tracked text file."""
     if not (ROOT / ".git").exists():

@@ -23,7 +23,7 @@ from paxos_rsm._proto import access_pb2
 from paxos_rsm._proto import auth_pb2 as pb
 from paxos_rsm.core.api.identity import SERVER, status_of
 from paxos_rsm.core.codec.kv import command_from_request, encode_command, permission_to_pb
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd import passwords
 from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.machines.base import Caller
@@ -61,7 +61,7 @@ etcd returns an error instead. Go clients of etcd 3.4 that got it never send a t
 
 class AuthService:
     def __init__(
-        self, replica: ReplicaLoop, machine: KeyValueMachine | None, calls: EtcdCalls, bcrypt_cost: int
+        self, replica: ReplicaHandle, machine: KeyValueMachine | None, calls: EtcdCalls, bcrypt_cost: int
     ) -> None:
         self._bcrypt_cost = bcrypt_cost
         self._replica = replica

@@ -22,7 +22,7 @@ from paxos_rsm.core.paxos.configuration_changes import (
     UpdateMember,
 )
 from paxos_rsm.core.paxos.membership import Configuration, Member
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import ConfigError, MembershipRefused
 from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.settings.checks import url_address
@@ -53,7 +53,7 @@ REFUSALS: dict[Reason, tuple[StatusCode, str]] = {
 
 
 class ClusterService:
-    def __init__(self, replica: ReplicaLoop, calls: EtcdCalls) -> None:
+    def __init__(self, replica: ReplicaHandle, calls: EtcdCalls) -> None:
         self._replica = replica
         self._calls = calls
 
@@ -94,7 +94,7 @@ class ClusterService:
         return pb.MemberPromoteResponse(**await self._changed(PromoteMember(request.ID), call))
 
     async def MemberReplace(self, request: Any, call: ServerCall) -> pb.MemberReplaceResponse:
-        if not self._replica.network.all_know(ReplaceMember):
+        if not self._replica.peers.all_know(ReplaceMember):
             raise StatusError(
                 FAILED,
                 "paxos_rsm: a running server has a version that cannot replace members. Upgrade it first, or use "
@@ -123,7 +123,7 @@ class ClusterService:
         await self._calls.require(call, is_root=True)
         async with self._calls.in_etcds_words():
             try:
-                return await self._replica.change(change)
+                return await self._replica.admin.change_members(change)
             except MembershipRefused as refusal:
                 ours = (FAILED, f"paxos_rsm: {refusal}")
                 raise StatusError(*REFUSALS.get(Reason(refusal.reason), ours)) from refusal

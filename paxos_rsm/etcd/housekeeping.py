@@ -17,7 +17,7 @@ from typing import Any, TypeAlias
 from paxos_rsm.core.api.identity import SERVER
 from paxos_rsm.core.api.own_sessions import OwnSessions
 from paxos_rsm.core.codec.kv import encode_command
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.etcd.autocompaction import AutoCompaction, CompactionMode, parse_retention
 from paxos_rsm.machines.kv.machine import KeyValueMachine
@@ -52,7 +52,7 @@ TIDY_S = 0.005
 
 class Housekeeping:
     def __init__(
-        self, replica: ReplicaLoop, machine: KeyValueMachine, own: OwnSessions, tuning: Tuning
+        self, replica: ReplicaHandle, machine: KeyValueMachine, own: OwnSessions, tuning: Tuning
     ) -> None:
         self._replica = replica
         self._machine = machine
@@ -163,7 +163,7 @@ class Housekeeping:
 
     def _due(self, now_ms: int) -> OwnCommand | None:
         """Returns the most urgent command: changed settings, a compaction, or a revision that has expired."""
-        machine, level, rules = self._machine, self._replica.network.least_level(), self._rules()
+        machine, level, rules = self._machine, self._replica.peers.least_level(), self._rules()
         present = (machine.rules or NO_RULES)._replace(quota_bytes=machine.quota_bytes)
         # Once there are rules, all members know them, and a member that is down must not keep them from changing.
         may_set_rules = machine.rules is not None or (level >= RULES_LEVEL and self._needs_rules())

@@ -15,7 +15,7 @@ from functools import partial
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm.core.api.identity import CallOrigin, status_of
 from paxos_rsm.core.api.rpc import parse, status_of_error
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.lease_clients import LeaseClients
 from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.machines.kv.machine import KeyValueMachine
@@ -48,7 +48,7 @@ class _KeepAlive:
 class KeepAlives:
     def __init__(
         self,
-        replica: ReplicaLoop,
+        replica: ReplicaHandle,
         machine: KeyValueMachine,
         calls: EtcdCalls,
         in_log: Callable[[int, ServerCall], Awaitable[bytes]],
@@ -123,7 +123,7 @@ class KeepAlives:
     def _renew(self, waiting: Sequence[_KeepAlive], *, is_checked: bool) -> None:
         leases = [each.lease for each in waiting]
         answer = partial(self._answer, waiting, is_checked, self._calls.loop.time())
-        self._replica.ask_timers(leases, answer, restarts=True)
+        self._replica.timers.ask(leases, answer, restarts=True)
 
     def _answer(
         self,

@@ -15,10 +15,11 @@ from typing import Any
 
 from paxos_rsm._proto import kv_pb2, lease_pb2
 from paxos_rsm.core.codec.kv import command_from_request
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.keep_alives import LATE_SHARE, KeepAlives
 from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.util.futures import settle
 from paxos_rsm.util.locking.lease_ids import new_lease_id
 from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
@@ -27,7 +28,7 @@ AGAIN_S = 0.05
 
 
 class LeaseService:
-    def __init__(self, replica: ReplicaLoop, machine: KeyValueMachine, calls: EtcdCalls) -> None:
+    def __init__(self, replica: ReplicaHandle, machine: KeyValueMachine, calls: EtcdCalls) -> None:
         self._replica = replica
         self._machine = machine
         self._calls = calls
@@ -85,17 +86,17 @@ class LeaseService:
     async def _remaining_ms(self, lease: int, call: ServerCall) -> int:
         """Returns the remaining time of a lease, once the local state is as new as the call."""
         async with self._calls.in_etcds_words():
-            while self._replica.can_ask_timers:
+            while self._replica.timers.can_ask:
                 await self._calls.need_leader(call)
                 told: asyncio.Future[Sequence[int] | None] = asyncio.get_running_loop().create_future()
-                self._replica.ask_timers([lease], partial(_settle, told))
+                self._replica.timers.ask([lease], partial(settle, told))
                 remaining_ms = await told
                 if remaining_ms is not None:
                     return remaining_ms[0]
                 await asyncio.sleep(AGAIN_S)
         # All renewals are in the log while a member runs an older version.
         await self._calls.read_index(call)
-        return self._replica.timer_remaining_ms(lease)
+        return self._replica.timers.remaining_ms(lease)
 
     async def LeaseLeases(
         self, _request: lease_pb2.LeaseLeasesRequest, call: ServerCall
@@ -110,8 +111,3 @@ class LeaseService:
         if caller is not None:
             for lease in (0, *leases):
                 self._calls.refuse(self._machine.lease_refusal(caller, lease))
-
-
-def _settle(told: "asyncio.Future[Sequence[int] | None]", remaining_ms: Sequence[int] | None) -> None:
-    if not told.done():  # the caller may have left
-        told.set_result(remaining_ms)

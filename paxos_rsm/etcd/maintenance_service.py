@@ -36,7 +36,7 @@ from paxos_rsm.core.datadir.backup_format import (
     encode_head,
     padding,
 )
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted
 from paxos_rsm.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
 from paxos_rsm.etcd.service_calls import NO_LEADER, EtcdCalls
@@ -82,7 +82,7 @@ SNAPSHOTS_MAX = 4
 class MaintenanceService:
     """The methods of the service. All but HashKV support any state machine."""
 
-    def __init__(self, replica: ReplicaLoop, machine: StateMachine, calls: EtcdCalls) -> None:
+    def __init__(self, replica: ReplicaHandle, machine: StateMachine, calls: EtcdCalls) -> None:
         self._replica = replica
         self._machine = machine
         self._store = machine if isinstance(machine, KeyValueMachine) else None
@@ -174,12 +174,12 @@ class MaintenanceService:
     @property
     def farthest_ms(self) -> int:
         """The round trip to the farthest member. 0 if all are near."""
-        return self._replica.farthest_ms
+        return self._replica.status().farthest_ms
 
     @property
     def cluster_version(self) -> str:
         """The version of the API that all members have, as far as this server knows."""
-        return MIXED_VERSION if self._replica.network.has_seen_below(API_LEVEL) else MINOR_VERSION
+        return MIXED_VERSION if self._replica.peers.has_seen_below(API_LEVEL) else MINOR_VERSION
 
     async def Defragment(self, _request: pb.DefragmentRequest, _call: ServerCall) -> pb.DefragmentResponse:
         return pb.DefragmentResponse(header=self._headers.make())
@@ -192,7 +192,7 @@ class MaintenanceService:
         if member is None or member.learner:
             raise StatusError(StatusCode.FAILED_PRECONDITION, "etcdserver: bad leader transferee")
         heir = member.incarnation
-        if heir != status.leader and await self._replica.hand_over(heir) != heir:
+        if heir != status.leader and await self._replica.admin.hand_over(heir) != heir:
             raise StatusError(
                 StatusCode.UNAVAILABLE, "etcdserver: request timed out, leader transfer took too long"
             )

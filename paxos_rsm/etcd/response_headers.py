@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.core.paxos.types import Ballot
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.util.varint import VARINT_BYTES_MAX, length_prefix, varint
 
 
@@ -16,7 +16,7 @@ class Headers:
     __slots__ = ("_after", "_ballot", "_before", "_replica", "_revision", "cluster_id", "member_id")
 
     def __init__(
-        self, replica: ReplicaLoop, cluster_id: int, member_id: int, revision: Callable[[], int]
+        self, replica: ReplicaHandle, cluster_id: int, member_id: int, revision: Callable[[], int]
     ) -> None:
         self._replica = replica
         self._revision = revision

@@ -18,7 +18,7 @@ from paxos_rsm.core.api.large_answers import Reading, Recipient
 from paxos_rsm.core.api.leadership import Leadership, requires_leader
 from paxos_rsm.core.api.observers import RequestSampler
 from paxos_rsm.core.api.own_sessions import OwnSessions
-from paxos_rsm.core.api.queries import Queries
+from paxos_rsm.core.api.queries import UNCONFIRMED, Queries, until_readable
 from paxos_rsm.core.api.rpc import status_code_of, status_of_error
 from paxos_rsm.core.codec.kv import Response, encode_large, encode_response, result_to_pb
 from paxos_rsm.errors import (
@@ -88,7 +88,7 @@ class _Change:
         self._calls.fail(self._call, error)
 
     def expire(self) -> None:
-        if self._calls.is_held_up:  # another attempt would wait as long
+        if self._calls.replica.status().is_held_up:  # another attempt would wait as long
             self._calls.deadlines.add(self)
             return
         self._has_left = True
@@ -96,7 +96,7 @@ class _Change:
 
 
 class _Reads:
-    """Calls of one turn that wait for the same read index. Implements Expiring."""
+    """The calls of one turn. They wait as one read, with one deadline. Implements Expiring."""
 
     __slots__ = ("_calls", "waiting")
 
@@ -105,12 +105,8 @@ class _Reads:
         self.waiting: list[Read] = []
 
     def granted(self, applied_slot: int | None) -> None:
-        if not self._calls.deadlines.discard(self):
-            return
-        if applied_slot is None:
-            self._calls.refuse_reads(self.waiting, Unavailable("there is no leader to confirm a read"))
-        else:
-            self._calls.query(self.waiting)
+        if self._calls.deadlines.discard(self):
+            self._calls.query(self.waiting, applied_slot)
 
     def expire(self) -> None:
         self._calls.refuse_reads(self.waiting, TimeoutError())
@@ -130,7 +126,7 @@ class EtcdCalls:
         self._queries = queries
         self.identities = queries.identities
         self.busiest = busiest
-        replica = self._replica = queries.replica
+        replica = self.replica = queries.replica
         self._own = cast(OwnSessions, own_sessions)
         self._leadership = Leadership(replica, tuning)
         self.headers = headers
@@ -152,11 +148,6 @@ class EtcdCalls:
         if error is not None:
             raise status_of(error)
 
-    @property
-    def is_held_up(self) -> bool:
-        """Whether slow disks of a majority hold up all changes."""
-        return self._replica.replica.node.is_held_up
-
     # ---- unary calls without tasks: these methods do not raise -------------------------------------------------
 
     def change(self, command: bytes, call: ServerCall, *, has_waited: bool = False) -> None:
@@ -166,7 +157,7 @@ class EtcdCalls:
             return
         has_callers = self.identities.is_on
         if has_callers and not has_waited and self.identities.is_unknown(claim_of(call)):
-            self._replica.when_readable(lambda _: self.change(command, call, has_waited=True))
+            self.replica.when_readable(lambda _: self.change(command, call, has_waited=True))
             return
         waiter = _Change(call, self)
         try:
@@ -184,7 +175,7 @@ class EtcdCalls:
         if self._reads is None:
             self._reads = _Reads(self)
             self.deadlines.add(self._reads)
-            self._replica.before_turn(self._ask_for_reads)
+            self.replica.before_turn(self._ask_for_reads)
         self._reads.waiting.append(read)
 
     def read_stale(self, read: Read) -> None:
@@ -193,20 +184,23 @@ class EtcdCalls:
         Decisions that arrived before the call take effect first. If its token is unknown here, or if this server has
         not caught up since its start, the call waits for a read index.
         """
-        if not self._replica.has_caught_up or (
+        if not self.replica.has_caught_up or (
             self.identities.is_on and self.identities.is_unknown(claim_of(read[2]))
         ):
             self.read(read)
         else:
-            self._replica.after_turn(partial(self.query, (read,)))
+            self.replica.when_readable(partial(self.query, (read,)), serializable=True)
 
     def _ask_for_reads(self) -> None:
         reads, self._reads = self._reads, None
         if reads is not None:
-            self._replica.when_readable(reads.granted)
+            self.replica.when_readable(reads.granted)
 
-    def query(self, reads: Iterable[Read]) -> None:
-        """Answers calls from the local state at once."""
+    def query(self, reads: Iterable[Read], applied_slot: int | None = 0) -> None:
+        """Answers calls from the local state at once, or refuses them if ``when_readable`` has reported None."""
+        if applied_slot is None:
+            self.refuse_reads(reads, Unavailable(UNCONFIRMED))
+            return
         is_led, is_guarded = self._leadership.has_leader, self.identities.is_on
         for read in reads:
             query, request, call = read
@@ -308,7 +302,7 @@ class EtcdCalls:
 
     async def catch_up(self, call: ServerCall) -> None:
         """Waits until this server has caught up with the others since its start. Raises StatusError."""
-        if self._replica.has_caught_up:
+        if self.replica.has_caught_up:
             return
         try:
             await self.need_leader(call, waits=True)
@@ -320,21 +314,21 @@ class EtcdCalls:
         """Waits until the local state has everything that was acknowledged before. Raises StatusError."""
         await self.need_leader(call)
         async with self.in_etcds_words():
-            await asyncio.shield(self._replica.read())  # other calls may wait for the same one
+            await until_readable(self.replica)
 
     async def refresh(self) -> None:
         """Like :meth:`read_index`, but does nothing without a leader."""
         if self._leadership.has_leader:
             async with self.in_etcds_words():
-                await asyncio.shield(self._replica.read())
+                await until_readable(self.replica)
 
     # ---- shared parts ------------------------------------------------------------------------------------------
 
     def require_level(self, level: int, what: str) -> None:
         """Raises StatusError unless all members were seen with this protocol level, which ``what`` needs."""
-        network = self._replica.network
-        if network.least_level_seen() < level:
-            names = ", ".join(network.members_below(level))
+        peers = self.replica.peers
+        if peers.least_level_seen() < level:
+            names = ", ".join(peers.members_below(level))
             raise StatusError(
                 StatusCode.FAILED_PRECONDITION,
                 f"paxos_rsm: {what} needs a version that knows it on every member; upgrade or start: {names}",
@@ -343,7 +337,7 @@ class EtcdCalls:
     def require_state(self) -> None:
         """Raises StatusError while the local state must not be read."""
         try:
-            self._replica.require_state()
+            self.replica.require_state()
         except PaxosRsmError as error:
             raise self._translated(error) from error
 

@@ -33,7 +33,7 @@ from paxos_rsm.core.api.admin_service import AdminService, leader_of
 from paxos_rsm.core.api.embedded import EmbeddedCalls
 from paxos_rsm.core.api.health import HealthService
 from paxos_rsm.core.api.identity import Identities
-from paxos_rsm.core.api.queries import Queries
+from paxos_rsm.core.api.queries import Queries, until_readable
 from paxos_rsm.core.api.reflection import ReflectionService
 from paxos_rsm.core.api.rights import check_native_call
 from paxos_rsm.core.api.rpc import methods_of
@@ -42,6 +42,7 @@ from paxos_rsm.core.api.signed_tokens import signed_tokens
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.datadir.etcd_directory import keep_etcd_out
 from paxos_rsm.core.datadir.identity import Identity
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.wal.files import FileSystem, RealFiles
 from paxos_rsm.errors import ConfigError, PaxosRsmError, ResourceExhausted
@@ -120,7 +121,7 @@ class Server:
         self._is_used_directly = machine is not None
         """Whether the program that runs this server may read its state without a connection."""
         self._directory: DataDirectory | None = None
-        self._replica: ReplicaLoop | None = None
+        self._replica_loop: ReplicaLoop | None = None
         self._grpc: RpcServer | None = None
         self._audit: AuditLog | None = None
         reserve_standard_descriptors()
@@ -180,15 +181,16 @@ class Server:
             self._code = MachineCode(directory, self._host.files, machines)
             is_same_code = await asyncio.to_thread(self._code.check)
         self._tls, http_tls = client_tls(config)
-        self._replica = await make_replica(config, directory, machine, self._host)
-        if not is_same_code:
-            self._replica.replica.compact_all()
+        loop = self._replica_loop = await make_replica(config, directory, machine, self._host)
+        self._replica = ReplicaHandle(loop)
         self._grpc = self._make_client_server(self._replica, machine, directory.identity)
-        if self._code is not None:
-            await asyncio.to_thread(self._code.write, stopped=False)
-            self._replica.file_watch.after_repair = partial(self._code.write, stopped=False)
+        self._grpc.on_connections = partial(self._note_clients, loop)
+        self._note_clients(loop, 0)
+        write_code = None if self._code is None else partial(self._code.write, stopped=False)
+        if write_code is not None:
+            await asyncio.to_thread(write_code)
         with waiting_for("the state to be loaded, and the log after it to be executed"):
-            await self._replica.start()
+            await loop.start(has_new_code=not is_same_code, after_repair=write_code)
         self._queries.identities.start()
         self._etcd.start()
         await self._grpc.start()
@@ -199,7 +201,7 @@ class Server:
             publish_addresses(self._replica, config),
             watch_descriptors(),
             self._samples.run(),
-            self._health.catch_up(self._replica.read),
+            self._health.catch_up(partial(until_readable, self._replica)),
             watch_revocation_lists(config, self._revocation_list_ends),
         ):
             self._background.append(asyncio.create_task(work))
@@ -261,7 +263,7 @@ class Server:
         return directory
 
     def _make_client_server(
-        self, replica: ReplicaLoop, machine: StateMachine, identity: Identity
+        self, replica: ReplicaHandle, machine: StateMachine, identity: Identity
     ) -> RpcServer:
         config, tuning = self.config, self.config.tuning
         if config.audit_log:
@@ -287,7 +289,7 @@ class Server:
         described = [session_service.SERVICE, admin_service.SERVICE, health.SERVICE, *ours]
         admin = AdminService(replica, machine, config, identity, identities)
         account = client_account(tuning)
-        samples = self._samples = Sampler(replica, config.directory, etcd.methods, account)
+        samples = self._samples = Sampler(queries, config.directory, etcd.methods, account)
         overview = OverviewBuilder(
             admin,
             replica,
@@ -297,7 +299,6 @@ class Server:
             samples,
             self._certificate_ends,
             slow.latest,
-            replica.network.turned_away,
             self._revocation_list_ends,
             tuning,
         )
@@ -324,12 +325,10 @@ class Server:
         self._http = HttpServer(monitoring, origins, open_channel, etcd, account, config.enable_grpc_gateway)
         server = client_server(config, methods, self._http.connect, self._tls, account)
         slow.watch(server.calls)
-        server.on_connections = partial(self._note_clients, replica)
-        self._note_clients(replica, 0)
         return server
 
-    def _note_clients(self, replica: ReplicaLoop, connections: int) -> None:
-        replica.set_clients(connections > 0 or self._is_used_directly)
+    def _note_clients(self, loop: ReplicaLoop, connections: int) -> None:
+        loop.set_clients(connections > 0 or self._is_used_directly)
 
     def object(self, cls: type[T], name: str = "", *, serializable: bool = False) -> "AsyncObject[T]":
         """Returns a replicated object of this server's cluster, as :meth:`AsyncClient.object` does.
@@ -338,18 +337,18 @@ class Server:
         """
         from paxos_rsm.objects.remote import AsyncObject
 
-        if self._replica is None:
+        if self._replica_loop is None:
             raise ConfigError("the server has not been started")
         if self._embedded is None:
             self._is_used_directly = True
-            self._replica.set_clients(True)
+            self._replica_loop.set_clients(True)
             self._embedded = EmbeddedCalls(self._queries, self.config.tuning)
             if self._stopping is not None:
                 self._embedded.close()
         return AsyncObject(self._embedded, cls, name, serializable)
 
     def _say_leader(self, has_leader: bool) -> None:
-        if self._replica is None or has_leader == self._had_leader:
+        if has_leader == self._had_leader:
             return
         self._had_leader = has_leader
         status = self._replica.status()
@@ -368,9 +367,9 @@ class Server:
         A PaxosRsmError has a message for the operator; any other exception is a bug. After an error, call ``stop`` or
         leave the ``async with``.
         """
-        if self._replica is None:
+        if self._replica_loop is None:
             raise ConfigError("the server has not been started")
-        failed = self._replica.failed
+        failed = self._replica_loop.failed
         stopped = asyncio.create_task(self._stopped.wait())
         either: set[asyncio.Future[Any]] = {failed, stopped}
         try:
@@ -396,8 +395,8 @@ class Server:
         if isinstance(self._machine, KeyValueMachine):
             state = self._machine.state_bytes // MIB
             parts.append(f"the key-value state counts {state} MiB (--quota-backend-bytes limits it)")
-        if self._replica is not None:
-            entries = self._replica.replica.bytes_since_snapshot // MIB
+        if self._replica_loop is not None:
+            entries = self._replica.status().bytes_since_snapshot // MIB
             parts.append(f"the log since the last snapshot has {entries} MiB (--snapshot-log-bytes)")
         return "; ".join(parts) + ". Give this server more memory, or store less"
 
@@ -414,19 +413,19 @@ class Server:
         await asyncio.shield(self._stopping)
 
     async def _take_down(self, grace_s: float) -> None:
-        replica = self._replica
-        if replica is not None and replica.failed.done():
+        loop = self._replica_loop
+        if loop is not None and loop.failed.done():
             grace_s = 0.0  # requests in flight will get no results
         for task in (*self._background, self._certificates):
             if task is not None:
                 task.cancel()
-        if replica is not None and self._grpc is not None:
-            await self._stop_serving(replica, self._grpc, grace_s)
+        if self._grpc is not None:
+            await self._stop_serving(self._grpc, grace_s)
         try:
-            if replica is not None:
-                if self._code is not None and self._served and await replica.take_last_snapshot():
+            if loop is not None:
+                if self._code is not None and self._served and await loop.take_last_snapshot():
                     await in_thread(partial(self._code.write, stopped=True))
-                await replica.stop()
+                await loop.stop()
         finally:
             if self._audit is not None:
                 await in_thread(self._audit.close)
@@ -438,10 +437,10 @@ class Server:
             if self._served:
                 log.info("stopped", extra={"member": self.config.name})
 
-    async def _stop_serving(self, replica: ReplicaLoop, clients: RpcServer, grace_s: float) -> None:
+    async def _stop_serving(self, clients: RpcServer, grace_s: float) -> None:
         self._health.stop()
         if grace_s and self._served:
-            await self._hand_over(replica)
+            await self._hand_over(self._replica)
         if grace_s:
             # Before anything is refused or ended: clients that try again at once must not do it here.
             await clients.drain(DRAIN_S)
@@ -455,10 +454,10 @@ class Server:
         await clients.stop(min(grace_s, CALLS_END_S))
         await self._http.stop()
 
-    async def _hand_over(self, replica: ReplicaLoop) -> None:
+    async def _hand_over(self, replica: ReplicaHandle) -> None:
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(replica.election_timeout_ms / 1000):
-                if heir := await replica.hand_over():
+            async with asyncio.timeout(replica.status().election_timeout_ms / 1000):
+                if heir := await replica.admin.hand_over():
                     extra = {"leader": f"{heir:x}", "ballot": replica.ballot}
                     log.info("handed the leadership over", extra=extra)
 
@@ -516,8 +515,9 @@ async def _serve(
     manager = ServiceManager(os.environ)
     recording: list[asyncio.Task[None]] = []
 
-    def watch(replica: ReplicaLoop, directory: DataDirectory) -> None:
-        loop.set_exception_handler(partial(_stop_without_memory, replica))
+    def watch(replica_loop: ReplicaLoop, directory: DataDirectory) -> None:
+        loop.set_exception_handler(partial(_stop_without_memory, replica_loop))
+        replica = ReplicaHandle(replica_loop)
         replica.watch_leader(manager.set_leader)
         recording.append(asyncio.create_task(record_others(replica, directory)))
 

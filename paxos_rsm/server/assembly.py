@@ -14,11 +14,10 @@ from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.settings import Settings
 from paxos_rsm.core.paxos.types import ConfigChange
-from paxos_rsm.core.replica.blueprint import Blueprint
-from paxos_rsm.core.replica.forming import InitialCluster
 from paxos_rsm.core.replica.founding import recovered_node
 from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.core.replica.roster import InitialCluster
 from paxos_rsm.core.transport.handshake import Hello
 from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.core.transport.transport import Transport
@@ -42,8 +41,6 @@ RETRANSMIT_MS = 200
 BYTES_PER_MS = 8 * 1024
 """Expected throughput of disks and of links between servers. Time-outs for large entries follow from it."""
 RESEND_MS = 1_000
-CONFIRM_DELAY_S = 0.002
-"""Seconds after which the leader asks all members to confirm a read, if the quickest ones have not answered."""
 SLOTS_TOLD_MAX = 20
 STALL_ELECTIONS = 3
 """Election time-outs without an answer of its disk after which a leader steps down."""
@@ -62,7 +59,7 @@ class ServerHost:
     make_writer: MakeWriter = StorageThread
     has_threads: bool = True
     """Whether a thread can tell the peers that this server is alive while its event loop is busy."""
-    watch: Callable[[ReplicaLoop, DataDirectory], None] = lambda replica, directory: None
+    watch: Callable[[ReplicaLoop, DataDirectory], None] = lambda loop, directory: None
     """Called with the replica before it starts. Simulated worlds check everything that it writes and sends."""
 
 
@@ -76,19 +73,12 @@ async def make_replica(
     me = Member(identity.incarnation, identity.member_id, config.name, config.peer_url, config.client_urls)
     founders = list(config.member_ids.values()) if config.joined_ids is None else ()
     first = await first_members(config, formed=node.configuration is not None)
-    blueprint = Blueprint(
-        directory,
-        node,
-        machine,
-        InitialCluster(config.cluster_id, founders, me, config.tuning.phase2_quorum),
-        _replica_settings(config.tuning),
-        confirm_delay=CONFIRM_DELAY_S,
-    )
+    initial = InitialCluster(config.cluster_id, founders, me, config.tuning.phase2_quorum)
 
     def connect(loop: ReplicaLoop) -> Transport:
         return Transport(
             me=me,
-            hello=lambda: _with_level_min(loop.turns.hello(), machine),
+            hello=lambda: _with_level_min(loop.hello(), machine),
             durable_record=lambda: directory.log.durable_record,
             peers=first,
             listen_urls=config.listen_peer_urls,
@@ -107,7 +97,7 @@ async def make_replica(
     def open_log(loop: ReplicaLoop) -> LogWriter:
         return host.make_writer(directory.log, loop.on_durable, loop.on_storage_failure, loop.on_storage_full)
 
-    loop = ReplicaLoop(blueprint, connect, open_log)
+    loop = ReplicaLoop(directory, node, machine, initial, _replica_settings(config.tuning), connect, open_log)
     host.watch(loop, directory)
     return loop
 

@@ -13,8 +13,7 @@ from paxos_rsm.core.api.identity import Identities
 from paxos_rsm.core.codec.entries import ballot_to_pb
 from paxos_rsm.core.datadir.identity import Identity
 from paxos_rsm.core.paxos.membership import Member
-from paxos_rsm.core.replica.api import ReplicaStatus
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle, ReplicaStatus
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.settings.definitions import ServerConfig, settings_to_show
@@ -30,7 +29,7 @@ SERVICE = "paxos_rsm.v1.Admin"
 class AdminService:
     """Returns the status, and takes snapshots on demand."""
 
-    _replica: ReplicaLoop
+    _replica: ReplicaHandle
     _machine: StateMachine
     _config: ServerConfig
     _identity: Identity
@@ -51,7 +50,7 @@ class AdminService:
     async def TakeSnapshot(
         self, _request: pb.TakeSnapshotRequest, _call: ServerCall
     ) -> pb.TakeSnapshotResponse:
-        slot, size = await self._replica.take_snapshot()
+        slot, size = await self._replica.admin.take_snapshot()
         return pb.TakeSnapshotResponse(slot=slot, bytes=size, log_bytes=self._replica.status().log_bytes)
 
     async def Status(self, request: pb.StatusRequest, call: ServerCall) -> pb.StatusResponse:
@@ -100,7 +99,7 @@ class AdminService:
     def _members(self, status: ReplicaStatus) -> list[pb.MemberStatus]:
         config, me = self._config, self._identity.incarnation
         if status.configuration is not None:
-            traffic = self._replica.network.traffic()
+            traffic = self._replica.peers.traffic()
             round_trips_us = {peer: math.ceil(each.latest.least_s * 1e6) for peer, each in traffic.items()}
             return [
                 pb.MemberStatus(

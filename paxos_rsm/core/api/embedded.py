@@ -28,7 +28,7 @@ class _EmbeddedQuery(PendingQuery):
     def _due(self) -> None:
         queries, request = self._queries, self._request
         try:
-            result = queries.execute(queries.replica.replica.machine.query, request, None)
+            result = queries.execute(queries.replica.state.query, request, None)
         except Exception as error:
             # A query that may wait does so while a snapshot replaces the state.
             if not (isinstance(error, Unavailable) and self._postpone(request, is_empty=True)):
@@ -50,7 +50,7 @@ class EmbeddedCalls:
     def __init__(self, queries: Queries, tuning: Tuning) -> None:
         replica = self._replica = queries.replica
         self._queries = queries
-        self._own = OwnSessions(replica, tuning, encode=replica.encode_results)
+        self._own = OwnSessions(replica, tuning, encode=replica.state.encode_results)
         self._loop = asyncio.get_running_loop()
         self._timed: set[asyncio.Future[bytes]] = set()
         """Commands with a time-out of the caller."""
@@ -96,7 +96,7 @@ class EmbeddedCalls:
         With ``wait_s``, an empty answer means that it is time to ask again, also if there is no leader.
         """
         if serializable and not wait_s and self._replica.has_caught_up:
-            answer: bytes = self._queries.execute(self._replica.replica.machine.query, request, None)
+            answer: bytes = self._queries.execute(self._replica.state.query, request, None)
             return answer
         if wait_s and self._queries.waiting.closed:
             raise Unavailable("this server is stopping; use another one")

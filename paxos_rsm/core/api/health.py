@@ -7,7 +7,7 @@ that waits for its state or for a leader does not help.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeAlias
 
 from paxos_rsm._proto import health_pb2 as pb
@@ -50,16 +50,15 @@ class HealthService:
         self._state_is_here = not installing
         self._tell()
 
-    async def catch_up(self, read: "Callable[[], asyncio.Future[int]]") -> None:
-        """Waits for the first linearizable read. ``read`` is the replica's."""
+    async def catch_up(self, read: Callable[[], Awaitable[None]]) -> None:
+        """Repeats ``read``, a linearizable read, until it succeeds."""
         while self._is_behind:
             changed = self._changed
             if not (self._serving and self._state_is_here):
                 await changed.wait()
                 continue
             try:
-                # Other tasks may wait for the same read.
-                await asyncio.shield(read())
+                await read()
             except PaxosRsmError:
                 await asyncio.sleep(RETRY_S)
             else:

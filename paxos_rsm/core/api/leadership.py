@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.wire.server_call import ServerCall
 
@@ -23,7 +23,7 @@ def requires_leader(call: ServerCall) -> bool:
 
 class Leadership:
     def __init__(
-        self, replica: ReplicaLoop, tuning: Tuning, given_up: Callable[[], None] | None = None
+        self, replica: ReplicaHandle, tuning: Tuning, given_up: Callable[[], None] | None = None
     ) -> None:
         """Calls ``given_up`` when there has been no leader for ``patience_ms``."""
         self.has_leader = False
@@ -37,7 +37,7 @@ class Leadership:
     @property
     def patience_ms(self) -> int:
         """Milliseconds for which requests wait for a leader. It grows with the distance to the farthest member."""
-        return PATIENCE_ELECTIONS * (self._least_ms + self._replica.farthest_ms)
+        return PATIENCE_ELECTIONS * (self._least_ms + self._replica.status().farthest_ms)
 
     def _changed(self, has_leader: bool) -> None:
         self.has_leader = has_leader

@@ -24,7 +24,7 @@ from itertools import chain
 from typing import Any, Protocol
 
 from paxos_rsm.core.codec.frames import CALLER_BYTES_MAX, commands_frame
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted, Unavailable, UnknownOutcome
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.settings.definitions import Tuning
@@ -67,7 +67,7 @@ def fail(waiter: Waiter, error: BaseException) -> None:
 class OwnSessions:
     def __init__(
         self,
-        host: ReplicaLoop,
+        replica: ReplicaHandle,
         tuning: Tuning,
         *,
         session_count: int = SESSION_COUNT,
@@ -75,7 +75,7 @@ class OwnSessions:
     ) -> None:
         """``encode`` makes the bytes that clients get. Without it, results are those of the state machine."""
         self.encode = encode
-        self._host = host
+        self._replica = replica
         self._frame_bytes_max = tuning.frame_bytes_max
         self._in_flight_max = tuning.unary_in_flight_max
         self._session_count = session_count
@@ -88,7 +88,7 @@ class OwnSessions:
         self._flushing = False
         self._closed = False
         self._idle = asyncio.Event()
-        host.watch_leader(self._leader_changed)
+        replica.watch_leader(self._leader_changed)
 
     def submit(self, command: bytes, caller: Caller | None = None) -> "asyncio.Future[Any]":
         # not simulated: only services use it
@@ -113,7 +113,7 @@ class OwnSessions:
         self.in_flight += 1
         if not self._flushing:
             self._flushing = True
-            self._host.before_turn(self.flush)
+            self._replica.before_turn(self.flush)
 
     async def drain(self, grace_s: float) -> None:  # not simulated: only services use it
         """Refuses new commands, and waits up to ``grace_s`` seconds for those in flight."""
@@ -149,7 +149,7 @@ class OwnSessions:
     def _fill(self) -> None:
         with contextlib.suppress(Unavailable):  # the server is stopping
             while len(self._sessions) < self._session_count and not self._closed:
-                self._sessions.append(_OwnSender(self, self._host))
+                self._sessions.append(_OwnSender(self, self._replica))
 
     def replace(self, session: "_OwnSender") -> None:
         """Registers another session for one that has ended."""
@@ -220,14 +220,14 @@ class OwnSessions:
 class _OwnSender:
     """Numbers and sends the commands of one session of the server, as a client does. Implements SessionSink."""
 
-    def __init__(self, owner: OwnSessions, host: ReplicaLoop) -> None:
+    def __init__(self, owner: OwnSessions, replica: ReplicaHandle) -> None:
         self.number = 0
         self.waiting: dict[int, Waiter] = {}
         """Waiters of sent commands by sequence number."""
         self._owner = owner
         self._next_seq = 1
         self._received_below = 1
-        self.handle = host.attach(self)
+        self.handle = replica.attach(self)
 
     def load(self, is_large: bool) -> tuple[bool, int]:
         """Returns how unsuitable the session is for commands of this kind. Less is better."""

@@ -19,20 +19,33 @@ from typing import Any
 from paxos_rsm.core.api.identity import Identities
 from paxos_rsm.core.api.large_answers import LargeAnswers
 from paxos_rsm.core.api.waiting_queries import WaitingQueries
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, Unavailable
 from paxos_rsm.machines.base import Caller, StateMachine
+from paxos_rsm.util.futures import settle
+
+UNCONFIRMED = "there is no leader to confirm a read; retry, or use another server"
+
+
+async def until_readable(replica: ReplicaHandle) -> None:
+    """Awaits ``replica.when_readable``. Raises Unavailable if there is no leader."""
+    applied: asyncio.Future[int | None] = asyncio.Future()
+    replica.when_readable(partial(settle, applied))
+    if await applied is None:
+        raise Unavailable(UNCONFIRMED)
 
 
 class Queries:
     """The executor of a server's queries."""
 
-    def __init__(self, replica: ReplicaLoop, machine: StateMachine, identities: Identities) -> None:
+    def __init__(self, replica: ReplicaHandle, machine: StateMachine, identities: Identities) -> None:
         self.loop = asyncio.get_running_loop()
         self.replica = replica
         self.identities = identities
         self.waiting = WaitingQueries(replica, machine)
         self.large = LargeAnswers()
+        self.of_sessions = 0
+        """Number of queries that sessions have executed."""
 
     def execute(self, query: Callable[[Any], Any], request: Any, caller: Caller | None) -> Any:
         """Returns ``query(request)``, or the refusal of the caller, which is encoded if the request is.
@@ -70,11 +83,8 @@ class PendingQuery(abc.ABC):
 
     def begin(self) -> None:
         """Waits for a read index. A serializable query only lets the decisions that have arrived take effect."""
-        replica = self._queries.replica
-        if self._serializable and self._waits_until is None and replica.has_caught_up:
-            replica.after_turn(partial(self._confirmed, 0))
-        else:
-            replica.when_readable(self._confirmed)
+        serializable = self._serializable and self._waits_until is None
+        self._queries.replica.when_readable(self._confirmed, serializable=serializable)
 
     def cancel(self) -> None:
         """Ends all waiting, because the caller has gone."""
@@ -85,7 +95,7 @@ class PendingQuery(abc.ABC):
         if self._is_cancelled:
             return
         if applied_slot is None:
-            self._fail(Unavailable("there is no leader to confirm a read; retry, or use another server"))
+            self._fail(Unavailable(UNCONFIRMED))
         else:
             self._due()
 

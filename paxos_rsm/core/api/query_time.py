@@ -8,7 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.machines.base import ClockStateMachine, StateMachine
 
 AGE_MS = 100
@@ -20,9 +20,9 @@ REPEAT_S = 1.0
 class QueryTime:
     """The queries that wait for the time."""
 
-    def __init__(self, replica: ReplicaLoop, machine: StateMachine | None) -> None:
+    def __init__(self, replica: ReplicaHandle, machine: StateMachine | None) -> None:
         self._loop = asyncio.get_running_loop()
-        self._replica = replica
+        self._timers = replica.timers
         self._machine = machine if isinstance(machine, ClockStateMachine) else None
         self.is_kept = self._machine is not None
         """Whether the state machine has a time."""
@@ -38,21 +38,21 @@ class QueryTime:
         return (
             machine is not None
             and machine.has_read_time()
-            and machine.time_ms < self._replica.day_ms() - AGE_MS
+            and machine.time_ms < self._timers.day_ms() - AGE_MS
         )
 
     def renew(self, done: Callable[[], None]) -> None:
         """Calls ``done`` when this server has applied the present time."""
-        self._waiting.append((self._replica.day_ms(), done))
+        self._waiting.append((self._timers.day_ms(), done))
         self._propose()
 
     def _propose(self) -> None:
         if self._repeat is not None:
             self._repeat.cancel()
-        now_ms = self._replica.day_ms()
+        now_ms = self._timers.day_ms()
         if self._waiting and self._waiting[0][0] > now_ms:  # the clock was set back
             self._waiting = deque((min(needed_ms, now_ms), done) for needed_ms, done in self._waiting)
-        self._replica.propose_time()
+        self._timers.propose_time()
         self._repeat = self._loop.call_later(REPEAT_S, self._propose)
 
     def _applied(self) -> None:

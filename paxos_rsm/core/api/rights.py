@@ -4,7 +4,6 @@ This module has the table of the native services, and ``etcd/rights.py`` that of
 descriptors of all services, and another one calls every method to make the table in ``docs/SECURITY.md``.
 """
 
-import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from enum import Enum, auto
 from functools import partial
@@ -12,7 +11,7 @@ from typing import TypeAlias
 
 from paxos_rsm._proto import admin_pb2
 from paxos_rsm.core.api.identity import Identities, claim_of, status_of
-from paxos_rsm.core.api.queries import Queries
+from paxos_rsm.core.api.queries import Queries, until_readable
 from paxos_rsm.core.api.rpc import parse
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.wire.server_call import ServerCall
@@ -80,5 +79,5 @@ async def check_native_call(queries: Queries, call: ServerCall) -> None:
 
 async def _caller_of(queries: Queries, call: ServerCall) -> Caller | None:
     if queries.identities.is_unknown(claim_of(call)):  # another server may have issued the token just now
-        await asyncio.shield(queries.replica.read())
+        await until_readable(queries.replica)
     return queries.identities.caller(call)

@@ -88,14 +88,14 @@ class SessionReads:
         """Keeps a large result for equal queries that are due now."""
         if not self.recent:
             asyncio.get_running_loop().call_soon(self.recent.clear)
-        self.recent[request] = _LargeResult(self.queries.replica.applied_slot, result, has_old_time)
+        self.recent[request] = _LargeResult(self.queries.replica.state.applied_slot, result, has_old_time)
 
     def head(self, read_id: int) -> pb.ReadResults:
         """Returns an answer from the present state, without results."""
         replica = self.queries.replica
         return pb.ReadResults(
             id=read_id,
-            applied_slot=replica.applied_slot,
+            applied_slot=replica.state.applied_slot,
             leader_age_ms=min(replica.leader_age_ms, 2**32 - 1),
             cluster_id=self.cluster_id,
         )
@@ -194,10 +194,10 @@ class SessionRead(PendingQuery):
                 raise Unavailable("the user of this stream has got another password or was deleted")
             caller = identities.renewed(self._sink.login.caller)
         kept = self._shared.recent.get(request)
-        if kept is not None and kept.applied_slot == replica.applied_slot:
+        if kept is not None and kept.applied_slot == replica.state.applied_slot:
             return queries.execute(kept.repeat, request, caller), kept.has_old_time
-        replica.queries += 1
-        result = queries.execute(replica.replica.machine.begin_query, request, caller)
+        queries.of_sessions += 1
+        result = queries.execute(replica.state.begin_query, request, caller)
         has_old_time = queries.waiting.time.is_kept and queries.waiting.time.was_old()
         if type(result) is bytes and len(result) > LARGE_BYTES:
             self._shared.keep(request, result, has_old_time)
@@ -214,7 +214,9 @@ class SessionRead(PendingQuery):
             self._sink.write()
 
         # A Read that has room must not wait for another reader, which may be waiting for that room.
-        reading = None if self.has_room else Reading(request, self._queries.replica.applied_slot, resume)
+        reading = (
+            None if self.has_room else Reading(request, self._queries.replica.state.applied_slot, resume)
+        )
         self._queries.large.encode(parts, Recipient(self._sink.call, resume, resume), reading)
         del parts  # if another reader's parts are used, these must not keep a view of the store
         while not outcomes:

@@ -122,6 +122,7 @@ class SessionService:
         self.member_id = config.member_id
         self.incarnation = incarnation
         self.frame_bytes_max = config.tuning.frame_bytes_max
+        self._pending_bytes_max = config.tuning.pending_bytes_max
         self.results_bytes_max = config.tuning.results_bytes_max
         """Maximum size of data that waits for the client of a stream."""
         self.leadership = Leadership(replica, config.tuning, self._send_elsewhere)
@@ -130,7 +131,7 @@ class SessionService:
         self._by_session: dict[int, SessionCall] = {}
         self._reminder: asyncio.TimerHandle | None = None
         self._executed = 0
-        self.local = replica.replica.local
+        self.frames = replica.frames
         self.line: dict[SessionCall, int] = {}
         """The streams that wait for room, in order of admission. Each maps to the bytes of its next frame."""
         self._admission_is_due = False
@@ -170,19 +171,19 @@ class SessionService:
     def remind(self) -> None:
         """Tells clients regularly that their messages wait, as long as some do."""
         if self._reminder is None:
-            self._executed = self.local.executed
+            self._executed = self.frames.executed
             self._reminder = asyncio.get_running_loop().call_later(WAITING_S, self._remind)
 
     def _remind(self) -> None:
         self._reminder = None
-        has_progressed = self.local.executed > self._executed
+        has_progressed = self.frames.executed > self._executed
         for stream in [each for each in self.streams if each.has_waiting_messages]:
             stream.show_life(has_progressed)
             self.remind()
 
     def has_room(self, stream: "SessionCall", size_bytes: int) -> bool:
         """Whether a frame of a stream may be submitted now. A single one always may."""
-        waiting_bytes, bytes_max = self.local.pending_bytes, self.local.settings.pending_bytes_max
+        waiting_bytes, bytes_max = self.frames.pending_bytes, self._pending_bytes_max
         if stream.pending_bytes + size_bytes > SMALL_FRAME_BYTES:
             if next(iter(self.line), stream) is not stream:
                 return False
@@ -472,7 +473,9 @@ class SessionCall:
             raise SessionExpired(
                 f"session {message.session:x} is of an earlier cluster with the same members; open a new one"
             )
-        if message.session and self._replica.owner_of(message.session) != (caller.user if caller else None):
+        if message.session and self._replica.state.owner_of(message.session) != (
+            caller.user if caller else None
+        ):
             raise SessionExpired(f"session {message.session:x} belongs to another user; open a new one")
         if refusal is not None:
             raise status_of(refusal)
@@ -516,7 +519,7 @@ class SessionCall:
                 raise InvalidArgument("a frame came before Open; send Open first")
             if service.stopping:
                 raise Unavailable("this server is stopping; send the frame to another one")
-            if service.local.pending_bytes and not is_admitted and not service.has_room(self, len(frame)):
+            if service.frames.pending_bytes and not is_admitted and not service.has_room(self, len(frame)):
                 self.call.put_back(data, waits_for_server=True)
                 service.line[self] = len(frame)
                 service.remind()
@@ -640,7 +643,7 @@ class SessionCall:
         while self._large and self._large[0][0] <= first_seq + len(results):
             self._large.popleft()[1].release()
         # None: the client has acknowledged the result, so an empty one keeps its place.
-        encoded = self._replica.encode_results([b"" if each is None else each for each in results])
+        encoded = self._replica.state.encode_results([b"" if each is None else each for each in results])
         size = sum(map(len, encoded)) + 4 * len(encoded)
         last = self._queue[-1] if self._queue else None
         if (

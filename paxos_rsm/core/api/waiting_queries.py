@@ -6,7 +6,7 @@ from itertools import islice
 from typing import NamedTuple, TypeAlias
 
 from paxos_rsm.core.api.query_time import QueryTime
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.machines.base import DividedStateMachine, ObservableStateMachine, StateMachine
 
 Wake: TypeAlias = Callable[[bool], None]
@@ -30,7 +30,7 @@ class WaitingQueries:
     Many of them may wait for something else. So there is a pause, and they take at most a fifth of the processor.
     """
 
-    def __init__(self, replica: ReplicaLoop, machine: StateMachine | None = None) -> None:
+    def __init__(self, replica: ReplicaHandle, machine: StateMachine | None = None) -> None:
         self.closed = False
         self.time = QueryTime(replica, machine)
         self._loop = asyncio.get_running_loop()

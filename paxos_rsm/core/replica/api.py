@@ -1,29 +1,295 @@
-"""The interface between a replica and the services of its server.
+"""The interface between a replica and the services of its server: :class:`ReplicaHandle`.
 
-A *sink* is the far end of a session: a client's stream, or the server itself for unary calls. Results never travel
-between servers: the server that a session is attached to answers from its own state machine.
+Services get a handle and never the loop, the node or the transport. The protocols below expose a part of an internal
+object without the cost of a wrapper; mypy refuses any other use of that object.
+
+Everything here belongs to the event loop. Callbacks may run within a turn, so they must neither block nor raise.
 """
 
-from collections.abc import Sequence
-from typing import Any, Protocol
+import asyncio
+import secrets
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol
 
+from paxos_rsm.core.paxos.configuration_changes import Change
 from paxos_rsm.core.paxos.membership import Configuration
-from paxos_rsm.core.paxos.types import Ballot, Slot
-from paxos_rsm.errors import PaxosRsmError
+from paxos_rsm.core.paxos.types import Ballot, NodeId, Route, Slot
+from paxos_rsm.core.replica.local_sessions import Attachment, SessionSink
+from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.snapshot_keeper import Outcome
+from paxos_rsm.core.replica.timer_requests import Told
+from paxos_rsm.errors import DiskFull, MembershipRefused, SnapshotDamaged, Unavailable
+from paxos_rsm.machines.base import Caller
+from paxos_rsm.util.futures import settle
+from paxos_rsm.util.histogram import Histogram
 from paxos_rsm.util.structs import frozen
 
+if TYPE_CHECKING:
+    from paxos_rsm.core.transport.peer_link import PeerTraffic
+    from paxos_rsm.core.transport.transport import TurnedAway
 
-class SessionSink(Protocol):
-    """Receives the results of one session. Its methods must neither block nor raise."""
 
-    def opened(self, session: int, next_seq: int) -> None:
-        """The session was registered or found. This server has applied its commands below ``next_seq``."""
+class ReplicaHandle:
+    """What a service may do with the replica. A handle has no state of its own."""
 
-    def results(self, first_seq: int, results: Sequence[Any]) -> None:
-        """Results from ``first_seq`` on, not encoded yet. Some may be repeated. Acknowledged ones are None."""
+    def __init__(self, loop: ReplicaLoop) -> None:
+        self._loop, self._replica = loop, loop.replica
+        self.state: StateView = loop.replica.machine
+        self.frames: FramesView = loop.replica.local
+        self.peers: PeersView = loop.network
+        self.timers = ClusterTimers(loop)
+        self.admin = ReplicaAdmin(loop)
+        self.entry_times = loop.times
 
-    def failed(self, error: PaxosRsmError) -> None:
-        """The session has ended, or was opened elsewhere. Nothing else follows."""
+        self.when_readable = loop.when_readable
+        """``when_readable(done)`` is the only way for a read to wait.
+
+        It calls ``done(slot)`` once the state is as new as this call (rule 8), or ``done(None)`` if there is no leader.
+        With ``serializable=True`` it only waits for the decisions that have arrived here, unless this server has not
+        caught up. The state then includes at least ``slot``.
+        """
+        self.before_turn = loop.before_turn
+        """``before_turn(submit)`` calls ``submit()`` once, at the start of the next turn.
+
+        A service collects requests until then and submits them as a batch, which that turn includes.
+        """
+
+    def attach(
+        self, sink: SessionSink, session: int = 0, timeout_ms: int = 0, caller: Caller | None = None
+    ) -> Attachment:
+        """Attaches a session; 0 registers one that may expire after ``timeout_ms`` of silence. ``opened`` follows."""
+        if not self._loop.is_running:
+            raise Unavailable("this server is stopping; use another one")
+        self._loop.ask_turn()
+        return self._replica.attach(sink, session, timeout_ms, caller)
+
+    def end_sessions_of(self, user: str) -> bool:
+        """Requests the end of all sessions of a user. Returns whether there are any. Repeat it until there are none."""
+        ending = self._replica.machine.sessions_of(user)
+        for session in ending:
+            self._replica.local.expire(session.session, session.last_seq)
+        return bool(ending)
+
+    @property
+    def has_caught_up(self) -> bool:
+        """Whether a linearizable read has succeeded since the start. Until then the state may be very old."""
+        return self._replica.has_caught_up
+
+    def require_state(self) -> None:
+        """Raises Unavailable while the local state is being replaced. Call it before each query."""
+        if self._replica.node.log.waits_for_state:
+            raise Unavailable(
+                "this server is replacing its state by a snapshot; retry, or use another server"
+            )
+        self._replica.machine.require_sound()
+
+    def watch_leader(self, changed: Callable[[bool], None]) -> None:
+        """Calls ``changed(has_leader)`` now and on every change."""
+
+        def route_changed(before: Route | None, route: Route | None) -> None:
+            if (before is None) != (route is None):
+                changed(route is not None)
+
+        self._loop.route_watchers.append(route_changed)
+        changed(self._loop.route is not None)
+
+    def watch_applied(self, applied: Callable[[], None]) -> None:
+        """Calls ``applied()`` after every turn that applied slots, before anything else runs."""
+        self._loop.applied_watchers.append(applied)
+
+    def watch_install(self, installing: Callable[[bool], None]) -> None:
+        """Calls ``installing(True)`` right before a snapshot replaces the state, and ``installing(False)`` after.
+
+        The second call comes before anything is answered from the new state. In between, use the state machine only for
+        what it supports during a restore.
+        """
+        self._loop.install_watchers.append(installing)
+        if self._replica.node.log.waits_for_state:
+            installing(True)  # the state has been missing since the start, and will come from a peer
+
+    @property
+    def ballot(self) -> Ballot:
+        """Same as ``status().ballot``, but cheap enough for every response."""
+        route = self._loop.route
+        return route.ballot if route else self._replica.node.acceptor.promised
+
+    @property
+    def leader_age_ms(self) -> int:
+        """Same as ``status().leader_age_ms``, but cheap enough for every read."""
+        return self._loop.ticker.leader_age_ms()
+
+    def status(self) -> "ReplicaStatus":
+        loop, replica, node = self._loop, self._replica, self._replica.node
+        leader = node.leader
+        return ReplicaStatus(
+            role=node.role,
+            leader=leader[0] if leader else 0,
+            ballot=self.ballot,
+            promised=node.acceptor.promised,
+            decided_slot=node.decided_through,
+            applied_slot=replica.machine.applied_slot,
+            compacted_slot=node.compacted_through,
+            snapshot_slot=replica.transfer.newest,
+            leader_age_ms=loop.ticker.leader_age_ms(),
+            election_timeout_ms=node.distances.election_ticks * replica.settings.tick_ms,
+            farthest_ms=node.distances.farthest_ticks * replica.settings.tick_ms,
+            log_bytes=loop.directory.log.bytes_on_disk,
+            bytes_since_snapshot=replica.bytes_since_snapshot,
+            sessions=replica.machine.session_count,
+            configuration=node.configuration,
+            reachable=node.election.reach(),
+            divergent=replica.divergent,
+            is_held_up=node.is_held_up,
+            disk_full=loop.disk_full,
+            file_lost_at=loop.file_watch.lost_at,
+            lost_file=loop.file_watch.lost_path,
+            repairs=loop.file_watch.repairs,
+            repair_error=loop.directory.log.obstacle,
+            leader_changes=loop.leader_changes,
+            read_waits=loop.read_waits,
+            syncs=loop.writer.syncs,
+            syncing_s=loop.writer.syncing_s,
+        )
+
+
+class StateView(Protocol):
+    """The local state: see :class:`~paxos_rsm.machines.sessions.SessionMachine`."""
+
+    @property
+    def applied_slot(self) -> Slot: ...
+    def query(self, request: bytes) -> bytes: ...
+    def begin_query(self, request: bytes) -> bytes | Iterator[bytes]: ...
+    def encode_results(self, results: Sequence[Any]) -> list[bytes]: ...
+    def owner_of(self, number: int) -> str | None: ...
+
+
+class FramesView(Protocol):
+    """The frames of the attached sessions: see :class:`~paxos_rsm.core.replica.local_sessions.LocalSessions`."""
+
+    slow_s: float
+
+    @property
+    def pending_bytes(self) -> int: ...
+    @property
+    def executed(self) -> int: ...
+    @property
+    def waits(self) -> Histogram: ...
+    def pending_frames(self) -> int: ...
+    def oldest_wait_s(self) -> float: ...
+
+
+class PeersView(Protocol):
+    """What the links know about the other members: see :class:`~paxos_rsm.core.transport.transport.Transport`."""
+
+    @property
+    def turned_away(self) -> Mapping[int, "TurnedAway"]: ...
+    def traffic(self) -> Mapping[int, "PeerTraffic"]: ...
+    def all_know(self, message: type) -> bool: ...
+    def least_level(self) -> int: ...
+    def least_level_seen(self) -> int: ...
+    def has_seen_below(self, level: int) -> bool: ...
+    def members_below(self, level: int) -> list[str]: ...
+    def set_report(self, report: Callable[[bytes], bytes]) -> None: ...
+    async def reports(self, request: bytes, timeout_s: float) -> dict[int, bytes | str]: ...
+
+
+class ClusterTimers:
+    """The timers of the state machine, such as those of leases, and the time of day of the cluster."""
+
+    def __init__(self, loop: ReplicaLoop) -> None:
+        self._loop, self._replica = loop, loop.replica
+
+    @property
+    def can_ask(self) -> bool:
+        """Whether all connected members know the messages for :meth:`ask`."""
+        return self._replica.timer_requests.are_known()
+
+    def ask(self, timers: Sequence[int], told: Told, *, restarts: bool = False) -> None:
+        """Asks the leader for the remaining time of timers. ``restarts``: restarts them first."""
+        self._replica.timer_requests.ask(timers, told, restarts=restarts)
+        self._loop.ask_turn()
+
+    def remaining_ms(self, timer: int) -> int:
+        """See :meth:`paxos_rsm.core.replica.timers.Timers.remaining_ms`."""
+        return self._replica.timers.remaining_ms(timer, self._replica.machine)
+
+    def day_ms(self) -> int:
+        """Returns the time of the cluster, in milliseconds since 1970. 0 if the state machine needs none."""
+        notices = self._replica.notices
+        return 0 if notices is None else notices.time_ms()
+
+    def propose_time(self) -> None:
+        """Puts the time into the log with the next turn. It may be lost."""
+        self._replica.propose_time()
+        self._loop.ask_turn()
+
+
+class ReplicaAdmin:
+    """The operations of an operator."""
+
+    def __init__(self, loop: ReplicaLoop) -> None:
+        self._loop, self._replica = loop, loop.replica
+
+    async def change_members(self, change: Change) -> Configuration:
+        """Returns the decided configuration that includes the change.
+
+        Repeats the request until it is done or refused, so use a time-out, after which the change may still be carried
+        out. Raises MembershipRefused, and Unavailable if this server is stopping.
+        """
+        if not self._loop.is_running:
+            raise Unavailable("this server is stopping; use another one")
+        request_id = secrets.randbits(63) | 1
+        answer: asyncio.Future[Configuration | MembershipRefused] = asyncio.Future()
+        self._replica.member_requests.ask(request_id, change, partial(settle, answer))
+        self._loop.ask_turn()
+        try:
+            outcome = await answer
+        finally:
+            self._replica.member_requests.forget(request_id)
+        if isinstance(outcome, MembershipRefused):
+            raise outcome
+        return outcome
+
+    async def hand_over(self, to: NodeId | None = None) -> NodeId | None:
+        """Hands the leadership over to ``to``, or to the most up-to-date voter. Returns the new leader.
+
+        Returns None if that is impossible, or if no other member leads within two election time-outs.
+        """
+        loop, node = self._loop, self._replica.node
+        if not loop.is_running or node.hand_over(to) is None:
+            return None
+        loop.ask_turn()
+        moved = asyncio.Event()
+        loop.route_watchers.append(watcher := lambda before, route: moved.set())
+        try:
+            async with asyncio.timeout(2 * node.distances.election_ticks * loop.clock.tick):
+                while (leader := node.leader) is None or leader[0] == node.me:
+                    await moved.wait()
+                    moved.clear()
+        except TimeoutError:
+            return None
+        finally:
+            loop.route_watchers.remove(watcher)
+        return leader[0]
+
+    async def take_snapshot(self) -> tuple[Slot, int]:
+        """Takes a snapshot. Returns its slot and its size in bytes once it is durable.
+
+        If nothing was applied since the newest snapshot, returns that one's slot and 0. Raises DiskFull, Unavailable.
+        """
+        if not self._loop.is_running:
+            raise Unavailable("this server takes no snapshots now; use another one")
+        if self._loop.snapshots.installing:
+            raise Unavailable("this server is replacing its state by a snapshot; retry later")
+        answer: asyncio.Future[Outcome] = asyncio.Future()
+        self._loop.snapshots.take(partial(settle, answer))
+        outcome = await answer
+        if isinstance(outcome, DiskFull):
+            raise outcome
+        if isinstance(outcome, SnapshotDamaged):
+            raise Unavailable(f"{outcome}; retry")
+        return (outcome.slot, outcome.bytes) if outcome is not None else (self._replica.transfer.newest, 0)
 
 
 @frozen
@@ -44,18 +310,36 @@ class ReplicaStatus:
     """Slot of the newest snapshot on this server's disk; 0 if there is none."""
     leader_age_ms: int
     """Milliseconds since this server heard the leader, or as the leader a quorum; 2**32 - 1 if it has not."""
+    election_timeout_ms: int
+    """The election time-out that allows for the round trip to the farthest member."""
+    farthest_ms: int
+    """That round trip. 0 if all members are near."""
     log_bytes: int
+    bytes_since_snapshot: int
+    """Size of the entries applied since the last snapshot, which are still in memory."""
     sessions: int
     configuration: Configuration | None
     """The latest decided configuration; None while the cluster is forming."""
     reachable: frozenset[int]
     """Incarnations heard within the last election time-out."""
-    divergent: frozenset[int] = frozenset()
+    divergent: frozenset[int]
     """Incarnations whose state differs from a majority's; without a majority, all that differ (comparison.py)."""
-    disk_full: bool = False
-    file_lost_at: float = 0.0
-    """When a file of the data directory was last found deleted or changed, in seconds since 1970; 0: never."""
-    lost_file: str = ""
-    repair_error: str = ""
-    """Why lost files cannot be written anew. Meanwhile the server neither votes nor leads."""
+    is_held_up: bool
+    """Whether slow disks of a majority hold up all changes."""
+    disk_full: bool
     """Whether the log of this server waits for disk space. Meanwhile the server neither votes nor leads."""
+    file_lost_at: float
+    """When a file of the data directory was last found deleted or changed, in seconds since 1970; 0: never."""
+    lost_file: str
+    repairs: int
+    """Times that the log or a small file was written again after a loss."""
+    repair_error: str
+    """Why lost files cannot be written again. Meanwhile the server neither votes nor leads."""
+    leader_changes: int
+    """Times that this server has seen a new leader."""
+    read_waits: Histogram
+    """Seconds until a read index was confirmed, counted once for all reads of a turn. It keeps counting."""
+    syncs: Histogram
+    """Seconds that the syncs of the log took. It keeps counting."""
+    syncing_s: float
+    """Seconds that the sync in progress has taken so far."""

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from paxos_rsm.core.datadir.directory import DataDirectory
-from paxos_rsm.core.replica.turns import Turns
+from paxos_rsm.core.replica.snapshot_keeper import SnapshotHost, SnapshotKeeper
 from paxos_rsm.core.wal.base import LogWriter
 
 log = logging.getLogger(__name__)
@@ -28,13 +28,15 @@ class FileWatch:
         self,
         directory: DataDirectory,
         writer: LogWriter,
-        turns: Turns,
+        snapshots: SnapshotKeeper,
+        host: SnapshotHost,
         from_thread: Callable[..., None],
         failed: "asyncio.Future[None]",
     ) -> None:
         self._directory = directory
         self._writer = writer
-        self._turns = turns
+        self._snapshots = snapshots
+        self._host = host
         self._from_thread = from_thread
         self._failed = failed
         self._task: asyncio.Task[None] | None = None
@@ -51,11 +53,6 @@ class FileWatch:
         """Called on the snapshot thread after a repair, to write further files."""
         directory.on_lost = partial(from_thread, self.lost)
         directory.on_repaired = partial(from_thread, self._repaired)
-
-    @property
-    def obstacle(self) -> str:
-        """Why lost files cannot be written now; empty if there is no such reason."""
-        return self._directory.log.obstacle
 
     def start(self) -> None:
         """Begins to look at the files regularly."""
@@ -81,7 +78,7 @@ class FileWatch:
 
         def on_storage_thread() -> None:
             self._directory.look()
-            self._from_thread(self._turns.snapshots.look, looked.cancel)
+            self._from_thread(self._snapshots.look, looked.cancel)
 
         self._looking.add(looked)
         try:
@@ -104,16 +101,17 @@ class FileWatch:
         self._log_waits = waits
         for looked in self._looking if waits else ():
             looked.cancel()
-        if waits and self.obstacle:
+        if waits and self._directory.log.obstacle:
             log.error(
                 "cannot write the lost files (%s). Do not stop this server, because only its memory has them. It "
                 "neither votes nor leads until %s exists, and it has the permission and the space to write there",
-                self.obstacle,
+                self._directory.log.obstacle,
                 self._directory.path,
             )
 
     def _repaired(self) -> None:
+        """Lost files are durable again. This comes before any later report of a durable batch."""
         self.repairs += 1
         log.warning("the identity and the log are complete again", extra={"data_dir": self._directory.path})
-        self._turns.host.work_on_files(self.after_repair, lambda result, error: None)
-        self._turns.repaired()
+        self._host.work_on_files(self.after_repair, lambda result, error: None)
+        self._snapshots.look_after_loss(has_initial_state=bool(self._directory.identity.restored_from))

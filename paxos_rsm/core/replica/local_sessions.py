@@ -17,12 +17,12 @@ the server, one of a client.
 
 import math
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import islice
+from typing import Any, Protocol
 
 from paxos_rsm.core.codec.frames import encode_frame, expire_frame, register_frame
 from paxos_rsm.core.paxos.core import Ticks
-from paxos_rsm.core.replica.api import SessionSink
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.errors import InvalidArgument, PaxosRsmError, ResourceExhausted, SessionExpired, Unavailable
 from paxos_rsm.machines.base import Caller
@@ -48,6 +48,22 @@ LOG_SHARE = 16
 """Frames on their way through the log may have this fraction of the bytes that all pending frames may have."""
 SMALL_FRAME_BYTES = 64 * 1024
 """Frames up to this size do not wait for room on the way through the log."""
+
+
+class SessionSink(Protocol):
+    """The far end of a session: a client's stream, or the server itself. Its methods must neither block nor raise.
+
+    Results never travel between servers: the server that a session is attached to answers from its own state machine.
+    """
+
+    def opened(self, session: int, next_seq: int) -> None:
+        """The session was registered or found. This server has applied its commands below ``next_seq``."""
+
+    def results(self, first_seq: int, results: Sequence[Any]) -> None:
+        """Results from ``first_seq`` on, not encoded yet. Some may be repeated. Acknowledged ones are None."""
+
+    def failed(self, error: PaxosRsmError) -> None:
+        """The session has ended, or was opened elsewhere. Nothing else follows."""
 
 
 @frozen

@@ -1,48 +1,55 @@
-"""The event loop's side of a replica: asyncio around the synchronous core.
+"""Runs a replica on the event loop. The synchronous core is ``replica.py``; the services use ``api.py``.
 
-Every input (messages of a peer, a durable batch, a tick, a client's frame) changes the replica at once. It requests a
-turn, unless an answer is enough (``Turns.receive``). The turn runs after all inputs of this iteration of the event
-loop and covers them: one entry, one write to the log, one frame to each peer. An error in a turn stops the replica,
-and ``failed`` has the error.
+::
+
+    messages of a peer --+
+    a durable batch -----+--> change the replica at once --> one turn --> send --> write --> apply
+    frames and reads ----+
+    the timer -----------+
+
+An input requests a turn, unless an answer is enough. The turn runs after all inputs of this iteration of the event
+loop and covers them: one entry, one write to the log, one frame to each peer. :meth:`ReplicaLoop._turn` has its steps.
+
+A message that must wait for a write (rule 4) is not among the effects of that turn. The replica releases it when the
+storage thread has reported the batch as durable (:meth:`ReplicaLoop._release`).
+
+An error in an input or a turn stops the replica, and ``failed`` has the error.
 """
 
 import asyncio
 import logging
-import secrets
+import math
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
+from paxos_rsm.core.codec.frames import decode_frame
+from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.datadir.snapshot_files import SnapshotInfo
-from paxos_rsm.core.paxos.configuration_changes import Change
-from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.paxos.messages import Message
+from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.ready import Write
-from paxos_rsm.core.paxos.types import Ballot, NodeId, Route, Slot
-from paxos_rsm.core.replica.api import ReplicaStatus, SessionSink
-from paxos_rsm.core.replica.blueprint import Blueprint
+from paxos_rsm.core.paxos.types import NodeId, Route, Slot
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict, told
 from paxos_rsm.core.replica.entry_times import EntryTimes
 from paxos_rsm.core.replica.file_watch import FileWatch
-from paxos_rsm.core.replica.local_sessions import Attachment
 from paxos_rsm.core.replica.mailbox import Mailbox
-from paxos_rsm.core.replica.replica import Effects
-from paxos_rsm.core.replica.snapshot_keeper import Outcome
+from paxos_rsm.core.replica.notices import Notices
+from paxos_rsm.core.replica.replica import Effects, ReadDone, Replica
+from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.core.replica.roster import InitialCluster, Roster
+from paxos_rsm.core.replica.snapshot_keeper import Outcome, SnapshotKeeper, Work
 from paxos_rsm.core.replica.snapshot_thread import SnapshotThread
 from paxos_rsm.core.replica.surroundings import Clock
-from paxos_rsm.core.replica.timer_requests import Told
-from paxos_rsm.core.transport.handshake import Refusal, RefusalReason
+from paxos_rsm.core.replica.ticker import Ticker
+from paxos_rsm.core.transport.handshake import Hello, Refusal, RefusalReason
 from paxos_rsm.core.wal.base import LogWriter
 from paxos_rsm.core.wal.files import SMALL_DISK
-from paxos_rsm.errors import (
-    DiskFull,
-    MembershipRefused,
-    RefusedByCluster,
-    SnapshotDamaged,
-    StorageError,
-    Unavailable,
-)
-from paxos_rsm.machines.base import Caller
+from paxos_rsm.errors import MachineFailed, RefusedByCluster, StorageError
+from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.util.futures import settle
 from paxos_rsm.util.histogram import WAIT_SECONDS, Histogram
 from paxos_rsm.util.threads import in_thread
 from paxos_rsm.wire.after_read import call_after_read
@@ -50,27 +57,31 @@ from paxos_rsm.wire.after_read import call_after_read
 if TYPE_CHECKING:
     from paxos_rsm.core.transport.transport import Transport
 
-T = TypeVar("T")
-
 log = logging.getLogger(__name__)
 
-PAUSE_TICKS_MIN = 12
-"""A tick that is late by this many ticks means that this process or its machine was paused."""
-PAUSE_FORGOTTEN_S = 1.0
-"""Seconds after a pause during which messages that are read may have been sent before or during the pause."""
-NO_AGE_MS = (1 << 32) - 1
+REBUILDS_MAX = 3
+"""Times that a server may replace a wrong state. More often means a permanent fault, not a random one."""
+REPLAY_SLOTS = 256
+"""Slots that are replayed at a time."""
+
+NOTHING = Effects()
+"""Applied to serve reads without a turn."""
 
 
 class ReplicaLoop:
-    """A running replica.
+    """A running replica. Only the code that starts and stops a server uses it directly.
 
-    ``connect`` makes the streams to the peers, and ``open_log`` the writer of the log. Both call the ``on_...`` methods
-    of this loop, but not before :meth:`start`.
+    ``node`` has the state of the directory (``founding.recovered_node``). ``connect`` makes the streams to the peers,
+    and ``open_log`` the writer of the log. Both call the ``on_...`` methods, but not before :meth:`start`.
     """
 
     def __init__(
         self,
-        blueprint: Blueprint,
+        directory: DataDirectory,
+        node: Node,
+        machine: StateMachine,
+        initial: InitialCluster,
+        settings: ReplicaSettings,
         connect: Callable[["ReplicaLoop"], "Transport"],
         open_log: Callable[["ReplicaLoop"], LogWriter],
         clock: Clock | None = None,
@@ -78,57 +89,85 @@ class ReplicaLoop:
         self._loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self._loop.create_future()
         """Fails with the error that must stop this server: damage, a broken invariant, a refusal by the cluster."""
-        self._turn_due = False
-        self._running = False
-        self._stopped = False
-        self._tick_s = blueprint.settings.tick_ms / 1000
-        self._last_tick_at = self._loop.time()
-        self._paused_s = 0.0
-        self._woke_at = 0.0
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = 0.0
-        self._read: asyncio.Future[int] | None = None
-        self._is_timing_reads = False
-        """Whether a read of this turn is being timed."""
-        self.read_waits = Histogram(WAIT_SECONDS)
-        """Seconds until a read index was confirmed, counted once for all reads of a turn."""
-        self.queries = 0
-        """Number of queries of sessions."""
-        self._preparing: list[Callable[[], None]] = []
-        self._leader_watchers: list[Callable[[bool], None]] = []
-        self._applied_watchers: list[Callable[[], None]] = []
-        self._install_watchers: list[Callable[[bool], None]] = []
-        self._route: Route | None = None
-        """The way to the leader, as of the last turn."""
-        self.leader_changes = 0
-        """Number of times that this server has seen a new leader."""
-        self._moved: list[asyncio.Event] = []
-        self._disk_full = False
-        self.times = EntryTimes()
-        self._files = SnapshotThread(self.ask_turn, self.on_failed)
-        self.work_on_files, self.cut = self._files.work_on_files, self._files.cut
-        self._log = blueprint.directory.log
-        self._marking: asyncio.Task[None] | None = None
-        """Records in the data directory that it was refused as a copy."""
+        self.is_running = False
+        self._is_stopped = False
+
+        # The parts.
+        self.directory = directory
+        self._initial = initial
+        self.clock = clock = clock or Clock(settings.tick_ms)
         self._mailbox = Mailbox(self._loop)
         self.network = connect(self)
         self.writer = open_log(self)
-        self.turns = blueprint.build(self.network, clock or Clock(blueprint.settings.tick_ms), self)
-        self.replica, self.snapshots = self.turns.replica, self.turns.snapshots
+        self._notices = Notices(machine, self.network, clock, settings.tick_ms)
+        notices = self._notices if self._notices.versions else None
+        sessions = SessionMachine(machine, decode_frame, digest_slots=settings.digest_slots)
+        self.replica = Replica(node, sessions, settings, self.network, clock.now, self.ask_turn, notices)
+        self.ticker = Ticker(node, clock)
+        self._roster = Roster(node, self.network, initial, settings.tick_ms)
+        self._files = SnapshotThread(self.ask_turn, self.on_failed)
+        self.work_on_files, self.cut = self._files.work_on_files, self._files.cut
+        self.snapshots = SnapshotKeeper(self.replica, directory.snapshots, initial.cluster_id, self)
         self.file_watch = FileWatch(
-            blueprint.directory, self.writer, self.turns, self._mailbox.post, self.failed
+            directory, self.writer, self.snapshots, self, self._mailbox.post, self.failed
         )
         self.files_lost = self.file_watch.lost
 
+        # The next turn.
+        self._turn_due = False
+        self._preparing: list[Callable[[], None]] = []
+        self._is_timing_reads = False
+        self.held_batch = 0
+        """The last durable batch whose messages wait until a lost state is on disk again; 0: none."""
+        self._unconfirmed = 0
+        """A poll for reads that only some members were asked to confirm (``Reads.unconfirmed``)."""
+        self._polls_all_at = math.inf
+        """When all members are asked to confirm that poll, if it is still in progress."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = 0.0
+        self._timer_has_fired = False
+        self._marking: asyncio.Task[None] | None = None
+        """Records in the data directory that it was refused as a copy."""
+
+        # What others may observe, mostly through ``api.py``.
+        self.route: Route | None = None
+        """The way to the leader, as of the last turn."""
+        self.route_watchers: list[Callable[[Route | None, Route | None], None]] = []
+        """Called with the old and the new route."""
+        self.applied_watchers: list[Callable[[], None]] = []
+        self.install_watchers: list[Callable[[bool], None]] = []
+        self.times = EntryTimes()
+        self.read_waits = Histogram(WAIT_SECONDS)
+        self.leader_changes = 0
+        self.disk_full = False
+        self.rebuilds = 0
+        """Times that the state of this server was found to be wrong."""
+
     # ---- starting and stopping -------------------------------------------------------------------------------
 
-    async def start(self) -> None:
-        """Restores the snapshot, replays the log after it into the state machine, and connects to the peers."""
+    async def start(self, *, has_new_code: bool = False, after_repair: Work | None = None) -> None:
+        """Restores the snapshot, replays the log after it into the state machine, and connects to the peers.
+
+        ``has_new_code``: the code of the state machine has changed, so peers must not fetch older entries from here.
+        ``after_repair`` writes further files of the data directory, on the snapshot thread, after files were lost.
+        """
+        if after_repair is not None:  # not simulated: only users' machines have further files
+            self.file_watch.after_repair = after_repair
+        if has_new_code:
+            self.replica.compact_all()
         self._mailbox.open()
         await asyncio.to_thread(self._restore)
-        for _ in self.turns.start():
+        self.snapshots.resume()
+        effects = self.replica.turn(self.clock.read_us())
+        decided, effects.decided = effects.decided, []
+        for first in range(0, len(decided), REPLAY_SLOTS):
+            self._apply(Effects(decided=decided[first : first + REPLAY_SLOTS]))
             await asyncio.sleep(0)
-        self._running = True
+        self._perform(effects)
+        self.ticker.ticked_at = self.clock.now()
+        self._roster.update_network()
+        self._roster.meet(self._initial.me)  # it may be the only initial member
+        self.is_running = True
         self.file_watch.start()
         await self.network.start()
         self.ask_turn()
@@ -136,7 +175,7 @@ class ReplicaLoop:
     def _restore(self) -> None:
         self.snapshots.restore()
 
-    async def take_last_snapshot(self) -> bool:
+    async def take_last_snapshot(self) -> bool:  # not simulated: servers are only killed
         """Stops executing commands. Returns whether a snapshot then contains everything that was executed."""
         self.replica.local.stop()
         # If the snapshot were ahead of the log's watermark, the next start would drop the whole log.
@@ -149,7 +188,7 @@ class ReplicaLoop:
         while self.replica.machine.applied_slot > self.replica.transfer.newest:
             answer: asyncio.Future[Outcome] = self._loop.create_future()
             try:
-                self.snapshots.take(partial(_settle, answer))
+                self.snapshots.take(partial(settle, answer))
             except Exception as error:
                 self.on_failed(error)
             either: set[asyncio.Future[Any]] = {answer, self.failed}
@@ -158,11 +197,11 @@ class ReplicaLoop:
                 return False
         return True
 
-    async def stop(self) -> None:
+    async def stop(self) -> None:  # not simulated: servers are only killed
         """Refuses new requests, finishes pending writes, and closes the log and the streams."""
-        if self._stopped:
+        if self._is_stopped:
             return
-        self._stopped = True
+        self._is_stopped = True
         self.replica.local.stop()
         self._halt()
         await self.file_watch.stop()
@@ -176,12 +215,6 @@ class ReplicaLoop:
         if not self.failed.done():
             self.failed.cancel()
 
-    def _halt(self) -> None:
-        self._running = False
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
     def on_failed(self, error: BaseException) -> None:
         """Stops this server."""
         self._halt()
@@ -190,159 +223,268 @@ class ReplicaLoop:
             # Marks the exception as retrieved, or asyncio would warn if nothing awaits the future.
             self.failed.exception()
 
-    # ---- turns -----------------------------------------------------------------------------------------------
+    def _halt(self) -> None:
+        self.is_running = False
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
 
-    def before_turn(self, prepare: Callable[[], None]) -> None:
-        """Calls ``prepare()`` once, right before the next turn, which includes what it submits. It must not raise."""
-        if self._running:
-            self._preparing.append(prepare)
-            self.ask_turn()
-        else:
-            self._loop.call_soon(prepare)
-
-    def after_turn(self, callback: Callable[[], None]) -> None:
-        """Calls ``callback()`` after the turn that is due, or at once if none is."""
-        if self._turn_due:
-            call_after_read(self._loop, callback)
-        else:
-            callback()
-
-    def _turn(self) -> None:
-        preparing, self._preparing = self._preparing, []
-        try:
-            for prepare in preparing:
-                prepare()
-            self._turn_due = False
-            # Later reads need a new read index: this turn requests the one for the earlier reads (rule 8).
-            self._read = None
-            self._is_timing_reads = False
-            if not self._running:
-                return
-            if self.turns.catch_up():
-                self._note_tick()
-            self.turns.take()
-        except Exception as error:
-            self.on_failed(error)
-            return
-        if self.replica.needs_turn:
-            self.ask_turn()
-        route = self.replica.node.route
-        if route is not self._route:
-            self._look_at_leader(route)
-
-    def _look_at_leader(self, route: Route | None) -> None:
-        before, self._route = self._route, route
-        if route is not None and (before is None or before.leader != route.leader):
-            self.leader_changes += 1
-        for moved in self._moved:
-            moved.set()
-        if (before is None) != (route is None):
-            for changed in self._leader_watchers:
-                changed(route is not None)
-
-    # ---- ticks -----------------------------------------------------------------------------------------------
-
-    def _note_tick(self) -> None:
-        """Records the time of a tick, and a pause before it."""
-        now = self.turns.now
-        if now - self._last_tick_at >= PAUSE_TICKS_MIN * self._tick_s:
-            self._paused_s = self._pause_s(now) + now - self._last_tick_at
-            self._woke_at = now
-        self._last_tick_at = now
-
-    def _wake(self) -> None:
-        """Called by the timer. The event loop runs timers after sockets, so all input has been read."""
-        self.turns.wake()
-        if not self._turn_due:
-            self._turn()
-
-    def late_s(self) -> float:
-        """Returns by how many seconds the event loop is late for its timer. Any thread may call this."""
-        return self._loop.time() - self._timer_at if self._timer is not None else 0.0
-
-    # ---- what MemberHost describes -------------------------------------------------------------------------------
+    # ---- the turn --------------------------------------------------------------------------------------------
 
     def ask_turn(self) -> None:
-        if self._running and not self._turn_due:
+        """Requests a turn after the inputs of this iteration of the event loop."""
+        if self.is_running and not self._turn_due:
             self._turn_due = True
             call_after_read(self._loop, self._turn)
 
-    def wake_at(self, at: float) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-        self._timer = self._loop.call_at(at, self._wake)
-        self._timer_at = at
+    def _turn(self) -> None:
+        replica, node, ticker = self.replica, self.replica.node, self.ticker
+        try:
+            # 1. The services submit the commands and reads that they have collected.
+            preparing, self._preparing = self._preparing, []
+            for prepare in preparing:
+                prepare()
+            self._turn_due = self._is_timing_reads = False
+            if not self.is_running:  # not simulated: servers are only killed
+                return
 
-    def write(self, batch: int, writes: Sequence[Write], sync: bool) -> None:
+            # 2. Work that is due by now adds to the inputs.
+            ticker.catch_up()
+            ticks = ticker.passed
+            if ticks >= ticker.idle:
+                self._tick()
+            if self.held_batch and not self.snapshots.saving:
+                replica.durable(self.held_batch)
+                self.held_batch = 0
+            if ticker.now >= self._polls_all_at:
+                self._polls_all_at = math.inf
+                if node.reads.unconfirmed == self._unconfirmed:
+                    node.poll_all()
+
+            # 3. The replica turns all inputs into effects. It requests one read index for all reads so far (rule 8).
+            effects = replica.turn(self.clock.read_us() if node.acceptor.holds.need_clock else None)
+
+            # 4. Messages and writes come first, so that the peers and the disk work during step 5. A client that has
+            # its answer, and then reads at another server, usually finds its write there.
+            self._perform(effects)
+
+            # 5. The state machine executes the decided entries. Sessions and reads get their answers.
+            if effects.decided or replica.granted:
+                self._apply(effects)
+            if effects.decided:
+                self._roster.update_network()
+
+            # 6. Nothing was due in the remaining ticks, so their work comes last. After a vote it waits for the next
+            # turn or the timer, because the storage thread needs the interpreter lock now.
+            if ticker.passed and not effects.sync:
+                self._tick()
+            self._set_timer(has_ticked=ticks > 0 and not ticker.passed)
+        except Exception as error:
+            self.on_failed(error)
+            return
+        if replica.needs_turn:
+            self.ask_turn()
+        route = node.route
+        if route is not self.route:
+            self._announce(route)
+
+    def _perform(self, effects: Effects) -> None:
+        if effects.messages:
+            self.network.send(effects.messages)
+        if effects.batch:
+            self._write(effects.batch, effects.writes, effects.sync)
+        if effects.snapshot_tasks:
+            self.snapshots.perform(effects.snapshot_tasks)
+
+    def _write(self, batch: int, writes: Sequence[Write], sync: bool) -> None:
         if sync:
-            self.times.written(self.turns.now, batch, self.replica.node.log.max_slot)
+            self.times.written(self.ticker.now, batch, self.replica.node.log.max_slot)
         self.writer.submit(batch, writes, sync)
 
-    def apply(self, effects: Effects) -> None:
+    def _apply(self, effects: Effects) -> None:
         times = self.times
-        times.applied_at, times.is_applying = self.turns.now, True
+        times.applied_at, times.is_applying = self.ticker.now, True
         self.replica.apply(effects)
         times.is_applying = False
         if effects.decided:
-            for applied in self._applied_watchers:
+            for applied in self.applied_watchers:  # not simulated: only services watch
                 applied()
 
-    def installing(self, begins: bool) -> None:
-        for installing in self._install_watchers:
-            installing(begins)
-        if not begins:
-            for applied in self._applied_watchers:
-                applied()
-            self.turns.look_at_configuration()
+    def _tick(self) -> None:
+        """Does the work of the ticks that have passed."""
+        replica, node = self.replica, self.replica.node
+        distances_ms = self.network.distances_ms()
+        if distances_ms or node.distances.farthest_ticks:
+            self._roster.fit_time_outs(distances_ms)
+        replica.tick(self.ticker.take())
+        if node.removed:
+            raise RefusedByCluster(
+                "this server was removed from the cluster, which no longer accepts its data directory. After "
+                "`paxos-rsm member replace`, just start it again. Otherwise add it as a new member and start it with "
+                "an empty data directory"
+            )
+        differences, replica.differences = replica.differences, []
+        for each in differences:
+            self._report_difference(each)
+            self.rebuilds += each.verdict is StateVerdict.MINORITY
+            if self.rebuilds > REBUILDS_MAX:
+                raise MachineFailed(
+                    f"the state of this server has gone wrong {self.rebuilds} times since the start. Its memory or "
+                    "processor may be faulty, or it runs another version of the state machine than the other members. "
+                    "Run the member on another machine, or remove it from the cluster"
+                )
+        for member in self.network.arrived():
+            node.reconfiguration.joined(member)
+        self.snapshots.tick()
 
-    def report(self, event: str, detail: SnapshotInfo | Exception | None = None) -> None:
-        if isinstance(detail, Exception):
-            log.warning("%s: %s", event, detail)
-        else:
-            log.info(event, extra={"slot": detail.slot, "bytes": detail.bytes} if detail else None)
-
-    def differs(self, difference: Difference) -> None:
+    def _report_difference(self, difference: Difference) -> None:  # not simulated: the oracle gets it
         configuration = self.replica.node.configuration
         members = configuration.members if configuration is not None else ()
         names = {member.incarnation: member.name for member in members}
         is_over = difference.verdict is StateVerdict.EQUAL
         log.log(logging.INFO if is_over else logging.ERROR, "%s", told(difference, names))
 
-    # ---- callbacks of the storage thread and the network -------------------------------------------------------
+    def _announce(self, route: Route | None) -> None:
+        before, self.route = self.route, route
+        if route is not None and (before is None or before.leader != route.leader):
+            self.leader_changes += 1
+        for changed in self.route_watchers:
+            changed(before, route)
+
+    # ---- the timer -------------------------------------------------------------------------------------------
+
+    def _set_timer(self, *, has_ticked: bool) -> None:
+        """Sets the one timer to the next tick with work, or to the time at which all members are polled."""
+        replica, reads, ticker = self.replica, self.replica.node.reads, self.ticker
+        if has_ticked:
+            ticker.idle = replica.idle_ticks
+        elif ticker.idle > ticker.passed + 1 and replica.idle_ticks == 1:
+            ticker.idle = ticker.passed + 1
+        if reads.polls and self._polls_all_at == math.inf and reads.unconfirmed:
+            self._unconfirmed = reads.unconfirmed
+            self._polls_all_at = ticker.now + replica.settings.confirm_delay_s
+        due = min(ticker.ticked_at + ticker.idle * self.clock.tick, self._polls_all_at)
+        # A timer may fire slightly before its time, and must then be set to the same time again.
+        if due != self._timer_at or self._timer_has_fired:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = self._loop.call_at(due, self._wake)
+            self._timer_at, self._timer_has_fired = due, False
+
+    def _wake(self) -> None:
+        """Called by the timer. The event loop runs timers after sockets, so all input has been read."""
+        self._timer_has_fired = True
+        if not self._turn_due:
+            self._turn()
+
+    def late_s(self) -> float:  # not simulated: only a thread of the transport uses it
+        """Returns by how many seconds the event loop is late for its timer. Any thread may call this."""
+        return self._loop.time() - self._timer_at if self._timer is not None else 0.0
+
+    # ---- inputs of the network and the storage thread --------------------------------------------------------
+
+    def _feed(self, take: Callable[..., object], *arguments: Any) -> None:
+        """Gives the replica an input, and requests a turn unless ``take`` returns False."""
+        if not self.is_running:  # not simulated: servers are only killed
+            return
+        try:
+            self.ticker.catch_up()
+            needs_turn = take(*arguments)
+        except Exception as error:
+            self.on_failed(error)
+            return
+        # Ticks alone need no turn: the timer is set for the next work.
+        if needs_turn is not False:
+            self.ask_turn()
+
+    def _answer(self, needs_turn: bool) -> bool:
+        """Sends the messages and serves the reads that an input has released. Returns whether a turn must follow."""
+        replica = self.replica
+        if replica.granted and not needs_turn:
+            self._apply(NOTHING)
+            needs_turn = replica.needs_turn  # for what the callers of the reads do next
+        if replica.released:
+            self.network.send(replica.take_released())
+        return needs_turn
+
+    def on_messages(self, sender: NodeId, messages: Sequence[Message]) -> None:
+        """Called by the network, on the event loop, with the messages of a peer."""
+        self._feed(self._receive, sender, messages)
+
+    def _receive(self, sender: NodeId, messages: Sequence[Message]) -> bool:
+        return self._answer(self.replica.receive(sender, messages))
 
     def on_durable(self, batch: int) -> None:
         """Called by the storage thread when all batches up to ``batch`` are durable."""
         self._mailbox.post(self._durable, batch)
 
+    def _durable(self, batch: int) -> None:
+        self.times.durable(self.clock.now(), batch)
+        self._feed(self._release, batch)
+
+    def _release(self, batch: int) -> bool:
+        """Sends the messages that waited for a durable batch (rule 4), unless a lost state is not on disk yet."""
+        if self.snapshots.saving:
+            self.held_batch = batch
+            return False
+        return self._answer(self.replica.durable(batch))
+
     def on_storage_failure(self, error: BaseException) -> None:
         """Called once by the storage thread when the log can no longer be written."""
         self._mailbox.post(self.on_failed, error)
 
-    def on_storage_full(self, is_full: bool) -> None:
+    def on_storage_full(self, is_full: bool) -> None:  # not simulated: no log waits for space
         """Called by the storage thread when the log has started or stopped waiting for disk space."""
         self._mailbox.post(self._full, is_full)
 
-    def _full(self, is_full: bool) -> None:
-        was_full, self._disk_full = self._disk_full, is_full and not self._log.obstacle
+    def _full(self, is_full: bool) -> None:  # not simulated: no log waits for space
+        was_full, self.disk_full = self.disk_full, is_full and not self.directory.log.obstacle
         self.file_watch.log_waits(is_full)
         if was_full and not is_full:
             log.info("there is disk space for the log again; this server votes as before")
-        if self._disk_full:
+        if self.disk_full:
             log.error(
                 "no space left for the log: this server neither votes nor leads until you free some space on its "
                 f"disk. It then continues automatically. On a small disk, restart it with {SMALL_DISK}"
             )
-        if is_full and self._running:
+        if is_full and self.is_running:
             self.replica.node.resign()
             self.ask_turn()
 
-    def _durable(self, batch: int) -> None:
-        self.times.durable(self.turns.clock.now(), batch)
-        self._feed(self.turns.durable, batch)
+    def hello(self) -> Hello:
+        """Returns what this server says about itself to a peer."""
+        formed = self.replica.node.configuration is not None
+        identity = self.directory.identity
+        return Hello(
+            self._initial.cluster_id,
+            self._initial.me,
+            identity.boot_count,
+            self.replica.durable_promise,
+            formed,
+            process=identity.lives[-1].process,
+            joining=identity.joined and not formed,
+            restored_from=identity.restored_from,
+            machine_versions=self._notices.versions,
+            machine_forms=self._notices.forms,
+            lives=identity.lives,
+            durable_record=self.directory.log.durable_record,
+        )
 
-    def on_messages(self, sender: NodeId, messages: Sequence[Message]) -> None:
-        """Called by the network, on the event loop, with the messages of a peer."""
-        self._feed(self.turns.receive, sender, messages)
+    def on_peer_up(self, member: Member) -> None:
+        """Called by the network when a peer is connected and both sides have identified themselves."""
+        self._feed(self._peer_up, member)
+
+    def _peer_up(self, member: Member) -> None:
+        self._roster.meet(member)
+        self.replica.peer_up(member.incarnation)
+
+    def on_peer_alive(self, node: NodeId) -> None:
+        """Called by the network: a peer is alive, but too busy to send messages."""
+        self._feed(self.replica.node.peer_alive, node)
+
+    def on_peer_down(self, node: NodeId) -> None:
+        """Called by the network when the last stream to a peer has closed."""
+        self._feed(self.replica.peer_down, node)
 
     def on_refused(self, refusal: Refusal) -> None:
         """Called by the network when a peer has refused this server."""
@@ -353,38 +495,11 @@ class ReplicaLoop:
 
     async def _mark_refused(self, why: str) -> None:
         try:
-            await asyncio.to_thread(self.turns.directory.mark_refused, why)
-        except StorageError as error:
+            await asyncio.to_thread(self.directory.mark_refused, why)
+        except StorageError as error:  # not simulated: rare
             log.error("%s. Do not start a server on this directory again", error)
 
-    def on_peer_up(self, member: Member) -> None:
-        """Called by the network when a peer is connected and both sides have identified themselves."""
-        self._feed(self.turns.peer_up, member)
-
-    def on_peer_alive(self, node: NodeId) -> None:
-        """Called by the network: a peer is alive, but too busy to send messages."""
-        self._feed(self.replica.node.peer_alive, node)
-
-    def on_peer_down(self, node: NodeId) -> None:
-        """Called by the network when the last stream to a peer has closed."""
-        self._feed(self.replica.peer_down, node)
-
-    def _feed(self, take: Callable[..., object], *arguments: Any) -> None:
-        """Gives the member an input, and requests a turn unless ``take`` returns False."""
-        if not self._running:
-            return
-        try:
-            if self.turns.catch_up():
-                self._note_tick()
-            needs_turn = take(*arguments)
-        except Exception as error:
-            self.on_failed(error)
-            return
-        # Ticks alone need no turn: the timer is set for the next work.
-        if needs_turn is not False:
-            self.ask_turn()
-
-    # ---- for the services --------------------------------------------------------------------------------------
+    # ---- inputs of the clients -------------------------------------------------------------------------------
 
     def set_clients(self, has_clients: bool) -> None:
         """See :meth:`paxos_rsm.core.paxos.node.Node.set_clients`. A new client finds all known decisions applied."""
@@ -393,242 +508,46 @@ class ReplicaLoop:
         if has_clients and node.log.released_through < node.log.decided_through:
             self.ask_turn()
 
-    def owner_of(self, session: int) -> str | None:
-        """Returns the user to whom a session belongs. None: to a server, or access control was off."""
-        return self.replica.machine.owner_of(session)
+    def before_turn(self, prepare: Callable[[], None]) -> None:
+        """See ``ReplicaHandle.before_turn``."""
+        if self.is_running:
+            self._preparing.append(prepare)
+            self.ask_turn()
+        else:  # not simulated: servers are only killed
+            self._loop.call_soon(prepare)
 
-    def end_sessions_of(self, user: str) -> bool:
-        """Requests the end of all sessions of a user. Returns whether there are any. Repeat it until there are none."""
-        ending = self.replica.machine.sessions_of(user)
-        for session in ending:
-            self.replica.local.expire(session.session, session.last_seq)
-        return bool(ending)
-
-    def attach(
-        self, sink: SessionSink, session: int = 0, timeout_ms: int = 0, caller: Caller | None = None
-    ) -> Attachment:
-        """Attaches a session; 0 registers one that may expire after ``timeout_ms`` of silence. ``opened`` follows."""
-        if not self._running:
-            raise Unavailable("this server is stopping; use another one")
-        self.ask_turn()
-        return self.replica.attach(sink, session, timeout_ms, caller)
-
-    def read(self) -> "asyncio.Future[int]":
-        """Returns the applied slot once that is as new as this call (rule 8). Unavailable: there is no leader."""
-        if self._read is None:
-            shared = self._read = self._loop.create_future()
-
-            def done(applied: Slot | None) -> None:
-                if shared.done():
-                    return
-                if applied is None:
-                    shared.set_exception(
-                        Unavailable("there is no leader to confirm a read; retry, or use another server")
-                    )
-                    shared.exception()
-                else:
-                    shared.set_result(applied)
-
-            self.when_readable(done)
-        return self._read
-
-    def when_readable(self, done: Callable[[Slot | None], None]) -> None:
-        """Like :meth:`read`, with a callback that must not raise. It gets None on failure."""
+    def when_readable(self, done: ReadDone, *, serializable: bool = False) -> None:
+        """See ``ReplicaHandle.when_readable``."""
+        replica = self.replica
+        if serializable and replica.has_caught_up:  # not simulated: only services use it
+            if self._turn_due:
+                call_after_read(self._loop, partial(done, replica.machine.applied_slot))
+            else:
+                done(replica.machine.applied_slot)
+            return
         if not self._is_timing_reads:
             self._is_timing_reads = True
-            self.replica.read(partial(self._time_reads, self._loop.time()))
-        self.replica.read(done)
+            replica.read(partial(self._time_reads, self._loop.time()))
+        replica.read(done)
         self.ask_turn()
 
     def _time_reads(self, asked_at: float, applied: Slot | None) -> None:
         if applied is not None:
             self.read_waits.add(self._loop.time() - asked_at)
 
-    async def change(self, change: Change) -> Configuration:
-        """Changes the members. Returns the decided configuration that includes the change.
+    # ---- SnapshotHost, with work_on_files, cut and files_lost ------------------------------------------------
 
-        Repeats the request until it is done or refused, so use a time-out, after which the change may still be carried
-        out. Raises MembershipRefused, and Unavailable if this server is stopping.
-        """
-        if not self._running:
-            raise Unavailable("this server is stopping; use another one")
-        request_id = secrets.randbits(63) | 1
-        answer: asyncio.Future[Configuration | MembershipRefused] = self._loop.create_future()
-        self.replica.member_requests.ask(request_id, change, partial(_settle, answer))
-        self.ask_turn()
-        try:
-            outcome = await answer
-        finally:
-            self.replica.member_requests.forget(request_id)
-        if isinstance(outcome, MembershipRefused):
-            raise outcome
-        return outcome
+    def installing(self, begins: bool) -> None:
+        for installing in self.install_watchers:  # not simulated: only services watch
+            installing(begins)
+        if not begins:
+            for applied in self.applied_watchers:  # not simulated: only services watch
+                applied()
+            self._roster.update_network()
 
-    @property
-    def election_timeout_ms(self) -> int:
-        """The election time-out that allows for the distance to the farthest member."""
-        return self.replica.node.distances.election_ticks * self.replica.settings.tick_ms
-
-    @property
-    def farthest_ms(self) -> int:
-        """The round trip to the farthest member. 0 if all are near."""
-        return self.replica.node.distances.farthest_ticks * self.replica.settings.tick_ms
-
-    async def hand_over(self, to: NodeId | None = None) -> NodeId | None:
-        """Hands the leadership over to ``to``, or to the most up-to-date voter. Returns the new leader.
-
-        Returns None if that is impossible, or if no other member leads within two election time-outs.
-        """
-        node = self.replica.node
-        heir = node.hand_over(to) if self._running else None
-        if heir is None:
-            return None
-        self.ask_turn()
-        deadline = self._loop.time() + 2 * self.election_timeout_ms / 1000
-        moved = asyncio.Event()
-        self._moved.append(moved)
-        try:
-            async with asyncio.timeout_at(deadline):
-                while (leader := node.leader) is None or leader[0] == node.me:
-                    await moved.wait()
-                    moved.clear()
-        except TimeoutError:
-            return None
-        finally:
-            self._moved.remove(moved)
-        return leader[0]
-
-    def require_state(self) -> None:
-        """Raises Unavailable while the local state is being replaced. Call it before using the machine directly."""
-        if self.replica.node.log.waits_for_state:
-            raise Unavailable(
-                "this server is replacing its state by a snapshot; retry, or use another server"
-            )
-        self.replica.machine.require_sound()
-
-    def encode_results(self, results: Sequence[Any]) -> list[bytes]:
-        """Encodes results that a sink has received."""
-        return self.replica.machine.encode_results(results)
-
-    def ask_timers(self, timers: Sequence[int], told: Told, *, restarts: bool = False) -> None:
-        """See :meth:`paxos_rsm.core.replica.timer_requests.TimerRequests.ask`. ``told`` must not raise."""
-        self.replica.timer_requests.ask(timers, told, restarts=restarts)
-        self.ask_turn()
-
-    @property
-    def has_caught_up(self) -> bool:
-        """See :class:`paxos_rsm.core.replica.replica.Replica`."""
-        return self.replica.has_caught_up
-
-    def day_ms(self) -> int:
-        """Returns the time of the cluster, in milliseconds since 1970. 0 if the state machine needs none."""
-        notices = self.replica.notices
-        return 0 if notices is None else notices.time_ms()
-
-    def propose_time(self) -> None:
-        """See :meth:`paxos_rsm.core.replica.replica.Replica.propose_time`."""
-        self.replica.propose_time()
-        self.ask_turn()
-
-    @property
-    def can_ask_timers(self) -> bool:
-        """Whether all connected members know the messages for :meth:`ask_timers`."""
-        return self.replica.timer_requests.are_known()
-
-    def timer_remaining_ms(self, timer: int) -> int:
-        """See :meth:`paxos_rsm.core.replica.timers.Timers.remaining_ms`."""
-        return self.replica.timers.remaining_ms(timer, self.replica.machine)
-
-    def watch_applied(self, applied: Callable[[], None]) -> None:
-        """Calls ``applied()`` after every turn that applied slots, before anything else runs."""
-        self._applied_watchers.append(applied)
-
-    async def take_snapshot(self) -> tuple[Slot, int]:
-        """Takes a snapshot. Returns its slot and its size in bytes once it is durable.
-
-        If nothing was applied since the newest snapshot, returns that one's slot and 0. Raises DiskFull, Unavailable.
-        """
-        if not self._running:
-            raise Unavailable("this server takes no snapshots now; use another one")
-        if self.snapshots.installing:
-            raise Unavailable("this server is replacing its state by a snapshot; retry later")
-        answer: asyncio.Future[Outcome] = self._loop.create_future()
-        self.snapshots.take(partial(_settle, answer))
-        outcome = await answer
-        if isinstance(outcome, DiskFull):
-            raise outcome
-        if isinstance(outcome, SnapshotDamaged):
-            raise Unavailable(f"{outcome}; retry")
-        return (outcome.slot, outcome.bytes) if outcome is not None else (self.replica.transfer.newest, 0)
-
-    def watch_install(self, installing: Callable[[bool], None]) -> None:
-        """Calls ``installing(True)`` right before a snapshot replaces the state, and ``installing(False)`` after.
-
-        The second call comes before anything is answered from the new state. In between, use the state machine only for
-        what it supports during a restore.
-        """
-        self._install_watchers.append(installing)
-        if self.replica.node.log.waits_for_state:
-            installing(True)  # the state has been missing since the start, and will come from a peer
-
-    def watch_leader(self, changed: Callable[[bool], None]) -> None:
-        """Calls ``changed(has_leader)`` now and on every change."""
-        self._leader_watchers.append(changed)
-        changed(self._route is not None)
-
-    def status(self) -> ReplicaStatus:
-        """Returns the current status."""
-        replica = self.replica
-        node = replica.node
-        leader = node.leader
-        return ReplicaStatus(
-            role=node.role,
-            leader=leader[0] if leader else 0,
-            ballot=self.ballot,
-            promised=node.acceptor.promised,
-            decided_slot=node.decided_through,
-            applied_slot=replica.machine.applied_slot,
-            compacted_slot=node.compacted_through,
-            snapshot_slot=replica.transfer.newest,
-            leader_age_ms=self.leader_age_ms,
-            log_bytes=self._log.bytes_on_disk,
-            sessions=replica.machine.session_count,
-            configuration=node.configuration,
-            reachable=node.election.reach(),
-            divergent=replica.divergent,
-            disk_full=self._disk_full,
-            file_lost_at=self.file_watch.lost_at,
-            lost_file=self.file_watch.lost_path,
-            repair_error=self._log.obstacle,
-        )
-
-    @property
-    def ballot(self) -> Ballot:
-        """Same as ``status().ballot``, but cheap enough for every response."""
-        return self._route.ballot if self._route else self.replica.node.acceptor.promised
-
-    @property
-    def applied_slot(self) -> int:
-        """Same as ``status().applied_slot``, but cheap enough for every read."""
-        return self.replica.machine.applied_slot
-
-    @property
-    def leader_age_ms(self) -> int:
-        """The milliseconds since the leader's last message, including a recent pause of this process.
-
-        The first messages that a process reads after a pause are old, and may come from a former leader.
-        """
-        ticks = self.replica.node.leader_age_ticks
-        if ticks is None:
-            return NO_AGE_MS
-        now = self._loop.time()
-        age_s = ticks * self._tick_s + now - self._last_tick_at + self._pause_s(now)
-        return min(int(age_s * 1000), NO_AGE_MS)
-
-    def _pause_s(self, now: float) -> float:
-        return self._paused_s if now - self._woke_at < PAUSE_FORGOTTEN_S else 0.0
-
-
-def _settle(answer: "asyncio.Future[T]", outcome: T) -> None:
-    if not answer.done():  # the caller may have gone
-        answer.set_result(outcome)
+    def report(self, event: str, detail: SnapshotInfo | Exception | None = None) -> None:
+        # not simulated: the events are counted instead
+        if isinstance(detail, Exception):
+            log.warning("%s: %s", event, detail)
+        else:
+            log.info(event, extra={"slot": detail.slot, "bytes": detail.bytes} if detail else None)

@@ -1,7 +1,7 @@
 """The replica of one server: protocol, sessions and state machine, as one synchronous step.
 
 This module never waits, reads no clock and does no I/O. Inputs are method calls. After each turn the driver
-(``turns.py``) takes the :class:`Effects`, performs them, and reports when writes are durable. The order of a turn::
+(``loop.py``) takes the :class:`Effects`, performs them, and reports when writes are durable. The order of a turn::
 
     inputs (messages, ticks, frames, reads, durable)  ->  turn()  ->  Effects  ->  apply(effects)
 
@@ -33,10 +33,9 @@ from paxos_rsm.core.paxos.messages import (
 from paxos_rsm.core.paxos.node import HELD_UP_TIMEOUTS_MAX, Node
 from paxos_rsm.core.paxos.ready import ReadGranted, Write, WriteCompacted, WriteDecidedThrough
 from paxos_rsm.core.paxos.types import Ballot, Batch, Entry, NodeId, Route, Slot, split_frames
-from paxos_rsm.core.replica.api import SessionSink
 from paxos_rsm.core.replica.comparison import Comparison, Difference, StateVerdict
 from paxos_rsm.core.replica.expiry import Backlog, Expiry
-from paxos_rsm.core.replica.local_sessions import Attachment, LocalSessions, expired_sentence
+from paxos_rsm.core.replica.local_sessions import Attachment, LocalSessions, SessionSink, expired_sentence
 from paxos_rsm.core.replica.member_requests import MemberRequests
 from paxos_rsm.core.replica.notices import Notices
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
@@ -99,7 +98,6 @@ class Replica:
         ask_turn: Callable[[], None],
         notices: Notices | None = None,
     ) -> None:
-        """See :meth:`paxos_rsm.core.replica.blueprint.Blueprint.build`."""
         self.node = node
         self.machine = machine
         self.settings = settings
@@ -293,7 +291,7 @@ class Replica:
     def attach(
         self, sink: SessionSink, session: int = 0, timeout_ms: int = 0, caller: Caller | None = None
     ) -> Attachment:
-        """See :meth:`paxos_rsm.core.replica.loop.ReplicaLoop.attach`."""
+        """See :meth:`paxos_rsm.core.replica.api.ReplicaHandle.attach`."""
         if session == 0:
             return self.local.register(sink, self.node.draw_nonce(), timeout_ms, caller)
         handle = self.local.resume(sink, session)

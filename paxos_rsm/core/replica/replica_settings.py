@@ -14,6 +14,11 @@ class ReplicaSettings:
     """Ticks without an answer after which a session sends a probe, and other requests to peers are repeated."""
     stall_ticks: int = 60
     """Ticks without an answer of its disk after which a leader steps down."""
+    confirm_delay_s: float = 0.002
+    """Seconds after which the leader asks all members to confirm a read, if the quickest ones have not answered.
+
+    It may take twice as long, because one timer serves all polls that begin meanwhile.
+    """
     frame_bytes_max: int = 1_600_000
     pending_bytes_max: int = 64 << 20
     session_timeout_ms: int = 60_000

@@ -36,7 +36,7 @@ from itertools import islice
 from typing import Any, NamedTuple, Protocol, TypeAlias
 
 from paxos_rsm.core.api.rpc import BUG
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.watch.watch_index import Group, WatchIndex
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import KEY, MOD, VALUE, VERSION, Record
@@ -170,7 +170,7 @@ class WatchHub:
     slice_deliveries = 1_000
     """About 1 ms for records without watches, about 2 ms for deliveries."""
 
-    def __init__(self, replica: ReplicaLoop, machine: KeyValueMachine) -> None:
+    def __init__(self, replica: ReplicaHandle, machine: KeyValueMachine) -> None:
         self._loop = asyncio.get_running_loop()
         self._machine = machine
         self._head = _Cohort(machine.revision + 1)

@@ -44,7 +44,7 @@ from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.core.api.identity import LOG_IN, CallOrigin, Identities, Login, claim_of, status_of
 from paxos_rsm.core.api.leadership import Leadership, requires_leader
 from paxos_rsm.core.api.rpc import parse, status_of_error
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.response_headers import Headers
 from paxos_rsm.etcd.service_calls import NO_LEADER, STOPPED
 from paxos_rsm.etcd.watch.watch_hub import Gate, HubWatch, RevisionEvents, WatchHub
@@ -85,7 +85,7 @@ DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 class WatchService:
     def __init__(
         self,
-        replica: ReplicaLoop,
+        replica: ReplicaHandle,
         hub: WatchHub,
         headers: Headers,
         tuning: Tuning,

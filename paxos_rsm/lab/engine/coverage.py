@@ -31,14 +31,15 @@ MODULES = (
     "paxos_rsm.core.replica.member_requests",
     "paxos_rsm.core.replica.comparison",
     "paxos_rsm.core.replica.expiry",
-    "paxos_rsm.core.replica.forming",
     "paxos_rsm.core.replica.local_sessions",
+    "paxos_rsm.core.replica.loop",
     "paxos_rsm.core.api.own_sessions",
     "paxos_rsm.core.replica.replica",
+    "paxos_rsm.core.replica.roster",
     "paxos_rsm.core.replica.snapshot_keeper",
+    "paxos_rsm.core.replica.ticker",
     "paxos_rsm.core.replica.timers",
     "paxos_rsm.core.replica.transfer",
-    "paxos_rsm.core.replica.turns",
     "paxos_rsm.core.wal.base",
 )
 """Modules whose branches must all be reached, unless they are marked (`branches.py`)."""

@@ -4,14 +4,17 @@ from collections.abc import Callable, Iterator, Sequence
 from random import Random
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
+from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.datadir.snapshot_files import SnapshotInfo, SnapshotStore
 from paxos_rsm.core.paxos.messages import Envelope
+from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.ready import Write, WriteCompacted
 from paxos_rsm.core.paxos.types import Slot
-from paxos_rsm.core.replica.blueprint import Blueprint
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict
 from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.replica.replica import Effects
+from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.core.replica.roster import InitialCluster
 from paxos_rsm.core.replica.snapshot_keeper import Done, Work, sound_snapshot
 from paxos_rsm.core.replica.surroundings import Clock, Peers
 from paxos_rsm.core.wal.segments import SegmentLog
@@ -69,7 +72,11 @@ class CheckedLoop(ReplicaLoop):
 
     def __init__(
         self,
-        blueprint: Blueprint,
+        directory: DataDirectory,
+        node: Node,
+        machine: Watched,
+        initial: InitialCluster,
+        settings: ReplicaSettings,
         peers: Peers,
         clock: Clock,
         host: Host,
@@ -77,17 +84,17 @@ class CheckedLoop(ReplicaLoop):
         judges: Judges,
         stop: Callable[[BaseException], None],
     ) -> None:
-        directory = blueprint.directory
         self._host, self._stage, self._model, self._stop = host, host.stage, model, stop
         self._oracle, self._executions, self._read_leases = judges
         self._node, self._boot_count = directory.identity.incarnation, directory.identity.boot_count
-        self.watched = cast(Watched, blueprint.machine)
+        self.watched = machine
         self._turns_taken = self._turns_in_a_row = 0
         self._has_acted = False
         """Whether it has written, sent or applied anything since its timer fired."""
         log = cast(SegmentLog, CheckedLog(directory.log, model, judges.oracle))
         writer = PlayedWriter(log, self.on_durable, self.on_storage_failure, self.on_storage_full)
-        super().__init__(blueprint, lambda _: cast("Transport", peers), lambda _: writer, clock)
+        net = cast("Transport", peers)
+        super().__init__(directory, node, machine, initial, settings, lambda _: net, lambda _: writer, clock)
         self.work_on_files, self.cut = self._work_on_files, self._cut
         # Simulated clients have no connections. The protocol must be safe whatever a member says about them.
         self.set_clients((host.number + self._boot_count) % 2 == 0)
@@ -113,7 +120,7 @@ class CheckedLoop(ReplicaLoop):
 
     def _turn(self) -> None:
         super()._turn()
-        if not self._running:
+        if not self.is_running:
             return
         node = self.replica.node
         self._turns_in_a_row = self._turns_in_a_row + 1 if self._turn_due else 0
@@ -122,7 +129,7 @@ class CheckedLoop(ReplicaLoop):
             self.on_failed(Broken("liveness", why))  # raising would not stop the next turn, which is due
             return
         if self._read_leases is not None and not self._turn_due:
-            self._read_leases.check(node, self.turns.clock.read_us(), is_spoilt=self._host.spoilt)
+            self._read_leases.check(node, self.clock.read_us(), is_spoilt=self._host.spoilt)
         self._turns_taken += 1
         if self._turns_taken % CHECK_TURNS == 0:
             node.check()
@@ -133,7 +140,7 @@ class CheckedLoop(ReplicaLoop):
         if self._has_acted:
             self._stage.event(EventKind.TICK, self._host.number, self.replica.node.decided_through)
 
-    def write(self, batch: int, writes: Sequence[Write], sync: bool) -> None:
+    def _write(self, batch: int, writes: Sequence[Write], sync: bool) -> None:
         host, self._has_acted = self._host, True
         host.effect()
         if host.exposure is not None:
@@ -141,7 +148,7 @@ class CheckedLoop(ReplicaLoop):
         for write in writes:
             if type(write) is WriteCompacted and host.exposure is None:
                 self._expect_snapshot(write.slot)
-        super().write(batch, writes, sync)
+        super()._write(batch, writes, sync)
 
     def _durable(self, batch: int) -> None:
         host = self._host
@@ -149,7 +156,7 @@ class CheckedLoop(ReplicaLoop):
         if self._stage.trace is not None:
             self._stage.tell(f"n{host.number} has written batch {batch}")
         super()._durable(batch)
-        if host.exposure is not None and not self.turns.held_batch:
+        if host.exposure is not None and not self.held_batch:
             host.exposure.released(batch)
 
     def says(self, envelopes: list[Envelope]) -> None:
@@ -159,10 +166,10 @@ class CheckedLoop(ReplicaLoop):
         if self._read_leases is not None:
             self._read_leases.says(self._node, envelopes)
 
-    def apply(self, effects: Effects) -> None:
+    def _apply(self, effects: Effects) -> None:
         replica, executions, machine = self.replica, self._executions, self.watched
         if not effects.decided:
-            super().apply(effects)
+            super()._apply(effects)
             return
         if self.snapshots.installing:
             raise Broken("7", f"n{self._host.number} applies slots while its state is being replaced")
@@ -173,12 +180,12 @@ class CheckedLoop(ReplicaLoop):
             self._oracle.applies(self._node, replica.machine.applied_slot, slot, entry)
             executions.applies(slot, entry)
             machine.ran = 0
-            super().apply(Effects(decided=[(slot, entry)]))
+            super()._apply(Effects(decided=[(slot, entry)]))
             executions.applied(self._node, slot, machine.ran)
             if slot % digest_slots == 0:
                 self.compare_digest()
 
-    def differs(self, difference: Difference) -> None:
+    def _report_difference(self, difference: Difference) -> None:
         self._host.fire(f"states found {difference.verdict.value}")
         configuration = self.replica.node.configuration
         self._oracle.flaws.judged(

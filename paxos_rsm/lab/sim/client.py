@@ -172,7 +172,7 @@ class SimClient:
         server.call(self._attach, server)
 
     def _attach(self, server: SimServer) -> None:
-        self._handle = server.loop.attach(self._sink, self.window.session)
+        self._handle = server.handle.attach(self._sink, self.window.session)
 
     def _leave(self, *, ended: bool = False) -> None:
         self._sink.current = False
@@ -243,7 +243,7 @@ class SimClient:
             self.note(True, request, result, called_at)
 
         self.reading += 1
-        server.call(server.loop.when_readable, done)
+        server.call(server.handle.when_readable, done)
 
     # ---- answers ---------------------------------------------------------------------------------------------
 

@@ -15,11 +15,11 @@ from paxos_rsm.core.datadir.restore import restore_directory
 from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.messages import Accept, Accepted, CatchUpReply, Message, Promise
 from paxos_rsm.core.paxos.types import ConfigChange, Entry, NodeId, Slot
-from paxos_rsm.core.replica.blueprint import Blueprint
-from paxos_rsm.core.replica.forming import InitialCluster
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.replica.founding import recovered_node
+from paxos_rsm.core.replica.loop import REBUILDS_MAX
+from paxos_rsm.core.replica.roster import InitialCluster
 from paxos_rsm.core.replica.surroundings import Peers
-from paxos_rsm.core.replica.turns import REBUILDS_MAX
 from paxos_rsm.core.transport.handshake import LEVEL_OF, Hello, PeerBook, Refusal, RefusalReason
 from paxos_rsm.core.wal.base import Recovered
 from paxos_rsm.errors import DiskFull, LogIOError, MachineFailed, RefusedByCluster, StorageError
@@ -43,7 +43,7 @@ from paxos_rsm.util.structs import mutable
 
 CLUSTER_ID = 7
 # These modules log damaged snapshots, lost files and full disks for operators. Here such logs are expected.
-for name in ("snapshot_keeper", "turns", "founding", "file_watch", "loop"):
+for name in ("snapshot_keeper", "roster", "founding", "file_watch", "loop"):
     logging.getLogger(f"paxos_rsm.core.replica.{name}").addHandler(logging.NullHandler())
 
 BEGINNING = 7
@@ -160,32 +160,28 @@ class SimServer(Host):
         founders = () if self.joins else sorted(self._told_ids)
         self.seen.clear()
         self.clock.restart()
-        blueprint = Blueprint(
-            directory,
-            node,
-            watched,
-            InitialCluster(CLUSTER_ID, founders, me, scenario.phase2),
-            replace(scenario.replica, digest_slots=scenario.compared_slots),
-            confirm_delay=self._random.randint(1, TICK_UNITS // 8) * UNIT_S,
-        )
+        initial = InitialCluster(CLUSTER_ID, founders, me, scenario.phase2)
+        delay_s = self._random.randint(1, TICK_UNITS // 8) * UNIT_S
+        limits = replace(scenario.replica, digest_slots=scenario.compared_slots, confirm_delay_s=delay_s)
         self.up = True
         self.stage.event(EventKind.BOOTED, self.number, self.boot_count)
         self.stage.tell(f"n{self.number} starts, boot {self.boot_count}, incarnation {self.node:x}")
         self.process = Process(self.stage.loop, self.machine.name, self.machine)
         self.process.draw_job_s = self.disk.draw_delay_s
-        self._begin(partial(self._start, blueprint))
+        self._begin(partial(self._start, partial(CheckedLoop, directory, node, watched, initial, limits)))
         self.finish_jobs()
 
-    async def _start(self, blueprint: Blueprint) -> None:
+    async def _start(self, make_loop: Callable[..., CheckedLoop]) -> None:
         peers = self._network.peers_of(self)
-        self.loop = CheckedLoop(blueprint, peers, self.clock, self, self._model, self._judges, self._stop)
+        self.loop = make_loop(peers, self.clock, self, self._model, self._judges, self._stop)
         self.replica, self.snapshots = self.loop.replica, self.loop.snapshots
-        if self._upgrades_random.random() < CHANGED_CODE:
+        self.handle = ReplicaHandle(self.loop)
+        has_new_code = self._upgrades_random.random() < CHANGED_CODE
+        if has_new_code:
             self.fire("new code of the state machine")
-            self.replica.compact_all()
-        await self.loop.start()
+        await self.loop.start(has_new_code=has_new_code)
         if self.scenario.unary_clients:
-            self.own_sessions = OwnSessions(self.loop, TUNING, session_count=OWN_SESSIONS)
+            self.own_sessions = OwnSessions(self.handle, TUNING, session_count=OWN_SESSIONS)
 
     def open_directory(self, files: MemoryFiles, hold_us: int = 0) -> DataDirectory:
         return DataDirectory.open(
@@ -274,7 +270,7 @@ class SimServer(Host):
         elif isinstance(error, LogIOError | DiskFull):
             self.stage.fire("stopped by its disk")
             self.kill(f"stops: {error}")
-        elif isinstance(error, MachineFailed) and self.loop.turns.rebuilds > REBUILDS_MAX:
+        elif isinstance(error, MachineFailed) and self.loop.rebuilds > REBUILDS_MAX:
             self.stage.fire("stopped by its memory")
             self.kill(f"stops: {error}")
         elif not isinstance(error, RefusedByCluster):
@@ -376,7 +372,7 @@ class SimServer(Host):
         self._enter(self.loop.on_peer_down, node)
 
     def hello(self) -> Hello:
-        hello = self.loop.turns.hello()
+        hello = self.loop.hello()
         if self.is_old:
             return replace(hello, level=0, lives=(), durable_record=0)
         return replace(hello, heard_records=self.book.heard_records())
@@ -384,7 +380,7 @@ class SimServer(Host):
     @property
     def durable_record(self) -> int:
         """The number that its frames report."""
-        return 0 if self.is_old else self.loop.turns.directory.log.durable_record
+        return 0 if self.is_old else self.loop.directory.log.durable_record
 
     def glance(self) -> None:
         """Reads from the server. The result must include everything that any server had applied by now (rule 8)."""
@@ -394,7 +390,7 @@ class SimServer(Host):
             if applied is not None:
                 self.loop.serves(asked_at, applied)
 
-        self._enter(self.loop.when_readable, done)
+        self._enter(self.handle.when_readable, done)
         if self.up:
             self.keep_alive()
 
@@ -413,7 +409,7 @@ class SimServer(Host):
                     self.fire("renewed a lease without the log")
                     workload.renewed(lease, found.armed, sent_at)
 
-        self._enter(partial(self.loop.ask_timers, restarts=restarts), leases, told)
+        self._enter(partial(self.handle.timers.ask, restarts=restarts), leases, told)
 
     # ---- inputs ----------------------------------------------------------------------------------------------
 
@@ -492,7 +488,7 @@ class SimServer(Host):
 
     def expose(self) -> Exposure:
         """Begins the checks for files that are about to be deleted."""
-        self.exposure = Exposure(self.files, self.loop.turns.directory, self._model)
+        self.exposure = Exposure(self.files, self.loop.directory, self._model)
         return self.exposure
 
     def end_exposure(self) -> bool:

@@ -20,7 +20,7 @@ class ProtocolRules:
         self._oracle = Oracle()
         self._disks: dict[NodeId, DiskModel] = {}
 
-    def watch(self, replica: ReplicaLoop, directory: DataDirectory) -> None:
+    def watch(self, loop: ReplicaLoop, directory: DataDirectory) -> None:
         """Watches a replica that is about to start. See ServerHost."""
         oracle, log, identity = self._oracle, directory.log, directory.identity
         node, boot_count = identity.incarnation, identity.boot_count
@@ -28,21 +28,21 @@ class ProtocolRules:
         disk = self._disks.setdefault(node, DiskModel(node))
 
         def applies(effects: Effects) -> None:
-            applied = replica.replica.machine.applied_slot
+            applied = loop.replica.machine.applied_slot
             for slot, entry in effects.decided:
                 oracle.applies(node, applied, slot, entry)
                 applied = slot
 
         def applied(_: Effects) -> None:
-            for slot, digest in replica.replica.machine.digests()[-1:]:
+            for slot, digest in loop.replica.machine.digests()[-1:]:
                 oracle.digest(node, slot, digest)
 
         self._check(oracle.recovered, disk, directory.recovered)
         self._look(log, "append", before=lambda writes: disk.unsynced.extend(writes))
         self._look(log, "append", after=lambda writes: oracle.appended(disk, writes))
         self._look(log, "sync", after=lambda: oracle.synced(disk))
-        self._look(replica.network, "send", before=lambda sent: oracle.says(node, boot_count, disk, sent))
-        self._look(replica.replica, "apply", before=applies, after=applied)
+        self._look(loop.network, "send", before=lambda sent: oracle.says(node, boot_count, disk, sent))
+        self._look(loop.replica, "apply", before=applies, after=applied)
 
     def _look(
         self,

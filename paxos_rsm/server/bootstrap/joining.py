@@ -19,7 +19,7 @@ from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.datadir.identity import Identity, coming_identity
 from paxos_rsm.core.paxos.configuration_changes import UpdateMember
 from paxos_rsm.core.paxos.membership import Configuration, Member
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.transport.describe import Description, describe, join_identity
 from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.core.wal.files import FileSystem, storage_error
@@ -144,7 +144,7 @@ async def first_members(config: ServerConfig, *, formed: bool) -> Sequence[Membe
     return configuration.members if configuration is not None else ()
 
 
-async def publish_addresses(replica: ReplicaLoop, config: ServerConfig) -> None:
+async def publish_addresses(replica: ReplicaHandle, config: ServerConfig) -> None:
     """Publishes the name and the client addresses of this member, as soon as all members support it."""
     waits = False
     while True:
@@ -154,7 +154,7 @@ async def publish_addresses(replica: ReplicaLoop, config: ServerConfig) -> None:
             if (me.name, me.client_urls) == (config.name, config.client_urls):
                 return
             # After the first change, all members are known to support them.
-            if configuration.changes or replica.network.least_level() >= CHANGES_LEVEL:
+            if configuration.changes or replica.peers.least_level() >= CHANGES_LEVEL:
                 change = UpdateMember(me.member_id, client_urls=config.client_urls, name=config.name)
                 if await _is_refused(replica, change):
                     return
@@ -167,11 +167,11 @@ async def publish_addresses(replica: ReplicaLoop, config: ServerConfig) -> None:
         await asyncio.sleep(LOOK_S)
 
 
-async def _is_refused(replica: ReplicaLoop, change: UpdateMember) -> bool:
+async def _is_refused(replica: ReplicaHandle, change: UpdateMember) -> bool:
     """Requests the change. Leaders of earlier versions ignore the name, so look whether it was made."""
     try:
         async with asyncio.timeout(CHANGE_S):
-            await replica.change(change)
+            await replica.admin.change_members(change)
     except MembershipRefused as refusal:
         log.warning("the members refuse this server's new name or client URLs: %s", refusal)
         return True

@@ -14,7 +14,7 @@ from paxos_rsm.util.system import open_private
 if TYPE_CHECKING:  # workers import this module, too
     from paxos_rsm.core.datadir.directory import DataDirectory
     from paxos_rsm.core.paxos.membership import Configuration
-    from paxos_rsm.core.replica.loop import ReplicaLoop
+    from paxos_rsm.core.replica.api import ReplicaHandle
 
 OTHERS_NAME = "others"
 LOOK_S = 1.0
@@ -22,7 +22,7 @@ LOOK_S = 1.0
 log = logging.getLogger(__name__)
 
 
-async def record_others(replica: "ReplicaLoop", directory: "DataDirectory") -> None:
+async def record_others(replica: "ReplicaHandle", directory: "DataDirectory") -> None:
     """Updates the file as long as the server runs.
 
     Other machines cannot use the loopback addresses that a member may advertise.
@@ -31,11 +31,10 @@ async def record_others(replica: "ReplicaLoop", directory: "DataDirectory") -> N
     recorded: Configuration | None = None
     repairs = 0
     while True:
-        configuration = replica.status().configuration
-        if configuration is not None and (
-            configuration is not recorded or repairs != replica.file_watch.repairs
-        ):
-            recorded, repairs = configuration, replica.file_watch.repairs
+        status = replica.status()
+        configuration = status.configuration
+        if configuration is not None and (configuration is not recorded or repairs != status.repairs):
+            recorded, repairs = configuration, status.repairs
             urls = [
                 url
                 for member in configuration.members

@@ -18,7 +18,7 @@ from prometheus_client.registry import Collector
 from paxos_rsm._version import __version__
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.api.admin_service import spare_voters
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.maintenance_service import ETCD_VERSION
 from paxos_rsm.etcd.services import EtcdServices
 from paxos_rsm.server.monitoring.slow_requests import WAITING, WITHOUT_RESULT
@@ -48,7 +48,7 @@ class Metrics(Collector):
     def __init__(
         self,
         config: ServerConfig,
-        replica: ReplicaLoop,
+        replica: ReplicaHandle,
         clients: RpcServer,
         etcd: EtcdServices,
         certificate_ends: Mapping[str, float],
@@ -95,7 +95,7 @@ class Metrics(Collector):
             (
                 "etcd_server_proposals_pending",
                 "Frames of commands without a result.",
-                replica.replica.local.pending_frames(),
+                replica.frames.pending_frames(),
             ),
             ("paxos_rsm_log_bytes", "Size of the log on disk.", state.log_bytes),
             ("paxos_rsm_disk_full", "Whether the log of this server waits for disk space.", state.disk_full),
@@ -167,6 +167,7 @@ class Metrics(Collector):
         yield certificates
 
     def _counters(self) -> Iterator[Metric]:
+        state = self._replica.status()
         received, sent = self._clients.traffic()
         failed = sum(
             method.ended[code]
@@ -178,7 +179,7 @@ class Metrics(Collector):
             (
                 "etcd_server_leader_changes_seen",
                 "Leaders that this server has seen.",
-                self._replica.leader_changes,
+                state.leader_changes,
             ),
             ("etcd_server_proposals_failed", "Writes whose clients got no result.", failed),
             ("etcd_network_client_grpc_received_bytes", "Bytes received from clients.", received),
@@ -196,7 +197,7 @@ class Metrics(Collector):
                 "etcd_mvcc_txn", "Transactions that this server has executed.", counts.txns
             )
         syncs = HistogramMetricFamily("etcd_disk_wal_fsync_duration_seconds", "Durations of the log's syncs.")
-        _add(syncs, [], self._replica.writer.syncs)
+        _add(syncs, [], state.syncs)
         yield syncs
 
     def _calls(self) -> Iterator[Metric]:
@@ -248,7 +249,7 @@ class Metrics(Collector):
         seconds = HistogramMetricFamily(
             "etcd_network_peer_round_trip_time_seconds", "Round trips to a member.", labels=["To"]
         )
-        for member_id, traffic in self._replica.network.traffic().items():
+        for member_id, traffic in self._replica.peers.traffic().items():
             who = [f"{member_id:x}"]
             sent.add_metric(who, traffic.sent_bytes)
             received.add_metric(who, traffic.received_bytes)

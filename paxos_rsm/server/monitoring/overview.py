@@ -22,9 +22,8 @@ from paxos_rsm._proto.paxos_pb2 import ReportRequest
 from paxos_rsm.core.api.admin_service import SERVICE, AdminService, spare_voters
 from paxos_rsm.core.api.identity import Identities
 from paxos_rsm.core.api.rpc import parse
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.transport.handshake import RefusalReason
-from paxos_rsm.core.transport.transport import TurnedAway
 from paxos_rsm.etcd.locks.queue_list import QueueList
 from paxos_rsm.etcd.services import EtcdServices
 from paxos_rsm.machines.base import Caller
@@ -56,7 +55,7 @@ CAUSES = {
 @mutable
 class OverviewBuilder:
     _admin: AdminService
-    _replica: ReplicaLoop
+    _replica: ReplicaHandle
     _etcd: EtcdServices
     _identities: Identities
     _busiest: Busiest
@@ -65,7 +64,6 @@ class OverviewBuilder:
     """The expiry time of each certificate, by its file."""
     slow_requests: Callable[[], Iterable[pb.SlowRequest]]
     """Returns the latest slow requests of this server."""
-    turned_away: Mapping[int, TurnedAway] = field(default_factory=dict)
     revocation_list_ends: Mapping[str, float] = field(default_factory=dict)
     """The expiry time of the lists of revoked certificates, by their file."""
     _tuning: Tuning = field(default_factory=Tuning)
@@ -75,7 +73,7 @@ class OverviewBuilder:
     def __post_init__(self) -> None:
         if self._etcd.store is not None:
             self._queues = QueueList(self._etcd.store)
-        self._replica.network.set_report(self._answer_peer)
+        self._replica.peers.set_report(self._answer_peer)
         self._admin.critical_alerts = self._critical_alerts
 
     def _critical_alerts(self) -> list[str]:
@@ -126,9 +124,9 @@ class OverviewBuilder:
             ],
             sync_p99_us=samples.sync_p99_us,
             leader_changes=samples.leader_changes,
-            oldest_write_ms=int(self._replica.replica.local.oldest_wait_s() * 1000),
+            oldest_write_ms=int(self._replica.frames.oldest_wait_s() * 1000),
             revision=0 if store is None else store.revision,
-            election_timeout_ms=self._replica.election_timeout_ms,
+            election_timeout_ms=state.election_timeout_ms,
             request_timeout_ms=self._tuning.request_timeout_ms,
             read_lease_ms=self._tuning.read_lease_ms,
             refused=self._refused(),
@@ -149,7 +147,7 @@ class OverviewBuilder:
                 boot_count=each.boot_count,
                 age_ms=int(1000 * (now - each.at)),
             )
-            for member_id, each in self.turned_away.items()
+            for member_id, each in self._replica.peers.turned_away.items()
             if each.reason in CAUSES
         ]
 
@@ -186,7 +184,7 @@ class OverviewBuilder:
 
     async def _with_others(self, own: pb.ServerOverview, leases: Iterable[int]) -> list[pb.ServerOverview]:
         request = ReportRequest(leases=leases).SerializeToString()
-        reports = await self._replica.network.reports(request, PEER_TIMEOUT_S)
+        reports = await self._replica.peers.reports(request, PEER_TIMEOUT_S)
         servers = [own]
         for member in own.status.members:
             # A substitute that catches up still lists the member that it has replaced, which has its name.

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from paxos_rsm._proto import admin_pb2 as pb
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.api.queries import Queries
 from paxos_rsm.util import system
 from paxos_rsm.util.histogram import Histogram
 from paxos_rsm.util.threads import in_thread
@@ -49,12 +49,12 @@ class Sampler:
     """Takes samples while :meth:`run` runs."""
 
     def __init__(
-        self, replica: ReplicaLoop, directory: Path, methods: Mapping[str, RpcMethod], account: Account
+        self, queries: Queries, directory: Path, methods: Mapping[str, RpcMethod], account: Account
     ) -> None:
         self.account = account
         self._released_bytes = self._returned_bytes = 0
         """What had left the account at the last look, and when memory was last given back."""
-        self._replica = replica
+        self._queries, self._replica = queries, queries.replica
         self._ranges = [method for path, method in methods.items() if path.endswith(".KV/Range")]
         self._directory = directory
         self._samples: deque[dict[str, float]] = deque(maxlen=SAMPLES_MAX)
@@ -85,14 +85,15 @@ class Sampler:
     @property
     def sync_p99_us(self) -> int:
         """The 99th percentile of the durations of the log's syncs in the last minute. One in progress counts, too."""
-        writer = self._replica.writer
+        status = self._replica.status()
         before = self._minute[0].syncs if self._minute else []
-        return max(_us(writer.syncs, 99, before), round(writer.syncing_s * 1e6))
+        return max(_us(status.syncs, 99, before), round(status.syncing_s * 1e6))
 
     @property
     def leader_changes(self) -> int:
         """How often this server has seen a new leader in the last minute."""
-        return self._replica.leader_changes - (self._minute[0].leader_changes if self._minute else 0)
+        before = self._minute[0].leader_changes if self._minute else 0
+        return self._replica.status().leader_changes - before
 
     def _return_memory(self) -> None:
         """Gives memory back once a burst of large items is over. During the burst, the next ones use it."""
@@ -115,22 +116,22 @@ class Sampler:
             pass  # no descriptor is left, or the directory is gone: the last figures stay
 
     def _totals(self) -> _Totals:
-        replica, local = self._replica, self._replica.replica.local
+        status = self._replica.status()
         return _Totals(
             time.monotonic(),
             time.process_time(),
-            local.executed,
-            replica.queries + sum(method.ended[StatusCode.OK] for method in self._ranges),
-            local.waits.counts[:],
-            replica.read_waits.counts[:],
-            replica.writer.syncs.counts[:],
-            replica.leader_changes,
+            self._replica.frames.executed,
+            self._queries.of_sessions + sum(method.ended[StatusCode.OK] for method in self._ranges),
+            self._replica.frames.waits.counts[:],
+            status.read_waits.counts[:],
+            status.syncs.counts[:],
+            status.leader_changes,
         )
 
     def _take(self, before: _Totals) -> _Totals:
-        now, replica, syncs = self._totals(), self._replica, self._replica.writer.syncs
+        now, status = self._totals(), self._replica.status()
         seconds = max(now.at - before.at, 0.001)
-        writes, reads = replica.replica.local.waits, replica.read_waits
+        writes, reads, syncs = self._replica.frames.waits, status.read_waits, status.syncs
         self._samples.append(
             {
                 "at_ms": time.time_ns() // 1_000_000,
@@ -142,7 +143,7 @@ class Sampler:
                 "read_p99_us": _us(reads, 99, before.read_waits),
                 "syncs_per_s": (sum(now.syncs) - sum(before.syncs)) / seconds,
                 "sync_p99_us": _us(syncs, 99, before.syncs),
-                "applied_slot": replica.replica.machine.applied_slot,
+                "applied_slot": status.applied_slot,
                 "memory_bytes": system.memory_bytes(),
                 "cpu_percent": 100 * (now.cpu_s - before.cpu_s) / seconds,
             }

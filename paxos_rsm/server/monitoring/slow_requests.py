@@ -25,9 +25,9 @@ from typing import Any
 
 from paxos_rsm._proto import admin_pb2, session_pb2
 from paxos_rsm.core.codec.kv import decode_command
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.replica.entry_times import Parts
 from paxos_rsm.core.replica.local_sessions import Pending
-from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.transport.log import RepeatLog
 from paxos_rsm.etcd.kv_service import METHODS
 from paxos_rsm.machines.kv.types import Command, KvError, Txn
@@ -58,7 +58,7 @@ class SlowRequests:
     """Explains the slow requests of one server."""
 
     def __init__(
-        self, replica: ReplicaLoop, threshold_ms: int, *, has_store: bool, tracing: Tracing | None = None
+        self, replica: ReplicaHandle, threshold_ms: int, *, has_store: bool, tracing: Tracing | None = None
     ) -> None:
         """``threshold_ms`` 0: no request is slow. ``has_store``: commands are those of the key-value store.
 
@@ -67,8 +67,8 @@ class SlowRequests:
         self._threshold_s = threshold_ms / 1000 if threshold_ms else math.inf
         self.tracing = tracing
         self.is_tracing = tracing is not None
-        self._replica = replica.replica
-        self._times = replica.times
+        self._replica = replica
+        self._times = replica.entry_times
         self._has_store = has_store
         self._loop = asyncio.get_running_loop()
         self._latest: deque[admin_pb2.SlowRequest] = deque(maxlen=KEPT)
@@ -78,7 +78,7 @@ class SlowRequests:
         """Explains the unary calls of a server, and the frames of sessions."""
         from_s = self._threshold_s if self.tracing is None else 0.0
         clients.on_ended, clients.report_from_s = self._ended, from_s
-        self._replica.local.slow_s = from_s
+        self._replica.frames.slow_s = from_s
 
     def latest(self) -> list[admin_pb2.SlowRequest]:
         """Returns the latest slow requests, the newest first."""
@@ -121,7 +121,7 @@ class SlowRequests:
 
     def _log_parts(self, began_at: float, ended_at: float, is_applied: bool) -> Parts:
         """Splits the time of a request whose entry was applied just now, or that waits for the log."""
-        times, applied_slot = self._times, self._replica.machine.applied_slot
+        times, applied_slot = self._times, self._replica.state.applied_slot
         if not is_applied:
             return times.parts(applied_slot + 1, began_at, ended_at, is_decided=False)
         learned_at = max(began_at, times.applied_at)

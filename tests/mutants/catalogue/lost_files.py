@@ -66,7 +66,7 @@ LOST_FILES = (
     ),
     _Mutant(
         name="vote-before-the-state-is-saved",
-        at="core.replica.turns:Turns.durable",
+        at="core.replica.loop:ReplicaLoop._release",
         old="if self.snapshots.saving:",
         new="if False:",
         world=(("delete", 0.3), ("snapshot", 0.3), ("wipe", 0.0), ("flip", 0.0)),

@@ -124,9 +124,9 @@ PROMISES = (
     ),
     Mutant(
         name="formed-before-all-have-met",
-        at="core.replica.forming:InitialCluster.complete",
-        old="self._wanted != self.met.keys()",
-        new="2 * len(self.met) <= len(self._wanted)",
+        at="core.replica.roster:Roster.meet",
+        old="met.keys() == set(initial.member_ids)",
+        new="2 * len(met) > len(initial.member_ids)",
         rule="rule 9",
         why="a majority of the founders forms the cluster before it has met the others",
     ),

@@ -55,9 +55,9 @@ async def start_cluster(request, make_machine, monkeypatch):
         cluster = InProcessCluster(1, tuning=Tuning(**TUNING))
         stack.push_async_callback(cluster.close)
         await cluster.start(wait=False)
-        replica = cluster["n1"]._server._replica
-        await until(lambda: replica.replica.node.may_lead)
-        replica.replica.node.start_election()  # instead of waiting for its time-out
+        replica = cluster["n1"]._server._replica_loop.replica
+        await until(lambda: replica.node.may_lead)
+        replica.node.start_election()  # instead of waiting for its time-out
         await until(lambda: replica.has_caught_up)
         return cluster["n1"]._server
 

@@ -85,14 +85,14 @@ async def test_put_and_get(kv, server, cluster):
     found = await kv.get("k")
     assert (found.key, found.value) == (b"k", "grüße".encode())
     assert (found.version, found.create_revision, found.mod_revision, found.revision) == (1, 2, 2, 2)
-    assert found.applied_slot == cluster._replica.applied_slot
+    assert found.applied_slot == cluster._replica.state.applied_slot
     replaced = await kv.put(b"k", b"\xff", prev_kv=True)
     assert replaced == PutResult(3, KeyValue(b"k", "grüße".encode(), 1, 2, 2))
     assert await kv.put("other", "", prev_kv=True) == PutResult(4, None)
     assert (await kv.get("other")).value == b""
     assert await kv.get("other")
     server.edit = lambda said: setattr(said.read_results, "leader_age_ms", 3)
-    missing, slot = await kv.get("nothing"), cluster._replica.applied_slot
+    missing, slot = await kv.get("nothing"), cluster._replica.state.applied_slot
     assert missing == GetResult(b"nothing", None, 0, 0, 0, 4, slot, 3)
     assert not missing
     await kv.get("k", serializable=True)

@@ -210,13 +210,13 @@ async def test_a_session_that_expires_in_between_costs_nothing_but_the_place(kv,
     await kv.put("k", "v")
     lock = kv.lock("l", ttl_s=60)
     stage.hold()
-    session = max(stage.replica.replica.machine.sessions(), key=lambda each: each.last_active_slot)
+    session = max(stage.loop.replica.machine.sessions(), key=lambda each: each.last_active_slot)
     stage.node.propose([expire_frame(session.session, session.last_seq)])
     acquiring = asyncio.create_task(lock.acquire())
     await settle()
     stage.release()
     assert await acquiring == lock.fencing_token
-    assert stage.replica.replica.machine.session(session.session) is None
+    assert stage.loop.replica.machine.session(session.session) is None
     await lock.release()
     assert lock.key == b""
 

@@ -252,7 +252,7 @@ async def test_calls_without_a_user_end_so_that_their_clients_log_in(cluster):
 
 async def test_a_new_user_does_not_inherit_the_sessions_of_a_deleted_one(guarded):
     sessions_of, add = (
-        guarded.stage.replica.replica.machine.sessions_of,
+        guarded.stage.loop.replica.machine.sessions_of,
         "Auth/UserAdd name: 'ann' password: 'pw'",
     )
     for user in ("ann", "root"):
@@ -281,13 +281,13 @@ async def test_a_token_that_another_server_has_just_given_is_waited_for(guarded)
 
 async def test_a_server_that_lags_behind_tells_nobody_what_came_after_access_control(cluster, monkeypatch):
     await cluster.add("root")
-    machine, read = cluster.stage.machine, cluster.stage.replica.read
+    machine, read = cluster.stage.machine, cluster.stage.replica.when_readable
 
-    def catch_up():
+    def catch_up(done):
         machine.execute(SwitchAccessControl(True), SERVER)
-        return read()
+        read(done)
 
-    monkeypatch.setattr(cluster.stage.replica, "read", catch_up)
+    monkeypatch.setattr(cluster.stage.replica, "when_readable", catch_up)
     for line in (
         "Maintenance/Snapshot",
         "Cluster/MemberList linearizable: true",

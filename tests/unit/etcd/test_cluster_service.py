@@ -94,7 +94,9 @@ async def test_a_learner_is_promoted_once_its_server_has_caught_up(stage):
 async def test_refusals_are_in_etcds_words_where_it_has_any(stage):
     ours = (Code.FAILED_PRECONDITION, "paxos_rsm: a sentence of ours")
     for reason in filter(None, Reason):
-        stage.replica.change = AsyncMock(side_effect=MembershipRefused("a sentence of ours", reason))
+        stage.replica.admin.change_members = AsyncMock(
+            side_effect=MembershipRefused("a sentence of ours", reason)
+        )
         assert await stage.refused(ADD) == REFUSALS.get(reason, ours), reason
 
 
@@ -103,7 +105,9 @@ async def test_a_change_waits_for_a_leader_and_no_longer_than_a_request_may(stag
     assert await stage.refused(ADD) == NO_LEADER
     await stage.set_leader(True)
     assert len(stage.node.configuration.members) == 1
-    stage.replica.change = lambda _change: asyncio.Event().wait()
+    stage.replica.admin.change_members = lambda _change: asyncio.Event().wait()
     assert await stage.refused(ADD) == (Code.UNAVAILABLE, "etcdserver: request timed out")
-    stage.replica.change = AsyncMock(side_effect=Unavailable("this server is stopping; use another one"))
+    stage.replica.admin.change_members = AsyncMock(
+        side_effect=Unavailable("this server is stopping; use another one")
+    )
     assert (await stage.refused(ADD))[0] == Code.UNAVAILABLE

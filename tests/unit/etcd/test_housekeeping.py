@@ -27,7 +27,7 @@ async def looks():
 
 def commands(stage):
     """Returns the number of commands that the server has submitted."""
-    return stage.replica.replica.local.executed + stage.etcd._own.in_flight
+    return stage.loop.replica.local.executed + stage.etcd._own.in_flight
 
 
 async def test_a_quota_is_not_put_off_until_the_next_look(monkeypatch):
@@ -132,10 +132,10 @@ async def test_an_idle_server_drops_what_was_compacted():
 
 async def test_nothing_is_done_while_the_state_is_replaced_nor_after_the_end():
     async with staged(quota_backend_bytes=5_000) as stage:
-        stage.replica.installing(True)
+        stage.loop.installing(True)
         await looks()
         assert commands(stage) == 0
-        stage.replica.installing(False)
+        stage.loop.installing(False)
         await until(lambda: stage.machine.quota_bytes == 5_000)
         stage.etcd._housekeeping.stop()
         stage.etcd._housekeeping._quota_bytes = 7_000

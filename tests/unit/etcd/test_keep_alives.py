@@ -39,7 +39,7 @@ async def leading(stage, monkeypatch):
 
 @pytest.fixture
 def logged(stage):
-    stage.replica.replica.timer_requests.are_known = lambda: False  # as with a member of an earlier version
+    stage.loop.replica.timer_requests.are_known = lambda: False  # as with a member of an earlier version
     return stage
 
 
@@ -71,7 +71,7 @@ async def grant(stage, ttl_s, lease):
 async def test_keep_alives_are_no_commands_if_the_leader_can_restart_the_timers(stage):
     for lease in (7, 8, 9):
         await grant(stage, 60, lease)
-    timers = stage.replica.replica.timers
+    timers = stage.loop.replica.timers
     timers.restart = lambda timer, ballot: -1 if timer == 8 else type(timers).restart(timers, timer, ballot)
     armings = stage.machine._store.leases.armings
     stream = KeepAlives(stage)
@@ -83,7 +83,7 @@ async def test_keep_alives_are_no_commands_if_the_leader_can_restart_the_timers(
 
 async def test_many_keep_alives_of_many_streams_share_a_request_to_the_leader(stage, monkeypatch):
     monkeypatch.setattr(streams, "MANY", 3)
-    asked = stage.replica.ask_timers = Mock(wraps=stage.replica.ask_timers)
+    asked = stage.replica.timers.ask = Mock(wraps=stage.replica.timers.ask)
     opened = {await grant(stage, 60, lease): KeepAlives(stage) for lease in range(1, 7)}
     for _ in range(2):  # A server that has just had many keep-alives waits for others.
         window = asyncio.create_task(asyncio.sleep(1.2 * streams.WINDOW_S))
@@ -102,7 +102,7 @@ async def test_only_who_may_write_the_keys_of_a_lease_renews_it(stage):
     guard(stage.machine, "ann", "bob", permission=Permission(Right.READ_WRITE, b"k"))
     stage.machine.execute(RevokePermission("bob", b"k", b""), SERVER._replace(user="root"))
 
-    asked = stage.replica.ask_timers = Mock(wraps=stage.replica.ask_timers)
+    asked = stage.replica.timers.ask = Mock(wraps=stage.replica.timers.ask)
     assert (await refused(KeepAlives(stage, "bob").renew(7)))[0] == Code.PERMISSION_DENIED
     assert (await refused(KeepAlives(stage).renew(7)))[0] == Code.INVALID_ARGUMENT
     assert not asked.called, "a refused keep-alive must not prolong the lease"

@@ -50,11 +50,11 @@ async def test_every_method(stage):
 
 async def test_reads_do_not_go_through_the_log_and_serializable_ones_need_no_leader(stage):
     await stage.call("KV/Put key: 'a' value: '1'")
-    slot = stage.replica.applied_slot
+    slot = stage.replica.state.applied_slot
     await stage.call("KV/Range key: 'a'")
     txn = await stage.call("KV/Txn success { request_range { key: 'a' } }")
     assert txn.responses[0].response_range.kvs[0].value == b"1"
-    assert stage.replica.applied_slot == slot
+    assert stage.replica.state.applied_slot == slot
     assert stage.reads == 2
     await stage.set_leader(False)
     found = await stage.call("KV/Range key: 'a' serializable: true")

@@ -36,7 +36,7 @@ async def test_an_id_is_drawn_where_none_is_given_and_a_new_lease_has_all_its_ti
 
 
 async def test_the_remaining_time_comes_from_this_server_if_the_leader_does_not_tell(stage):
-    stage.replica.replica.timer_requests.are_known = lambda: False
+    stage.loop.replica.timer_requests.are_known = lambda: False
     await stage.call("Lease/LeaseGrant TTL: 60 ID: 7")
     await asyncio.sleep(2.5)
     assert (await stage.call("Lease/LeaseTimeToLive ID: 7")).TTL == 57

@@ -43,7 +43,7 @@ async def test_status_tells_the_log_and_the_leader_which_moves_on_request():
         assert 0 < status.dbSize <= second.replica.status().log_bytes
         assert (status.dbSizeInUse, status.dbSizeQuota) == (0, 0)
         assert status.raftTerm == first.replica.ballot.round
-        assert status.raftIndex == status.raftAppliedIndex == first.replica.applied_slot
+        assert status.raftIndex == status.raftAppliedIndex == first.replica.state.applied_slot
         assert not status.errors
         assert not status.isLearner
         assert not status.downgradeInfo.enabled
@@ -137,7 +137,7 @@ async def test_a_full_state_is_that_of_all_members_and_a_wrong_one_is_that_of_on
 
 
 async def test_a_full_disk_and_a_missing_leader_are_among_its_members_errors(stage):
-    stage.replica.on_storage_full(True)
+    stage.loop.on_storage_full(True)
     await stage.set_leader(False)
     status = await stage.call("Maintenance/Status")
     assert (status.leader, list(status.errors)) == (0, ["etcdserver: no leader", DISK_FULL])

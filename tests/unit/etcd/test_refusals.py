@@ -158,7 +158,7 @@ async def stage(caplog):
     async with staged() as stage:
         for member_id, promote in zip(LEARNERS, (False, True), strict=True):
             member = Member(0, member_id, "", f"http://n{member_id}:2380", learner=True, promote=promote)
-            await stage.replica.change(AddMember(member))
+            await stage.replica.admin.change_members(AddMember(member))
         await until(lambda: stage.replica.status().sessions == SESSION_COUNT)
         for command in (*[Put(b"k", b"4")] * 5, Compact(4), LeaseGrant(3_600, 119)):
             stage.machine.execute(command)
@@ -189,11 +189,11 @@ async def test_what_cannot_be_done_is_said_in_etcds_words(stage):
     asked = 0
     for words, lines in REFUSED.items():
         for line in lines:
-            slot = stage.replica.applied_slot
+            slot = stage.replica.state.applied_slot
             said = await refusal(stage, *request(stage, line))
             assert said == words or (said.startswith(words) and "UNIMPLEMENTED" in words), line[:100]
             if "INVALID_ARGUMENT" in words:
-                asked += stage.replica.applied_slot - slot
+                asked += stage.replica.state.applied_slot - slot
     assert asked == 1, (
         "all but one are refused before the log; only the store knows that a key does not exist"
     )

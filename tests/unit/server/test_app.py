@@ -301,14 +301,14 @@ async def test_it_answers_what_is_in_flight_and_is_taken_down_in_order(place, cl
 
         monkeypatch.setattr(owner, method, noted)
 
-    replica = server._replica
+    loop = server._replica_loop
     note(server._health, "stop", "health")
     note(server._sessions, "drain", "sessions")
     note(server._etcd, "drain", "unary")
     note(server._etcd, "close", "own sessions")
     note(server._grpc, "stop", "clients")
-    note(type(replica.network), "close", "peers")
-    note(replica.writer, "close", "log")
+    note(type(loop.network), "close", "peers")
+    note(loop.writer, "close", "log")
     note(type(server._directory), "close", "directory")
     await session.submit(1, [put(b"a", b"%d" % i) for i in range(100)])
     results = asyncio.create_task(session.results(100))

@@ -23,7 +23,7 @@ def make_machine():
 def expire(cluster, caller):
     """Proposes the end of the caller's session."""
     window = caller.session._window
-    cluster._replica.replica.local.expire(window.session, window.received_below - 1)
+    cluster._replica_loop.replica.local.expire(window.session, window.received_below - 1)
 
 
 def new_sessions(*servers):
@@ -62,7 +62,7 @@ async def test_pipelined_frames_do_not_wait_for_answers(server, connect):
 async def test_a_client_that_only_reads_registers_no_session(cluster, server, connect):
     caller = connect(server)
     answers = await asyncio.gather(*(caller.query(serializable=n % 2 == 0) for n in range(100)))
-    assert {each[:2] for each in answers} == {(b"0", cluster._replica.applied_slot)}
+    assert {each[:2] for each in answers} == {(b"0", cluster._replica.state.applied_slot)}
     assert server.opens == []
     assert len(server.reads) == 2, "one for serializable queries, one for the others"
     await caller.submit("a")
@@ -140,7 +140,7 @@ async def test_what_is_lost_while_nobody_waits_is_replaced_at_the_next_call(
 async def test_a_session_is_continued_with_the_server_that_had_it_last(start_server, connect, cluster):
     """By its incarnation, a cluster that was founded anew recognises a session that is not its own."""
     one, two = await start_server(), await start_server()
-    real = cluster._replica.replica.node.me
+    real = cluster._replica_loop.replica.node.me
     # Servers send 0 until they are members.
     two.edit = lambda said: said.opened.ClearField("incarnation") if said.HasField("opened") else None
     caller = connect(one, two)
@@ -163,7 +163,7 @@ async def test_a_server_without_a_leader_is_left_for_another(start_server, conne
 
 async def test_a_client_stays_with_a_busy_server_that_does_not_read(start_cluster, start_server, connect):
     busy = await start_cluster(pending_bytes_max=1 << 20)
-    server, node = await start_server(busy), busy._replica.replica.node
+    server, node = await start_server(busy), busy._replica_loop.replica.node
     caller = connect(server, patience=Patience())
     await caller.submit("before")
     node.propose = lambda frames: 0  # the log takes nothing

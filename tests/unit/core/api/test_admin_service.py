@@ -7,7 +7,7 @@ from paxos_rsm import _version
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.api.admin_service import AdminService
 from paxos_rsm.core.paxos.membership import Member
-from paxos_rsm.core.replica.loop import NO_AGE_MS
+from paxos_rsm.core.replica.ticker import NO_AGE_MS
 from paxos_rsm.errors import DiskFull, Unavailable
 from paxos_rsm.wire.codes import StatusCode
 from tests.stage import joining, simulated, staged, staged_cluster, until
@@ -25,7 +25,7 @@ async def test_everything_is_said_also_without_a_leader():
         first, second, third = stages
         await first.call("KV/Put key: 'a'")
         await third.crash()
-        await until(lambda: second.replica.applied_slot == first.replica.applied_slot)
+        await until(lambda: second.replica.state.applied_slot == first.replica.state.applied_slot)
         status, config = await second.call("Admin/Status"), second.config
         assert (status.cluster_id, status.name, status.member_id) == (
             config.cluster_id,
@@ -39,7 +39,7 @@ async def test_everything_is_said_also_without_a_leader():
         )
         assert (status.role, status.leader) == ("follower", "n1")
         assert (status.ballot.round, status.ballot.node) == (first.replica.ballot.round, first.node.me)
-        slot, own = first.replica.applied_slot, second.replica.status()
+        slot, own = first.replica.state.applied_slot, second.replica.status()
         assert (status.decided_slot, status.applied_slot, status.compacted_slot) == (slot, slot, 0)
         assert (status.revision, status.log_bytes, status.sessions) == (2, own.log_bytes, own.sessions)
         assert status.leader_age_ms < config.tuning.election_timeout_ms
@@ -120,13 +120,13 @@ async def test_the_log_level_changes_for_a_while(stage):
 
 async def test_a_snapshot_is_taken_on_demand_and_its_refusal_is_said(stage):
     taken = await stage.call("Admin/TakeSnapshot")
-    assert taken.slot == stage.replica.applied_slot == stage.replica.status().snapshot_slot
+    assert taken.slot == stage.replica.state.applied_slot == stage.replica.status().snapshot_slot
     assert taken.bytes > 0
     for error, code in (
         (Unavailable("later"), StatusCode.UNAVAILABLE),
         (DiskFull("no space"), StatusCode.RESOURCE_EXHAUSTED),
     ):
-        stage.replica.take_snapshot = AsyncMock(side_effect=error)
+        stage.replica.admin.take_snapshot = AsyncMock(side_effect=error)
         assert await stage.refused("Admin/TakeSnapshot") == (code, str(error))
 
 

@@ -1,13 +1,14 @@
 """The gRPC health service: checks and watches for every service name."""
 
 import asyncio
+from functools import partial
 from unittest.mock import Mock
 
 from grpc_health.v1 import health_pb2 as pb
 
 from paxos_rsm.core.api import health as health_module
 from paxos_rsm.core.api.health import NOT_SERVING, SERVICE, SERVICE_UNKNOWN, SERVING, HealthService
-from paxos_rsm.core.replica.loop import ReplicaLoop
+from paxos_rsm.core.api.queries import until_readable
 from paxos_rsm.errors import Unavailable
 from paxos_rsm.wire.codes import StatusCode
 from tests.calls import refused
@@ -38,17 +39,18 @@ async def test_nothing_is_served_without_a_leader_or_while_the_state_is_not_here
     stream = await watch(stage)
     assert await told(stream) == SERVING
     stage.server._health.set_serving(True)  # no news for the watcher
-    stage.replica.installing(True)
+    stage.loop.installing(True)
     assert await told(stream) == NOT_SERVING
     assert {await check(stage, name) for name in NAMES} == {NOT_SERVING}
     assert await check(stage, "liveness") == SERVING
-    stage.replica.installing(True)  # a snapshot arrived after the start
-    stage.replica.installing(False)
+    stage.loop.installing(True)  # a snapshot arrived after the start
+    stage.loop.installing(False)
     assert await told(stream) == SERVING
 
 
 async def test_a_server_that_is_behind_is_ready_from_the_first_read_on_that_works(stage):
-    service, read = stage.server._health, Mock(wraps=stage.replica.read, side_effect=Unavailable("no answer"))
+    service = stage.server._health
+    read = Mock(wraps=partial(until_readable, stage.replica), side_effect=Unavailable("no answer"))
     await stage.set_leader(False)
     service._is_behind = True  # as after the start
     catching_up = asyncio.create_task(service.catch_up(read))
@@ -69,7 +71,7 @@ async def test_a_server_that_is_behind_is_ready_from_the_first_read_on_that_work
 
 async def test_a_server_that_has_started_is_behind(monkeypatch):
     confirmed = asyncio.get_running_loop().create_future()
-    monkeypatch.setattr(ReplicaLoop, "read", lambda _: confirmed)
+    monkeypatch.setattr("paxos_rsm.server.app.until_readable", lambda _: confirmed)
     async with staged() as stage:
         assert await check(stage) == NOT_SERVING
         confirmed.set_result(1)
@@ -80,13 +82,13 @@ async def test_who_stops_waits_for_no_read_and_spoils_it_for_nobody(stage):
     service = HealthService(NAMES)
     service.set_serving(True)
     stage.hold()
-    shared = stage.replica.read()
-    catching_up = asyncio.create_task(service.catch_up(lambda: shared))
+    other = asyncio.create_task(until_readable(stage.replica))
+    catching_up = asyncio.create_task(service.catch_up(partial(until_readable, stage.replica)))
     await settle()
     catching_up.cancel()
     await asyncio.gather(catching_up, return_exceptions=True)
     stage.release()
-    await shared
+    await other
 
 
 async def test_an_unknown_service_is_not_found(stage):

@@ -38,11 +38,11 @@ async def started(stage, session_count=3, **tuning):
 
 
 def table(stage):
-    return stage.replica.replica.machine
+    return stage.loop.replica.machine
 
 
 def local(stage):
-    return stage.replica.replica.local
+    return stage.loop.replica.local
 
 
 def sent_frames(stage):
@@ -61,7 +61,7 @@ def sent_frames(stage):
 async def expire(stage, session):
     """Lets a session expire, even while the log is held."""
     type(stage.node).propose(stage.node, [expire_frame(session.session, session.last_seq)])
-    stage.replica.ask_turn()
+    stage.loop.ask_turn()
     await settle()
 
 

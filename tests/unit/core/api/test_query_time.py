@@ -58,15 +58,15 @@ async def test_time_passes_for_queries(name):
 
 async def test_queries_do_not_wait_for_the_time_of_a_clock_that_was_set_back():
     async with staged(ObjectMachine(Shift())) as stage:
-        time, clock, told = stage.queries.waiting.time, stage.replica.turns.clock, []
+        time, clock, told = stage.queries.waiting.time, stage.loop.clock, []
         day_ms = clock.day_ms
-        clock.day_ms, stage.replica.propose_time = (
+        clock.day_ms, stage.replica.timers.propose_time = (
             lambda: day_ms() + 10**9,
             lambda: None,
         )  # the proposal is lost
         time.renew(lambda: told.append("first"))
         clock.day_ms = day_ms
-        del stage.replica.propose_time
+        del stage.replica.timers.propose_time
         time.renew(lambda: told.append("second"))
         await until(lambda: told == ["first", "second"])
 
@@ -82,11 +82,11 @@ async def test_a_time_that_is_lost_with_a_leader_is_proposed_again():
         assert not time.was_old(), "since the last call"
         lost, told = [], []
         stage.hold()
-        stage.replica.propose_time = lambda: lost.append("time")
+        stage.replica.timers.propose_time = lambda: lost.append("time")
         time.renew(lambda: told.append("in time"))
         await until(lambda: len(lost) > 1)
         assert not told
-        del stage.replica.propose_time
+        del stage.replica.timers.propose_time
         stage.release()
         await until(lambda: told)
         time.renew(lambda: told.append("never"))

@@ -29,7 +29,7 @@ async def test_a_read_sees_what_was_answered_and_shares_one_index(stage):
     assert answer.id == 7
     values = [[kv.value for kv in kv_pb2.KvResult.FromString(each).range.kvs] for each in answer.results]
     assert values == [[b"1"], [], [b"1"]]
-    assert answer.applied_slot == stage.replica.replica.machine.applied_slot
+    assert answer.applied_slot == stage.loop.replica.machine.applied_slot
     assert stage.reads == reads + 1
 
 
@@ -40,7 +40,7 @@ async def test_without_a_leader_a_serializable_read_says_how_old_it_may_be_and_a
     answer = await client.read(1, get(b"a"), serializable=True)
     assert len(answer.results) == 1
     assert answer.leader_age_ms >= 1_000
-    assert answer.applied_slot == stage.replica.replica.machine.applied_slot
+    assert answer.applied_slot == stage.loop.replica.machine.applied_slot
     ping = await client.read(0)
     assert (ping.id, ping.cluster_id, len(ping.results)) == (0, stage.config.cluster_id, 0)
     assert stage.reads == 0
@@ -73,7 +73,7 @@ async def test_a_read_waits_for_its_index(stage):
 )
 async def test_a_query_with_a_bug_fails_its_caller_only(stage, query, words):
     """Reads are answered within the replica's turn, where an exception would stop the server."""
-    stage.replica.replica.machine.begin_query = query
+    stage.loop.replica.machine.begin_query = query
     client = SessionClient(stage.channel)
     for number in (1, 2):
         failure = (await client.read(number, get(b"a"))).failure
@@ -82,9 +82,9 @@ async def test_a_query_with_a_bug_fails_its_caller_only(stage, query, words):
 
 
 async def test_a_long_read_lets_the_loop_have_its_turns(stage):
-    seen, query = set(), stage.replica.replica.machine.begin_query
+    seen, query = set(), stage.loop.replica.machine.begin_query
     async with other_work() as work:
-        stage.replica.replica.machine.begin_query = lambda request: seen.add(work.turns) or query(request)
+        stage.loop.replica.machine.begin_query = lambda request: seen.add(work.turns) or query(request)
         answer = await SessionClient(stage.channel).read(1, *[get(b"a")] * 2_000)
     assert len(answer.results) == 2_000
     assert len(seen) >= 2_000 // 256 // 2, "the simulated loop may run two slices in a row"
@@ -92,7 +92,7 @@ async def test_a_long_read_lets_the_loop_have_its_turns(stage):
 
 async def test_equal_queries_with_a_large_result_are_executed_once(stage):
     asked, large = [], b"r" * 300_000
-    stage.replica.replica.machine.begin_query = lambda request: asked.append(request) or large
+    stage.loop.replica.machine.begin_query = lambda request: asked.append(request) or large
     answer = await SessionClient(stage.channel).read(1, b"a", b"a", b"b", b"b")
     assert list(answer.results) == [large] * 4
     assert asked == [b"a", b"b"]
@@ -109,7 +109,7 @@ async def test_a_read_that_has_room_does_not_wait_for_an_equal_one_that_waits_fo
 
     async with staged() as stage:
         account_of(stage).answers = Ledger(MIB)
-        stage.replica.replica.machine.begin_query = steps
+        stage.loop.replica.machine.begin_query = steps
         both = asyncio.create_task(SessionClient(stage.channel).read(1, b"first", b"second"))
         await until(lambda: account_of(stage).answers.large_bytes)
         one = asyncio.create_task(SessionClient(stage.channel).read(1, b"second"))
@@ -120,12 +120,12 @@ async def test_a_read_that_has_room_does_not_wait_for_an_equal_one_that_waits_fo
 
 
 async def test_a_read_without_a_leader_fails_and_the_stream_lives(stage):
-    stage.replica.when_readable = lambda done: asyncio.get_running_loop().call_soon(done, None)
+    stage.replica.when_readable = lambda done, **_: asyncio.get_running_loop().call_soon(done, None)
     client = SessionClient(stage.channel)
     answer = await client.read(3, get(b"a"))
     assert (answer.id, answer.failure.code) == (3, StatusCode.UNAVAILABLE)
     assert not answer.results
-    del stage.replica.when_readable
+    stage.replica.when_readable = stage.loop.when_readable
     assert (await client.read(4, get(b"a"))).results
 
 

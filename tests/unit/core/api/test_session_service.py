@@ -76,7 +76,7 @@ async def test_a_session_goes_on_on_another_stream_and_executes_each_command_onc
     client.call.cancel()
     await settle()
     assert not streams(stage)
-    assert client.session not in stage.replica.replica.local
+    assert client.session not in stage.loop.replica.local
     again = SessionClient(stage.channel)
     answer = await again.open(session=client.session, cluster_id=stage.config.cluster_id)
     assert (answer.session, answer.next_seq) == (client.session, 3)
@@ -103,11 +103,11 @@ async def test_a_session_of_an_earlier_cluster_is_refused(stage):
 async def test_close_and_half_close_end_the_stream_in_order_and_close_also_the_session(stage):
     client = await opened(stage)
     await client.submit(1, [put(b"a", b"1")])
-    sessions = stage.replica.replica.machine.session_count
+    sessions = stage.loop.replica.machine.session_count
     await client.send(pb.ClientMessage(close=pb.Close()))
     assert len(await client.results(1)) == 1
     assert (await client.ended())[0] == StatusCode.OK
-    await until(lambda: stage.replica.replica.machine.session_count == sessions - 1)
+    await until(lambda: stage.loop.replica.machine.session_count == sessions - 1)
 
     client = await opened(stage)
     stage.hold()
@@ -118,13 +118,13 @@ async def test_close_and_half_close_end_the_stream_in_order_and_close_also_the_s
     assert len(await client.results(1)) == 1
     assert (await client.ended())[0] == StatusCode.OK
     await until(lambda: not streams(stage))
-    assert stage.replica.replica.machine.session_count == sessions
+    assert stage.loop.replica.machine.session_count == sessions
 
 
 async def test_a_session_has_the_time_out_that_its_client_asked_for(stage):
     client = SessionClient(stage.channel)
     answer = (await client.ask(open=pb.Open(session_timeout_ms=12_345))).opened
-    info = stage.replica.replica.machine.session(answer.session)
+    info = stage.loop.replica.machine.session(answer.session)
     assert info.timeout_ms == 12_345
     late = SessionClient(stage.channel)
     await late.send(pb.ClientMessage(open=pb.Open(session_timeout_ms=1)))
@@ -159,7 +159,7 @@ async def test_a_client_that_does_not_read_is_cut_off_and_may_come_back():
                 break
             await client.submit(seq, [get(b"a")])
         await until(lambda: not streams(stage))
-        assert client.session not in stage.replica.replica.local
+        assert client.session not in stage.loop.replica.local
         code, details = await client.ended()
         assert code == StatusCode.RESOURCE_EXHAUSTED
         assert "does not read" in details
@@ -215,7 +215,7 @@ async def test_streams_that_wait_are_sent_elsewhere_when_the_leader_stays_away(s
     await stage.set_leader(True)
     assert len(await idle.results(1)) == 1, "a short election disturbs no stream"
     await stage.set_leader(False)
-    stage.replica.when_readable = lambda done: None  # otherwise the read may fail first
+    stage.replica.when_readable = lambda done, **_: None  # otherwise the read may fail first
     await busy.submit(1, [put(b"a", b"1")])
     await opening.send(pb.ClientMessage(open=pb.Open()))
     await reading.send(pb.ClientMessage(read=pb.Read(id=1, requests=[get(b"a")])))
@@ -307,7 +307,7 @@ async def test_frames_without_room_stay_unread_and_hold_up_nothing_else():
         stage.hold()
         await flood(busy, 24)
         busy.call.done_writing()
-        local = stage.replica.replica.local
+        local = stage.loop.replica.local
         assert local.pending_frames() == 13
         assert busy.call.has_unsent, "flow control stops the client"
         # These share the connection.
@@ -331,7 +331,7 @@ async def test_busy_sessions_take_turns_and_one_that_leaves_makes_room():
             await flood(client, 2)
         first.call.cancel()
         await settle()
-        assert stage.replica.replica.local.pending_frames() == 4
+        assert stage.loop.replica.local.pending_frames() == 4
         stage.release()
         assert [await revisions(client, 2) for client in others] == [[15, 17], [16, 18]]
 
@@ -343,7 +343,7 @@ async def test_a_client_that_is_not_read_gets_signs_of_life_and_keeps_its_sessio
         await flood(client, 14)
         for _ in range(5):  # longer than the session's time-out
             assert (await client.receive()).WhichOneof("message") == "read_results", "alive, but no progress"
-        stage.replica.replica.local.executed += 1
+        stage.loop.replica.local.executed += 1
         assert client.session in [(await client.receive()).opened.session for _ in range(2)]
         stage.release()
         assert len(await revisions(client, 14)) == 14
@@ -373,7 +373,7 @@ async def test_a_client_whose_large_frames_are_postponed_hears_that_others_are_e
         stage.hold()
         await flood(client, 2, bytes(70_000))
         for _ in range(2):
-            stage.replica.replica.local.executed += 1
+            stage.loop.replica.local.executed += 1
             answer = (await client.receive()).opened
             assert (answer.session, answer.next_seq) == (client.session, 1)
         stage.release()
@@ -423,13 +423,13 @@ async def test_reads_that_pile_up_stay_unread():
 
 
 async def test_clients_and_reads_of_another_cluster_are_refused(stage):
-    client, slot = SessionClient(stage.channel), stage.replica.applied_slot
+    client, slot = SessionClient(stage.channel), stage.replica.state.applied_slot
     failure = (await client.ask(open=pb.Open(cluster_id=0xBAD))).failure
     assert failure.code == StatusCode.FAILED_PRECONDITION
     assert "cluster bad" in failure.message
     assert f"cluster {stage.config.cluster_id:x}" in failure.message
     assert await client.ended() == (StatusCode.FAILED_PRECONDITION, failure.message)
-    assert stage.replica.applied_slot == slot
+    assert stage.replica.state.applied_slot == slot
     client = SessionClient(stage.channel)
     answer = (await client.ask(read=pb.Read(id=1, cluster_id=0xBAD, requests=[get(b"a")]))).read_results
     assert (answer.id, answer.failure.code) == (1, StatusCode.FAILED_PRECONDITION)
@@ -439,7 +439,7 @@ async def test_clients_and_reads_of_another_cluster_are_refused(stage):
 
 async def test_a_client_is_told_that_its_session_has_expired(stage):
     client = await opened(stage)
-    stage.replica.replica.local.expire(client.session, 0)
+    stage.loop.replica.local.expire(client.session, 0)
     assert (await client.receive()).failure.session_expired
     client, client_session = SessionClient(stage.channel), client.session
     failure = (await client.ask(open=pb.Open(session=client_session))).failure
@@ -469,12 +469,12 @@ def frames(session):
 async def test_a_bad_frame_is_refused_before_the_log_and_the_stream_lives(stage):
     client = await opened(stage)
     for frame, word in frames(client.session):
-        slot = stage.replica.replica.machine.applied_slot
+        slot = stage.loop.replica.machine.applied_slot
         failure = (await client.ask(submit=pb.Submit(frame=frame))).failure
         assert word in failure.message
         assert (failure.code, failure.not_executed) == (StatusCode.INVALID_ARGUMENT, True), word
         assert failure.first_seq >= 1, word
-        assert stage.replica.replica.machine.applied_slot == slot, word
+        assert stage.loop.replica.machine.applied_slot == slot, word
         await client.submit(1, [put(b"a", b"1")])
         assert len(await client.results(1, first_seq=1)) == 1, word
 
@@ -571,20 +571,20 @@ async def test_a_stream_has_a_user_once_access_control_is_on(stage, monkeypatch)
     await root.submit(2, [put(b"a", b"2")])
     await root.results(1)
     # The same at a server that has not applied the registration of the session yet.
-    owner_of, when_readable, late = replica.owner_of, replica.when_readable, [True]
+    owner_of, when_readable, late = replica.state.owner_of, replica.when_readable, [True]
 
     def catch_up(done):
         late.clear()
         when_readable(done)
 
-    monkeypatch.setattr(replica, "owner_of", lambda number: None if late else owner_of(number))
+    monkeypatch.setattr(replica.state, "owner_of", lambda number: None if late else owner_of(number))
     monkeypatch.setattr(replica, "when_readable", catch_up)
     thief = SessionClient(stage.channel, "ann")
     assert (await thief.ask(open=pb.Open(session=root.session))).failure.session_expired
     stranger = SessionClient(stage.channel, "nonsense")
     assert (await stranger.ask(open=pb.Open())).failure.message == "etcdserver: invalid auth token"
-    sessions = replica.replica.machine.session_count
+    sessions = stage.loop.replica.machine.session_count
     nobody = SessionClient(stage.channel)
     failure = (await nobody.ask(open=pb.Open())).failure
     assert (failure.code, failure.message) == (StatusCode.INVALID_ARGUMENT, "etcdserver: user name is empty")
-    assert replica.replica.machine.session_count == sessions
+    assert stage.loop.replica.machine.session_count == sessions

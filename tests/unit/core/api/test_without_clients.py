@@ -55,9 +55,9 @@ async def test_a_follower_applies_a_few_entries_together_and_all_when_a_client_c
         while FEW_SLOTS not in waiting[:-3]:
             assert len(waiting) < 100
             await leader.call("KV/Put key: 'k'")
-            waiting.append(log.decided_through - follower.replica.applied_slot)
+            waiting.append(log.decided_through - follower.replica.state.applied_slot)
         assert max(waiting) == FEW_SLOTS
         assert waiting[-1] > 0
         await follower.channel.connect()
         await settle()
-        assert follower.replica.applied_slot == log.decided_through
+        assert follower.replica.state.applied_slot == log.decided_through

@@ -6,13 +6,13 @@ from tests.unit.core.replica.harness import Journal
 
 @pytest.fixture
 async def loop(simulated_loop):
-    """The replica of a single server."""
+    """The ReplicaLoop of a single server."""
     async with staged(Journal()) as stage:
-        yield stage.replica
+        yield stage.loop
 
 
 @pytest.fixture
 async def loops(simulated_loop):
-    """The replicas of three servers. The first one leads."""
+    """The ReplicaLoops of three servers. The first one leads."""
     async with staged_cluster(3, Journal) as stages:
-        yield [stage.replica for stage in stages]
+        yield [stage.loop for stage in stages]

@@ -4,7 +4,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from paxos_rsm.core.api.queries import until_readable
 from paxos_rsm.core.codec.frames import commands_frame
+from paxos_rsm.core.replica.api import ReplicaHandle
 from tests.stage import staged, until
 from tests.unit.core.replica.harness import Journal, Sink
 
@@ -17,13 +19,25 @@ async def stopped_by(error, match=None, machine=Journal, **tuning):
     with pytest.raises(error, match=match):  # noqa: PT012 - the stop of the stage raises it
         async with staged(machine(), **tuning) as stage:
             yield stage
-            await until(stage.replica.failed.done)
+            await until(stage.loop.failed.done)
+
+
+def status(loop):
+    return ReplicaHandle(loop).status()
+
+
+async def read(loop):
+    await until_readable(ReplicaHandle(loop))
+
+
+async def take_snapshot(loop):
+    return await ReplicaHandle(loop).admin.take_snapshot()
 
 
 async def opened(loop):
     """Opens a session at a replica. Returns its sink and a function that submits a command."""
     sink = Sink()
-    handle = loop.attach(sink)
+    handle = ReplicaHandle(loop).attach(sink)
     await until(lambda: sink.session != 0)
     return sink, lambda seq, command: handle.submit(commands_frame(sink.session, seq, seq, [command]), seq, 1)
 

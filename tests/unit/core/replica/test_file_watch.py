@@ -2,21 +2,21 @@
 
 from paxos_rsm.core.datadir.snapshot_files import SnapshotStore
 from tests.stage import until
-from tests.unit.core.replica.journals import SNAPSHOTS, write
+from tests.unit.core.replica.journals import SNAPSHOTS, status, write
 
 
 async def lose_snapshot(stage):
     """Takes a snapshot and deletes it. Returns its slot and its path."""
-    await write(stage.replica, 3)
-    slot, _ = await stage.replica.take_snapshot()
+    await write(stage.loop, 3)
+    slot, _ = await stage.replica.admin.take_snapshot()
     (path,) = stage.host.files.paths(SNAPSHOTS)
     stage.host.files.delete(SNAPSHOTS)
     return slot, path
 
 
 async def test_an_idle_server_notices_it_says_so_and_takes_another(stage, caplog):
-    loop, (slot, path) = stage.replica, await lose_snapshot(stage)
-    await until(lambda: loop.status().lost_file == path and loop.status().snapshot_slot >= slot)
+    loop, (slot, path) = stage.loop, await lose_snapshot(stage)
+    await until(lambda: status(loop).lost_file == path and status(loop).snapshot_slot >= slot)
     assert "another program has deleted" in caplog.text
     await write(loop, 1)
     assert SnapshotStore.open(stage.host.files, SNAPSHOTS).newest().slot >= slot
@@ -24,7 +24,7 @@ async def test_an_idle_server_notices_it_says_so_and_takes_another(stage, caplog
 
 async def test_a_server_that_stops_looks_first(stage):
     slot, _ = await lose_snapshot(stage)
-    await stage.replica.stop()
+    await stage.loop.stop()
     assert SnapshotStore.open(stage.host.files, SNAPSHOTS).newest().slot >= slot
 
 

@@ -10,7 +10,7 @@ from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.messages import Accept, CatchUpReply, Decide, Prepare
 from paxos_rsm.core.paxos.quorum import QuorumSizes
 from paxos_rsm.core.paxos.types import Ballot, Batch, ConfigChange
-from paxos_rsm.core.replica.turns import Turns
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.transport.handshake import Refusal, RefusalReason
 from paxos_rsm.core.transport.transport import Transport
 from paxos_rsm.errors import (
@@ -26,7 +26,7 @@ from paxos_rsm.machines.base import Caller
 from paxos_rsm.server.app import Server
 from tests.stage import Stage, _config, settle, simulated, staged_cluster, until
 from tests.unit.core.replica.harness import Journal, Sink
-from tests.unit.core.replica.journals import opened, stopped_by, write
+from tests.unit.core.replica.journals import opened, read, status, stopped_by, write
 from tests.unit.server.test_app import Place
 
 
@@ -47,15 +47,16 @@ async def test_a_server_alone_forms_answers_and_reads(loop):
     sink, submit = await opened(loop)
     submit(1, b"a")
     await until(lambda: sink.answers == {1: b"1"})
-    applied = await loop.read()
-    assert applied == loop.replica.machine.applied_slot
+    applied = []
+    loop.when_readable(applied.append)
+    await until(lambda: applied == [loop.replica.machine.applied_slot])
     assert loop.replica.machine.query(b"") == b"a"
-    status = loop.status()
-    assert (status.role, status.leader) == ("leader", loop.replica.node.me)
-    assert status.leader_age_ms < 1000
+    found = status(loop)
+    assert (found.role, found.leader) == ("leader", loop.replica.node.me)
+    assert found.leader_age_ms < 1000
     await loop.stop()
     with pytest.raises(Unavailable):
-        loop.attach(Sink())
+        ReplicaHandle(loop).attach(Sink())
 
 
 @simulated
@@ -76,9 +77,10 @@ async def test_who_has_slept_says_how_old_its_knowledge_is():
 def test_an_event_loop_that_is_busy_knows_how_late_it_is(library, tmp_path):
     async def story():
         async with Server(Place(tmp_path, ports).config()) as server:
-            loop = server._replica
-            loop.wake_at(asyncio.get_running_loop().time())
-            time.sleep(0.03)  # noqa: ASYNC251 - keeps the loop busy; uvloop's clock counts whole milliseconds
+            loop = server._replica_loop
+            await until(lambda: loop._timer is not None)
+            due_s = max(0, loop._timer_at - asyncio.get_running_loop().time())
+            time.sleep(due_s + 0.03)  # noqa: ASYNC251 - keeps the loop busy; uvloop's clock counts whole milliseconds
             assert loop.late_s() >= 0.02
         assert loop.late_s() == 0
 
@@ -90,25 +92,25 @@ def test_an_event_loop_that_is_busy_knows_how_late_it_is(library, tmp_path):
 async def test_three_form_and_go_on_when_the_leader_is_gone(loops):
     first, *others = loops
     leading = []
-    others[0].watch_leader(leading.append)
+    ReplicaHandle(others[0]).watch_leader(leading.append)
     await until(lambda: leading[-1])
     sink, submit = await opened(others[0])
     await first.stop()
     submit(1, b"a")
     await until(lambda: sink.answers == {1: b"1"})
-    await others[1].read()
+    await read(others[1])
     assert others[1].replica.machine.query(b"") == b"a"
 
 
 async def test_any_server_ends_the_sessions_of_a_user(loops):
     leader, *others = loops
     ann, other = Sink(), Sink()
-    handle = leader.attach(ann, caller=Caller("ann", 2))
-    leader.attach(other, caller=Caller("bob", 2))
+    handle = ReplicaHandle(leader).attach(ann, caller=Caller("ann", 2))
+    ReplicaHandle(leader).attach(other, caller=Caller("bob", 2))
     await until(lambda: bool(ann.session and other.session))
-    await others[0].read()
-    while others[0].end_sessions_of("ann"):
-        await others[0].read()
+    await read(others[0])
+    while ReplicaHandle(others[0]).end_sessions_of("ann"):
+        await read(others[0])
     assert [each.session for each in others[0].replica.machine.sessions()] == [other.session]
     handle.submit(commands_frame(ann.session, 1, 1, [b"a"], Caller("ann", 2)), 1, 1)
     await until(lambda: bool(ann.errors))
@@ -127,12 +129,18 @@ async def test_who_has_an_answer_finds_the_others_told_of_the_decision(sent, loo
         assert told[-1].decided_through == leader.replica.machine.applied_slot
 
 
-async def test_reads_of_one_turn_share_an_index_and_later_ones_do_not(loop):
-    first, second = loop.read(), loop.read()
-    assert first is second
+async def test_reads_of_one_turn_share_an_index_and_later_ones_do_not(stage):
+    stage.hold()
+    served = []
+    stage.replica.when_readable(served.append)
+    stage.replica.when_readable(served.append)
     await asyncio.sleep(0)
-    assert loop.read() is not first
-    await first
+    assert stage.reads == 1
+    stage.replica.when_readable(served.append)
+    await settle()
+    assert (stage.reads, served) == (2, [])
+    stage.release()
+    await until(lambda: len(served) == 3)
 
 
 async def test_a_turn_is_prepared_once_also_after_the_end(loop):
@@ -140,36 +148,46 @@ async def test_a_turn_is_prepared_once_also_after_the_end(loop):
     loop.before_turn(lambda: prepared.append("a turn"))
     assert not prepared
     await until(lambda: bool(prepared))
-    await loop.read()
+    await read(loop)
     await loop.stop()
     loop.before_turn(lambda: prepared.append("after the end"))
     await until(lambda: len(prepared) > 1)
     assert prepared == ["a turn", "after the end"]
 
 
-async def test_callbacks_wait_for_a_turn_only_if_one_is_due(loop):
-    await until(lambda: not loop._turn_due)
+async def test_a_serializable_read_waits_for_a_turn_only_if_one_is_due(loop):
+    await until(lambda: loop.replica.has_caught_up and not loop._turn_due)
     order = []
-    loop.after_turn(lambda: order.append("no turn is due"))
+    loop.when_readable(lambda _: order.append("no turn is due"), serializable=True)
     assert order == ["no turn is due"]
     loop.before_turn(lambda: order.append("the turn"))
-    loop.after_turn(lambda: order.append("after it"))
+    loop.when_readable(lambda _: order.append("after it"), serializable=True)
     await until(lambda: len(order) == 3)
     assert order == ["no turn is due", "the turn", "after it"]
+
+
+async def test_a_serializable_read_needs_a_read_index_until_the_server_has_caught_up(stage):
+    stage.loop.replica.has_caught_up, served = False, []
+    stage.hold()
+    stage.replica.when_readable(served.append, serializable=True)
+    await settle()
+    assert (stage.reads, served) == (1, [])
+    stage.release()
+    await until(lambda: served)
 
 
 async def test_a_read_without_a_leader_fails(stage):
     await stage.set_leader(False)
     with pytest.raises(Unavailable):
-        await stage.replica.read()
+        await read(stage.loop)
 
 
 @simulated
 async def test_a_failing_log_stops_the_server_and_it_says_nothing_more():
     async with stopped_by(LogIOError) as stage:
-        loop, sink = stage.replica, Sink()
+        loop, sink = stage.loop, Sink()
         stage.host.disk.fail_next_sync()
-        loop.attach(sink)
+        ReplicaHandle(loop).attach(sink)
         await until(loop.failed.done)
         written = []
         loop.writer.submit = lambda *batch: written.append(batch)
@@ -180,17 +198,17 @@ async def test_a_failing_log_stops_the_server_and_it_says_nothing_more():
 @simulated
 async def test_a_leader_whose_disk_is_full_leads_no_more_and_reads_what_the_others_write():
     async with staged_cluster(3, Journal) as stages:
-        full, *others = [stage.replica for stage in stages]
+        full, *others = [stage.loop for stage in stages]
         stages[0].host.disk.fill(copies_on_write=True)
         await write(others[0], 1)
-        await until(lambda: any(loop.status().role == "leader" for loop in others))
-        assert full.status().disk_full
+        await until(lambda: any(status(loop).role == "leader" for loop in others))
+        assert status(full).disk_full
         await write(others[0], 1)
-        await full.read()
+        await read(full)
         assert full.replica.machine.query(b"") == b"1 1"
         stages[0].host.disk.free_space()
-        await until(lambda: not full.status().disk_full)
-        follower, leader = sorted(others, key=lambda loop: loop.status().role == "leader")
+        await until(lambda: not status(full).disk_full)
+        follower, leader = sorted(others, key=lambda loop: status(loop).role == "leader")
         await follower.stop()
         await opened(leader)  # with the vote of the server whose disk was full
 
@@ -202,7 +220,7 @@ async def test_a_machine_that_raises_stops_the_server():
             raise ZeroDivisionError("oops")
 
     async with stopped_by(MachineFailed, "Broken", Broken) as stage:
-        sink, submit = await opened(stage.replica)
+        sink, submit = await opened(stage.loop)
         submit(1, b"a")
     assert sink.answers == {}
 
@@ -210,7 +228,7 @@ async def test_a_machine_that_raises_stops_the_server():
 @simulated
 async def test_a_refusal_by_the_cluster_stops_the_server():
     async with stopped_by(RefusedByCluster, "wiped") as stage:
-        stage.replica.on_refused(Refusal(RefusalReason.UNKNOWN_INCARNATION, "wiped", True))
+        stage.loop.on_refused(Refusal(RefusalReason.UNKNOWN_INCARNATION, "wiped", True))
 
 
 @simulated
@@ -223,7 +241,7 @@ async def test_a_wiped_server_that_learns_of_a_cluster_formed_without_it_stops(s
     hosts = [network.add_machine(name) for name in ("n1", "n2", "n3")]
     stage = Stage(hosts[2], _config(hosts[2], hosts, {}, {}), None)
     await stage._start()
-    loop, ids = stage.replica, stage.config.member_ids
+    loop, ids = stage.loop, stage.config.member_ids
     people = tuple(Member(node, ids[name], name, f"http://{name}") for node, name in enumerate(ids, 1))
     genesis = ConfigChange(Configuration(stage.config.cluster_id, people, QuorumSizes.majority(3)))
     loop.on_messages(1, [CatchUpReply(Ballot(1, 1), ((1, genesis),), 1)])
@@ -239,13 +257,13 @@ async def test_a_wiped_server_that_learns_of_a_cluster_formed_without_it_stops(s
 @simulated
 async def test_a_broken_invariant_stops_the_server():
     async with stopped_by(InvariantViolation, "slot 1") as stage:
-        stage.replica.on_messages(2, [Accept(Ballot(99, 2), 1, Batch(b"\0\0\0\5other"), 0)])
-    assert stage.replica.writer._is_closed
+        stage.loop.on_messages(2, [Accept(Ballot(99, 2), 1, Batch(b"\0\0\0\5other"), 0)])
+    assert stage.loop.writer._is_closed
 
 
 async def test_a_turn_after_the_stop_does_nothing(loop, monkeypatch):
     looked = []
-    monkeypatch.setattr(Turns, "take", lambda *arguments, **options: looked.append(None))
+    monkeypatch.setattr(loop.replica, "turn", lambda clock_us: looked.append(None))
     loop.ask_turn()
     await loop.stop()
     await asyncio.sleep(0)
@@ -257,8 +275,8 @@ async def test_a_turn_after_the_stop_does_nothing(loop, monkeypatch):
 async def test_what_fails_before_a_turn_stops_the_server():
     async with stopped_by(IndexError) as stage:
         stage.replica.before_turn(lambda: [].pop())
-        await until(stage.replica.failed.done)
+        await until(stage.loop.failed.done)
         now = stage.node.ticks.now
         await asyncio.sleep(1)
-        stage.replica.on_peer_down(2)
+        stage.loop.on_peer_down(2)
         assert stage.node.ticks.now == now, "a server that has failed handles no ticks"

@@ -2,6 +2,7 @@
 
 import pytest
 
+from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict
 from paxos_rsm.errors import MachineFailed, Unavailable
 from tests.stage import simulated, until
@@ -127,16 +128,16 @@ async def test_a_server_that_starts_without_its_state_is_asked_by_nobody_before_
     # As after an interrupted rebuild: the log exists, and the snapshots are renamed.
     loop.replica.node.wait_for_state(True)
     said = []
-    loop.watch_install(said.append)
+    ReplicaHandle(loop).watch_install(said.append)
     with pytest.raises(Unavailable, match="retry, or use another server"):
-        loop.require_state()
+        ReplicaHandle(loop).require_state()
     assert said == [True]
 
 
 @simulated
 async def test_a_state_that_goes_wrong_again_and_again_stops_the_server():
     async with stopped_by(MachineFailed, r"4 times .* may be faulty") as stage:
-        wrong = stage.replica
+        wrong = stage.loop
         for times in range(4):
             assert not wrong.failed.done(), times
             wrong.replica.differences.append(Difference(StateVerdict.MINORITY, (2, 3), 64, 0))

@@ -11,16 +11,17 @@ from paxos_rsm.core.datadir.snapshot_files import SnapshotStore
 from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
 from paxos_rsm.core.paxos.messages import SnapshotChunk
 from paxos_rsm.core.replica import snapshot_thread
+from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.replica.snapshot_keeper import sound_snapshot
 from paxos_rsm.core.replica.transfer import DropSnapshots, FinishFetch, ReadPart
-from paxos_rsm.core.replica.turns import Turns
 from paxos_rsm.errors import LogIOError, Unavailable
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.sessions import SessionMachine
 from tests.stage import Stage, simulated, staged, staged_cluster, until
 from tests.unit.core.paxos.harness import members
 from tests.unit.core.replica.harness import Journal
-from tests.unit.core.replica.journals import SNAPSHOTS, stopped_by, write
+from tests.unit.core.replica.journals import SNAPSHOTS, status, stopped_by, take_snapshot, write
 
 KIB = 1024
 
@@ -35,15 +36,15 @@ def slow_snapshots(monkeypatch):
 @pytest.fixture
 def deaf(monkeypatch):
     """The replicas that ignore the messages of their peers."""
-    loops, receive = set(), Turns.receive
+    loops, receive = set(), ReplicaLoop._receive
     monkeypatch.setattr(
-        Turns, "receive", lambda turns, *sent: turns.host not in loops and receive(turns, *sent)
+        ReplicaLoop, "_receive", lambda loop, *sent: loop not in loops and receive(loop, *sent)
     )
     return loops
 
 
 async def caught_up(loop, leader):
-    await until(lambda: loop.applied_slot == leader.applied_slot)
+    await until(lambda: loop.replica.machine.applied_slot == leader.replica.machine.applied_slot)
 
 
 @pytest.fixture
@@ -52,7 +53,7 @@ async def parted(deaf, loops):
     leader, late, _ = loops
     await write(leader, 5)
     await caught_up(late, leader)
-    await late.take_snapshot()
+    await take_snapshot(late)
     await write(leader, 1)
     await caught_up(late, leader)
     deaf.add(late)
@@ -78,7 +79,7 @@ def break_snapshots(stage, call, code):
 
 async def fetched(source, to):
     """Copies a new snapshot of ``source`` to ``to``. Returns its slot and the task that finishes the fetch."""
-    slot, size = await source.take_snapshot()
+    slot, size = await take_snapshot(source)
     return slot, copied(source, to, slot, size)
 
 
@@ -95,10 +96,10 @@ async def test_a_server_that_was_away_for_long_gets_a_snapshot_and_then_the_log(
     await caught_up(other, leader)
     compacted = 0
     for loop in (leader, other):  # no server has these slots in its log any more
-        compacted, _ = await loop.take_snapshot()
+        compacted, _ = await take_snapshot(loop)
         loop.replica.node.compact(compacted)
     said = []
-    late.watch_install(said.append)
+    ReplicaHandle(late).watch_install(said.append)
     deaf.clear()
     # The machine reports the slot of the snapshot before its restore has ended.
     await until(lambda: said == [True, False])
@@ -107,7 +108,7 @@ async def test_a_server_that_was_away_for_long_gets_a_snapshot_and_then_the_log(
     await write(leader, 3)
     await caught_up(late, leader)
     assert late.replica.machine.query(b"") == leader.replica.machine.query(b"")
-    assert late.status().compacted_slot >= compacted
+    assert status(late).compacted_slot >= compacted
 
 
 async def test_a_peer_that_asks_for_a_deleted_snapshot_is_told_so(loops):
@@ -123,7 +124,7 @@ async def test_a_peer_that_asks_for_a_deleted_snapshot_is_told_so(loops):
 async def test_the_log_stays_short_under_load_by_itself():
     async with staged_cluster(3, Journal, snapshot_log_bytes=64 * KIB) as stages:
         for _ in range(3):
-            await write(stages[0].replica, 10, 4 * KIB)
+            await write(stages[0].loop, 10, 4 * KIB)
             await asyncio.sleep(0.5)  # the servers learn how far the others are
         assert all(stage.replica.status().compacted_slot > 0 for stage in stages)
         assert all(len(stage.node.log.slots) < 30 for stage in stages)
@@ -131,16 +132,16 @@ async def test_the_log_stays_short_under_load_by_itself():
 
 async def test_whoever_asks_while_one_is_taken_gets_that_one_and_then_none_until_something_was_applied(loop):
     await write(loop, 3)
-    first, second = await asyncio.gather(loop.take_snapshot(), loop.take_snapshot())
+    first, second = await asyncio.gather(take_snapshot(loop), take_snapshot(loop))
     assert first == second
     assert first[1] > 0
-    assert await loop.take_snapshot() == (first[0], 0)
+    assert await take_snapshot(loop) == (first[0], 0)
     await write(loop, 1)
-    third = await loop.take_snapshot()
+    third = await take_snapshot(loop)
     assert third[0] > first[0]
     await loop.stop()
     with pytest.raises(Unavailable):
-        await loop.take_snapshot()
+        await take_snapshot(loop)
 
 
 async def test_one_that_was_fetched_and_is_not_installed_is_the_one_that_others_are_sent(parted, monkeypatch):
@@ -164,11 +165,11 @@ async def test_none_is_begun_between_the_end_of_one_and_the_installing_that_wait
     slot, task = await fetched(leader, late)
     keeper = late.snapshots
     begun = []
-    late.watch_install(lambda begins: begun.append(keeper.taking) if begins else None)
+    ReplicaHandle(late).watch_install(lambda begins: begun.append(keeper.taking) if begins else None)
 
     async def take_twice():
-        await late.take_snapshot()
-        await late.take_snapshot()
+        await take_snapshot(late)
+        await take_snapshot(late)
 
     twice = asyncio.create_task(take_twice())
     await asyncio.sleep(0)
@@ -180,10 +181,10 @@ async def test_none_is_begun_between_the_end_of_one_and_the_installing_that_wait
 
 async def test_wrong_snapshots_are_put_aside_and_not_what_is_fetched_meanwhile(parted):
     leader, late = parted
-    slot, size = await leader.take_snapshot()
+    slot, size = await take_snapshot(leader)
     keeper = late.snapshots
     keeper._open_fetch(1, 1_000)  # an earlier fetch
-    taking = asyncio.create_task(late.take_snapshot())
+    taking = asyncio.create_task(take_snapshot(late))
     await asyncio.sleep(0)
     keeper.perform([DropSnapshots()])
     await until(lambda: len(keeper._until_taken) == 2)  # the drop waits for the snapshot, too
@@ -213,7 +214,7 @@ async def test_a_snapshot_that_is_damaged_after_its_check_is_fetched_again(deaf,
     slot, finish = await fetched(leader, late)
     late.snapshots._fetch._file.pwrite(b"damage", 400 * KIB)
     for loop in (leader, other):
-        await loop.take_snapshot()
+        await take_snapshot(loop)
         loop.replica.node.compact(slot)
     late.snapshots.perform([finish])
     await until(lambda: "a fetched snapshot is damaged" in caplog.text or late.failed.done())
@@ -228,7 +229,7 @@ async def test_a_snapshot_that_is_damaged_after_its_check_is_fetched_again(deaf,
 async def test_commands_go_on_while_a_snapshot_is_taken_and_do_not_show_in_it(loop):
     await write(loop, 3)
     before = loop.replica.machine.applied_slot
-    taking = asyncio.ensure_future(loop.take_snapshot())
+    taking = asyncio.ensure_future(take_snapshot(loop))
     await write(loop, 5)
     slot, _ = await taking
     assert before <= slot < loop.replica.machine.applied_slot
@@ -241,9 +242,9 @@ async def test_commands_go_on_while_a_snapshot_is_taken_and_do_not_show_in_it(lo
 async def test_without_space_there_is_no_snapshot_and_the_server_goes_on():
     async with staged(Journal(), snapshot_log_bytes=64 * KIB) as stage:
         break_snapshots(stage, "pwrite", errno.ENOSPC)
-        await write(stage.replica, 20, 4 * KIB)
-        await until(lambda: stage.replica.snapshots._retry_at > 0)
-        await write(stage.replica, 5)
+        await write(stage.loop, 20, 4 * KIB)
+        await until(lambda: stage.loop.snapshots._retry_at > 0)
+        await write(stage.loop, 5)
         assert stage.replica.status().compacted_slot == 0
 
 
@@ -251,29 +252,29 @@ async def test_without_space_there_is_no_snapshot_and_the_server_goes_on():
 async def test_any_other_error_of_the_disk_stops_the_server():
     async with stopped_by(LogIOError, snapshot_log_bytes=64 * KIB) as stage:
         break_snapshots(stage, "fdatasync", errno.EIO)
-        await write(stage.replica, 2, 40 * KIB)
+        await write(stage.loop, 2, 40 * KIB)
 
 
 @simulated
 @pytest.mark.parametrize("error", [LogIOError, ZeroDivisionError])
 async def test_a_server_also_stops_if_its_last_snapshot_fails(error):
     async with stopped_by(error) as stage:
-        await write(stage.replica, 1)
+        await write(stage.loop, 1)
         if error is LogIOError:
             break_snapshots(stage, "fdatasync", errno.EIO)
         else:
-            stage.replica.replica.machine.snapshot = lambda: 1 // 0
-        assert not await stage.replica.take_last_snapshot()
+            stage.loop.replica.machine.snapshot = lambda: 1 // 0
+        assert not await stage.loop.take_last_snapshot()
 
 
 @simulated
 async def test_a_start_goes_on_from_the_snapshot():
     async with staged(Journal()) as stage:
-        await write(stage.replica, 3)
+        await write(stage.loop, 3)
     slot, again = stage.replica.status().snapshot_slot, Stage(stage.host, stage.config, Journal())
     await again._start()
-    assert again.replica.replica.machine.query(b"") == b"1 2 3"
-    assert again.replica.status().snapshot_slot == slot == stage.replica.applied_slot
+    assert again.loop.replica.machine.query(b"") == b"1 2 3"
+    assert again.replica.status().snapshot_slot == slot == stage.replica.state.applied_slot
     await again._stop()
 
 

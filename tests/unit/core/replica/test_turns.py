@@ -2,6 +2,7 @@
 
 import random
 from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -10,11 +11,12 @@ from paxos_rsm.core.paxos.distances import PeerDistances
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.paxos.settings import Settings
 from paxos_rsm.core.paxos.types import Ballot
-from paxos_rsm.core.replica.forming import InitialCluster
+from paxos_rsm.core.replica import loop as loop_module
+from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.replica.replica import Effects
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.core.replica.roster import InitialCluster
 from paxos_rsm.core.replica.timers import Timers
-from paxos_rsm.core.replica.turns import Turns
 from paxos_rsm.errors import RefusedByCluster
 from paxos_rsm.machines.base import Timer
 from tests.unit.core.replica.harness import pass_ticks
@@ -24,14 +26,15 @@ CONFIRM_DELAY_S = 0.003
 
 
 class Stage:
-    """A replica that only counts ticks, with its timer. ``done`` lists the effects of its turns."""
+    """A loop around a replica that only counts ticks. ``done`` lists the effects of its turns."""
 
     def __init__(self, tick, idle_ticks=1, election_ticks=10):
         self.now = self.due = 0.0
         self.done = []
         self.effects = Effects()
         settings = Settings(election_ticks=election_ticks)
-        self.node = SimpleNamespace(settings=settings, configuration=None, removed=False)
+        self.node = SimpleNamespace(settings=settings, configuration=None, removed=False, route=None)
+        self.node.log = SimpleNamespace(max_slot=0)
         self.node.reconfiguration = SimpleNamespace(joined=self.done.append)
         self.node.distances = PeerDistances(settings)
         self.distances_ms = {}
@@ -41,7 +44,9 @@ class Stage:
         self.node.poll_all = lambda: self.done.append("all are asked")
         replica = SimpleNamespace(
             node=self.node,
-            settings=ReplicaSettings(),
+            settings=ReplicaSettings(confirm_delay_s=CONFIRM_DELAY_S),
+            needs_turn=False,
+            apply=lambda effects: self.done.append("applied"),
             differences=[],
             tick=tick,
             idle_ticks=idle_ticks,
@@ -54,44 +59,43 @@ class Stage:
         clock = SimpleNamespace(tick=TICK_S, now=lambda: self.now, read_us=lambda: 0)
         does = SimpleNamespace(
             send=lambda messages: self.done.append("sent"),
-            write=lambda batch, writes, sync: self.done.append("written"),
-            apply=lambda effects: self.done.append("applied"),
-            wake_at=self.wake_at,
+            submit=lambda batch, writes, sync: self.done.append("written"),
             arrived=lambda: ["joined"],
             distances_ms=lambda: self.distances_ms,
             perform=lambda tasks: self.done.append("snapshots"),
             saving=0,
             tick=lambda: None,
         )
-        self.turns = Turns(
-            replica,
-            does,
-            does,
-            clock,
-            does,
-            InitialCluster(7, [101], Member(1, 101, "n1", "http://n1")),
-            None,
-            None,
-            CONFIRM_DELAY_S,
-            ticked_at=0.0,
-        )
-        self.turns.take()
+        initial = InitialCluster(7, [101], Member(1, 101, "n1", "http://n1"))
+        parts = {"Replica": lambda *_: replica, "SnapshotKeeper": lambda *_: does, "SessionMachine": Mock()}
+        with (
+            patch("asyncio.get_running_loop", lambda: Mock(call_at=self.call_at)),
+            patch.multiple(loop_module, **parts),
+        ):
+            self.loop = ReplicaLoop(
+                Mock(), self.node, None, initial, replica.settings, lambda _: does, lambda _: does, clock
+            )
+        self.loop.is_running, self.loop.on_failed = True, fail
+        self.take()
 
     def turn(self, clock_us):
         return self.effects
 
-    def wake_at(self, at):
-        self.due = at
+    def call_at(self, at, callback):
+        self.due, self.fire = at, callback
+        return SimpleNamespace(cancel=lambda: None)
 
     def wake(self, late_s):
         """Fires the timer late."""
         self.now = self.due + late_s
-        self.turns.wake()
-        self.take()
+        self.fire()
 
     def take(self):
-        self.turns.catch_up()
-        self.turns.take()
+        self.loop._turn()
+
+
+def fail(error):
+    raise error
 
 
 class OneTimer:
@@ -111,11 +115,11 @@ def test_the_others_work_while_this_server_writes_and_applies():
     stage.done.clear()
     some = ["something"]
     stage.effects = Effects(1, some, sync=True, messages=some, decided=some, snapshot_tasks=some)
-    stage.turns.take()
+    stage.take()
     assert stage.done == ["sent", "written", "snapshots", "applied"]
     stage.done.clear()
     stage.effects = Effects(messages=some, decided=some)
-    stage.turns.take()
+    stage.take()
     assert stage.done == ["sent", "applied"], "the others know a decision before a client has its answer"
     stage.done.clear()
     stage.effects = Effects()
@@ -126,19 +130,19 @@ def test_the_others_work_while_this_server_writes_and_applies():
 def test_what_waited_for_the_log_leaves_without_a_turn():
     stage = Stage(lambda ticks: None)
     stage.done.clear()
-    assert [stage.turns.durable(1), stage.turns.durable(2)] == [False, True]
+    assert [stage.loop._release(1), stage.loop._release(2)] == [False, True]
     assert stage.done == ["sent", "sent"]
 
 
 def test_a_read_is_served_without_a_turn_but_what_its_caller_does_next_may_need_one():
     stage = Stage(lambda ticks: None)
-    replica = stage.turns.replica
+    replica = stage.loop.replica
     replica.receive = lambda sender, messages: False
     replica.granted = ["a read"]
     for needs_turn in (False, True):
         stage.done.clear()
         replica.needs_turn = needs_turn
-        assert stage.turns.receive(2, []) == needs_turn
+        assert stage.loop._receive(2, []) == needs_turn
         assert stage.done == ["applied", "sent"]
 
 
@@ -166,8 +170,7 @@ def test_a_timer_that_fires_early_is_set_again():
     stage.take()
     due, stage.due = stage.due, 0.0
     stage.now = due - 1e-6
-    stage.turns.wake()
-    stage.take()
+    stage.fire()
     assert stage.due == due
     assert "all are asked" not in stage.done
 
@@ -198,7 +201,7 @@ def test_no_timer_of_the_machine_is_early_however_late_ticks_come():
             if not armed_at and stage.due + late_s > 0.1:
                 armed_at = stage.due + late_s
                 stage.now = armed_at
-                stage.turns.catch_up()
+                stage.loop.ticker.catch_up()
                 machine.taken.append(Timer(1, 1, int(duration_s * 1000)))
             stage.wake(late_s)
         earliest_s = min(earliest_s, stage.now - armed_at)
@@ -224,7 +227,7 @@ def test_an_input_between_the_ticks_that_the_timer_waits_for_comes_first():
     stage.node.pass_ticks = lambda ticks: done.append(f"it is tick {ticks}")
     stage.now += 2 * TICK_S
     stage.effects = Effects(messages=["an answer"])
-    stage.turns.peers.send = done.append
+    stage.loop.network.send = done.append
     stage.take()
     assert done == ["it is tick 2", ["an answer"], "2 ticks"]
     done.clear()
@@ -240,7 +243,7 @@ def test_the_work_of_ticks_does_not_delay_a_vote(is_decided, later):
     stage.wake(0)
     ticks.clear()
     stage.now += 2 * TICK_S
-    stage.effects, stage.turns.replica.idle_ticks = Effects(batch=1, sync=True), 1
+    stage.effects, stage.loop.replica.idle_ticks = Effects(batch=1, sync=True), 1
     stage.take()
     assert not ticks
     assert stage.due == pytest.approx(stage.now + TICK_S)
@@ -260,7 +263,7 @@ def test_ticks_that_pass_after_a_pause_miss_nobody():
 
 
 def test_time_outs_follow_the_measured_distances_and_the_log_says_so_once(caplog):
-    caplog.set_level("INFO", "paxos_rsm.core.replica.turns")
+    caplog.set_level("INFO", "paxos_rsm.core.replica.roster")
     stage = Stage(lambda ticks: None)
     for stage.distances_ms, election_ticks in ({2: 225}, 68), ({2: 226}, 72), ({}, 10):
         stage.wake(0)

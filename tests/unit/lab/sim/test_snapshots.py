@@ -172,7 +172,7 @@ class TestDamage:
         server.boot()
         until(simulation, lambda: server.snapshots.installing, "it installs one", 4000)
         with broken("7", "applies slots while its state is being replaced"):
-            server.loop.apply(Effects(decided=[(1, Noop())]))
+            server.loop._apply(Effects(decided=[(1, Noop())]))
 
 
 class TestOldCopies:

@@ -133,8 +133,8 @@ def published(stage):
 
 @simulated
 async def test_other_addresses_for_clients_are_published(stage):
-    change = stage.replica.change = AsyncMock(
-        wraps=stage.replica.change, side_effect=Unavailable("no leader")
+    change = stage.replica.admin.change_members = AsyncMock(
+        wraps=stage.replica.admin.change_members, side_effect=Unavailable("no leader")
     )
     publishing = publish(stage, "http://h:9")
     awaited = Member(0, stage.config.member_id, "", "http://h2:2", learner=True)
@@ -151,7 +151,7 @@ async def test_other_addresses_for_clients_are_published(stage):
 
 @simulated
 async def test_what_is_known_or_refused_is_not_asked_for_again(stage):
-    change = stage.replica.change = AsyncMock(side_effect=MembershipRefused("no", 15))
+    change = stage.replica.admin.change_members = AsyncMock(side_effect=MembershipRefused("no", 15))
     await publish(stage, *published(stage))
     assert not change.called
     await publish(stage, "http://h:9")

@@ -126,7 +126,7 @@ async def test_a_new_member_does_not_execute_old_commands_in_the_new_way(tmp_pat
     installed = total(OLD)
     async with InProcessCluster(1, machine=lambda: installed()) as cluster, cluster.client() as client:
         assert [await client.submit(each) for each in (b"5", b"double")] == [b"5", b"error"]
-        slots = cluster["n1"]._server._replica.replica.node.log
+        slots = cluster["n1"]._server._replica_loop.replica.node.log
         # Otherwise the next start removes them in any case.
         await until(lambda: slots.marked_through == slots.decided_through)
         installed = total(NEW)

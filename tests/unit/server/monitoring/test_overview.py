@@ -36,12 +36,12 @@ def address_of(stage):
 
 
 def service_of(stage):
-    return stage.replica.network._report.__self__
+    return stage.replica.peers._report.__self__
 
 
 async def test_a_server_reports_its_round_trips_and_the_settings_that_must_fit_them():
     async with staged_cluster(2) as (first, second):
-        traffic = first.replica.network.traffic()[second.config.member_id]
+        traffic = first.replica.peers.traffic()[second.config.member_id]
         traffic.latest = PeerTraffic().latest  # without the real round trips
         traffic.latest.add(0.5)
         traffic.latest.add(0.25)
@@ -74,7 +74,7 @@ async def test_each_member_is_there_with_its_report_or_why_there_is_none():
         assert [each.status.name for each in (await first.call("Admin/Overview local: true")).servers] == [
             "n1"
         ]
-        second.replica.network.set_report(lambda _request: b"\xff")
+        second.replica.peers.set_report(lambda _request: b"\xff")
         assert "its report is not valid" in [
             each.error for each in (await first.call("Admin/Overview")).servers
         ]

@@ -11,14 +11,14 @@ pytestmark = simulated
 
 
 async def test_each_sample_tells_what_has_changed_since_the_last(stage, tmp_path):
-    replica, local = stage.replica, stage.replica.replica.local
-    taken = Sampler(replica, tmp_path, {}, Account(1, 1, 1, 1))
+    local = stage.loop.replica.local
+    taken = Sampler(stage.queries, tmp_path, {}, Account(1, 1, 1, 1))
     running = asyncio.create_task(taken.run())
     await until(lambda: taken.columns().at_ms)
     local.executed += 7
-    replica.queries += 5
+    stage.queries.of_sessions += 5
     local.waits.add(0.5)
-    replica.read_waits.add(0.002)
+    stage.loop.read_waits.add(0.002)
     count = len(taken.columns().at_ms)
     await until(lambda: len(taken.columns().at_ms) >= count + 3)
     running.cancel()
@@ -35,14 +35,14 @@ async def test_each_sample_tells_what_has_changed_since_the_last(stage, tmp_path
 
 
 async def test_without_samples_there_are_empty_columns(stage, tmp_path):
-    taken = Sampler(stage.replica, tmp_path / "missing", {}, Account(1, 1, 1, 1))
+    taken = Sampler(stage.queries, tmp_path / "missing", {}, Account(1, 1, 1, 1))
     assert not taken.columns().at_ms
     assert taken.sync_p99_us == 0
 
 
 async def test_memory_returns_to_the_system_once_after_a_burst(stage, tmp_path, monkeypatch):
     account, returned = Account(1, 1, 1, 1), []
-    taken, holding = Sampler(stage.replica, tmp_path, {}, account), Holding(account.requests, "a", print)
+    taken, holding = Sampler(stage.queries, tmp_path, {}, account), Holding(account.requests, "a", print)
     for second, mb in enumerate((0, 100, 100, 1, 0, 0)):
         monkeypatch.setattr(system, "return_free_memory", lambda second=second: returned.append(second))
         holding.count(mb << 20)

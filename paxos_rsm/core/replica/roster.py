@@ -1,0 +1,84 @@
+"""Forms a new cluster, and then keeps the node and the network in agreement about the members."""
+
+import logging
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+
+from paxos_rsm.core.paxos.membership import Configuration, Member
+from paxos_rsm.core.paxos.node import Node
+from paxos_rsm.core.paxos.quorum import QuorumSizes
+from paxos_rsm.core.paxos.types import NodeId
+from paxos_rsm.core.replica.surroundings import Peers
+from paxos_rsm.core.transport.handshake import how_to_replace
+from paxos_rsm.errors import RefusedByCluster
+from paxos_rsm.util.structs import frozen, mutable
+
+log = logging.getLogger(__name__)
+
+
+@frozen
+class InitialCluster:
+    """The initial members. Without ``member_ids``, this server joins a running cluster and forms nothing."""
+
+    cluster_id: int
+    member_ids: Sequence[int]
+    me: Member
+    phase2_quorum: int = 0
+
+
+@mutable
+class Roster:
+    _node: Node
+    _peers: Peers
+    _initial: InitialCluster
+    _tick_ms: int
+    _met: dict[int, Member] = field(default_factory=dict)
+    _configuration: Configuration | None = None
+    """The members that the network was given last."""
+
+    def meet(self, member: Member) -> None:
+        """Notes a member. Forms the cluster once all initial members are known: slot 1 names them (rule 9)."""
+        initial, met = self._initial, self._met
+        if member.member_id in initial.member_ids:
+            met[member.member_id] = member
+        if initial.me.member_id in met and met.keys() == set(initial.member_ids):
+            count, phase2 = len(met), initial.phase2_quorum
+            sizes = QuorumSizes.flexible(count, phase2) if phase2 else QuorumSizes.majority(count)
+            members = tuple(met[each] for each in sorted(met))
+            self._node.set_genesis(Configuration(initial.cluster_id, members, sizes))
+
+    def update_network(self) -> None:
+        """Gives the network the members if they have changed. Raises RefusedByCluster if they lack this founder."""
+        node, configuration = self._node, self._node.configuration
+        if configuration is None or configuration is self._configuration:
+            return
+        is_first, self._configuration = self._configuration is None, configuration
+        log.info("the members are %s", ", ".join(map(_shown, configuration.members)))
+        self._peers.form(configuration)
+        if (
+            is_first
+            and self._initial.member_ids
+            and node.me not in configuration.everybody | {*configuration.removed}
+        ):
+            raise RefusedByCluster(
+                "the cluster was formed with another incarnation of this member, from another data directory. "
+                f"{how_to_replace(self._initial.me)}"
+            )
+
+    def fit_time_outs(self, distances_ms: Mapping[NodeId, int]) -> None:
+        """Gives the node the round-trip times that the network has measured."""
+        node, tick_ms = self._node, self._tick_ms
+        before = node.distances.election_ticks
+        node.distances.update({peer: math.ceil(ms / tick_ms) for peer, ms in distances_ms.items()})
+        if before == node.settings.election_ticks < node.distances.election_ticks:
+            log.info(
+                "round trips to a member take up to %d ms, so its election time-out is %d ms, above --election-timeout",
+                max(distances_ms.values()),
+                node.distances.election_ticks * tick_ms,
+            )
+
+
+def _shown(member: Member) -> str:
+    what = f"{member.name} ({member.peer_url})" if member.incarnation else f"a new member ({member.peer_url})"
+    return f"{what}, a learner" if member.learner and member.incarnation else what
