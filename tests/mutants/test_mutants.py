@@ -158,3 +158,10 @@ def test_each_named_test_exists():
         file, *names = test.partition("[")[0].split("::")
         source = (ROOT / file).read_text()
         assert all(re.search(rf"(def|class) {name}\b", source) for name in names), test
+
+
+def test_a_test_outside_of_make_test_does_not_count():
+    slow = "tests/mutants/test_mutants.py::test_each_named_test_exists"
+    program = f"from tests.mutants.hunt import run_tests; run_tests([{slow!r}], fast=True)"
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True)
+    assert "BrokenMutant: `make test` does not run" in done.stderr
