@@ -20,7 +20,9 @@ from tests.integration.load import Load
 from tests.integration.raw import Calls
 from tests.integration.waiting import eventually, same_state, status_now
 
-RELEASES = "6b8f794", "41cd1283", "69337e1c"
+pytestmark = pytest.mark.upgrade
+
+RELEASES = "6b8f794", "41cd1283", "69337e1c", "e9c379b2"
 """Commits of releases. Servers of the first one connect to each other with ``grpc.aio``."""
 RELEASE_VERSION = "a release"
 """The version that its servers report here."""
