@@ -13,9 +13,9 @@ if TYPE_CHECKING:
     from paxos_rsm.client.async_client import AsyncClient
     from paxos_rsm.client.blocking import Election, Lease, Lock, Scan, Watch
     from paxos_rsm.client.client import Client
-    from paxos_rsm.client.elections import AsyncElection, Leader
+    from paxos_rsm.client.coordination.elections import AsyncElection, Leader
+    from paxos_rsm.client.coordination.locks import AsyncLock
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
-    from paxos_rsm.client.locks import AsyncLock
     from paxos_rsm.client.members import Ballot, Member, MemberStatus
     from paxos_rsm.client.overview import Overview, Problem, ServerOverview
     from paxos_rsm.client.scan import AsyncScan
@@ -64,9 +64,9 @@ _MODULES = {  # relative to this package
     "async_client": ("AsyncClient",),
     "blocking": ("Election", "Lease", "Lock", "Scan", "Watch"),
     "client": ("Client",),
-    "elections": ("AsyncElection", "Leader"),
+    "coordination.elections": ("AsyncElection", "Leader"),
     "leases": ("AsyncLease", "GrantResult", "TimeToLive"),
-    "locks": ("AsyncLock",),
+    "coordination.locks": ("AsyncLock",),
     "members": ("Ballot", "Member", "MemberStatus"),
     "overview": ("Overview", "Problem", "ServerOverview"),
     "scan": ("AsyncScan",),

@@ -55,9 +55,9 @@ if TYPE_CHECKING:  # methods import these when they need them
     import asyncio
 
     from paxos_rsm._proto import kv_pb2
-    from paxos_rsm.client.elections import AsyncElection
+    from paxos_rsm.client.coordination.elections import AsyncElection
+    from paxos_rsm.client.coordination.locks import AsyncLock
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
-    from paxos_rsm.client.locks import AsyncLock
     from paxos_rsm.client.members import Change, Member, MemberRef, MemberStatus
     from paxos_rsm.client.overview import Overview
     from paxos_rsm.client.scan import AsyncScan
@@ -518,7 +518,7 @@ class AsyncClient:
         instead of a new one. ``raise_if_lost``: the end of the block raises LeaseLost if the lock was lost before. The
         keys have etcd's format, NAME/LEASE, so etcd's own lock command respects the lock.
         """
-        from paxos_rsm.client.locks import AsyncLock
+        from paxos_rsm.client.coordination.locks import AsyncLock
 
         return AsyncLock(self, name, ttl_s, lease, raise_if_lost)
 
@@ -531,7 +531,7 @@ class AsyncClient:
         raise_if_lost: bool = False,
     ) -> AsyncElection:
         """Returns an election: candidates campaign, one leads, all clients can see which one. See :meth:`lock`."""
-        from paxos_rsm.client.elections import AsyncElection
+        from paxos_rsm.client.coordination.elections import AsyncElection
 
         return AsyncElection(self, name, ttl_s, lease, raise_if_lost)
 

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
 from paxos_rsm.client.background import Background, blocking, gaining
 from paxos_rsm.client.blocks import Block, Exit, entered_by
-from paxos_rsm.client.elections import AsyncElection, Leader
+from paxos_rsm.client.coordination.elections import AsyncElection, Leader
+from paxos_rsm.client.coordination.locks import AsyncLock, Contender
 from paxos_rsm.client.leases import AsyncLease
-from paxos_rsm.client.locks import AsyncLock, Contender
 from paxos_rsm.client.scan import AsyncScan
 from paxos_rsm.client.subscription import WatchEvent
 from paxos_rsm.client.types import KeyValue

@@ -51,7 +51,7 @@ CLIENT = (
     ),
     Mutant(
         name="released-lock-keeps-its-lease-busy",
-        at="client.locks:Contender._forget",
+        at="client.coordination.locks:Contender._forget",
         old="lease.uses.pop(self._full_name, None)",
         new="pass",
         rule="a lock can be acquired again after a release",
