@@ -102,7 +102,7 @@ class UnknownOutcome(ClientError):
     """The command may or may not have been executed. Read the state to find out."""
 
 
-class SessionExpired(ClientError):
+class SessionExpired(UnknownOutcome):
     """The cluster has expired this session. Commands in flight have an unknown outcome."""
 
 

@@ -25,7 +25,6 @@ from paxos_rsm.errors import (
     InvalidArgument,
     PaxosRsmError,
     ResourceExhausted,
-    SessionExpired,
     Unavailable,
     UnknownOutcome,
 )
@@ -379,7 +378,7 @@ class EtcdCalls:
             return status_of(TIMED_OUT)
         if not isinstance(error, PaxosRsmError):
             return error
-        if isinstance(error, UnknownOutcome | SessionExpired):
+        if isinstance(error, UnknownOutcome):
             return status_of(LEADER_FAILED)
         if isinstance(error, ResourceExhausted):
             return status_of(TOO_MANY_REQUESTS)

@@ -23,6 +23,10 @@ def test_the_errors_of_python_catch_what_their_names_say():
         assert (str(error), error.args) == ("why", ("why",))
 
 
+def test_an_expired_session_is_an_unknown_outcome():
+    assert issubclass(errors.SessionExpired, errors.UnknownOutcome)
+
+
 def test_type_checkers_find_every_name():
     """Type checkers read ``__all__`` without running the module."""
     lists = [each.value for each in ast.parse(inspect.getsource(errors)).body if isinstance(each, ast.Assign)]
