@@ -27,6 +27,7 @@ from paxos_rsm._proto.kv_pb2 import ResponseHeader
 from paxos_rsm._version import __version__
 from paxos_rsm.core.api.admin_service import is_learner, leader_of
 from paxos_rsm.core.api.identity import SERVER, status_of
+from paxos_rsm.core.api.leadership import NO_LEADER
 from paxos_rsm.core.codec.kv import encode_command
 from paxos_rsm.core.datadir.backup_format import (
     END,
@@ -39,7 +40,7 @@ from paxos_rsm.core.datadir.backup_format import (
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted
 from paxos_rsm.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
-from paxos_rsm.etcd.service_calls import NO_LEADER, EtcdCalls
+from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import SetAlarm

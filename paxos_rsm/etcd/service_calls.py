@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeAlias, cast
 from paxos_rsm.core.api.deadlines import Deadlines
 from paxos_rsm.core.api.identity import Login, claim_of, status_of
 from paxos_rsm.core.api.large_answers import Reading, Recipient
-from paxos_rsm.core.api.leadership import Leadership, requires_leader
+from paxos_rsm.core.api.leadership import NO_LEADER, TIMED_OUT, Leadership, requires_leader
 from paxos_rsm.core.api.observers import RequestSampler
 from paxos_rsm.core.api.own_sessions import OwnSessions
 from paxos_rsm.core.api.queries import UNCONFIRMED, Queries, until_readable
@@ -37,22 +37,17 @@ from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
 # etcd's messages for errors that do not come from the store.
-NO_LEADER = KvError(StatusCode.UNAVAILABLE, "etcdserver: no leader")
 STOPPED = KvError(StatusCode.UNAVAILABLE, "etcdserver: server stopped")
 # Not etcd's message: its Go client would end a watch.
 NOT_CAUGHT_UP = KvError(
     StatusCode.UNAVAILABLE,
     "paxos_rsm: this server has found no leader since its start; use another one, or wait",
 )
-TIMED_OUT = KvError(StatusCode.UNAVAILABLE, "etcdserver: request timed out")
 LEADER_FAILED = KvError(
     StatusCode.UNAVAILABLE,
     "etcdserver: request timed out, possibly due to previous leader failure",
 )
 TOO_MANY_REQUESTS = KvError(StatusCode.RESOURCE_EXHAUSTED, "etcdserver: too many requests")
-
-DEADLINE_SHARE = 0.8
-"""Share of the deadline that a call waits for a leader, so that the client gets a reason and not a time-out."""
 
 Read: TypeAlias = tuple[Callable[[Any], Any], Any, ServerCall]
 """A query, its request, and the call to answer."""
@@ -128,6 +123,7 @@ class EtcdCalls:
         replica = self.replica = queries.replica
         self._own = cast(OwnSessions, own_sessions)
         self._leadership = Leadership(replica, tuning)
+        self.need_leader = self._leadership.require
         self.headers = headers
         self.large = queries.large
         self.request_bytes_max = tuning.request_bytes_max
@@ -356,22 +352,6 @@ class EtcdCalls:
                 yield
         except (PaxosRsmError, TimeoutError) as error:
             raise self._translated(error) from error
-
-    async def need_leader(self, call: ServerCall, *, waits: bool = False) -> None:
-        """Waits for a leader, at most the time of an election. Raises StatusError.
-
-        Clients that require a leader do not wait, unless ``waits``.
-        """
-        if self._leadership.has_leader:
-            return
-        if requires_leader(call) and not waits:
-            raise status_of(NO_LEADER)
-        patience_s = min(self._leadership.patience_ms / 1000, self._timeout_s)
-        remaining_s: float | None = call.time_remaining()
-        if remaining_s is not None:
-            patience_s = min(patience_s, remaining_s * DEADLINE_SHARE)
-        if not await self._leadership.wait(patience_s):
-            raise status_of(NO_LEADER)
 
     def _translated(self, error: BaseException) -> BaseException:
         if isinstance(error, TimeoutError):

@@ -35,7 +35,7 @@ from paxos_rsm.core.api.health import HealthService
 from paxos_rsm.core.api.identity import Identities
 from paxos_rsm.core.api.queries import Queries, until_readable
 from paxos_rsm.core.api.reflection import ReflectionService
-from paxos_rsm.core.api.rights import check_native_call
+from paxos_rsm.core.api.rights import NativeRights
 from paxos_rsm.core.api.rpc import methods_of
 from paxos_rsm.core.api.session_service import SessionService
 from paxos_rsm.core.api.signed_tokens import signed_tokens
@@ -302,11 +302,12 @@ class Server:
             self._revocation_list_ends,
             tuning,
         )
+        rights = NativeRights(queries, tuning)
         methods = {
             **self._sessions.methods(),
             **etcd.methods,
-            **methods_of([admin_service.SERVICE], admin, partial(check_native_call, queries)),
-            **methods_of([admin_service.SERVICE], overview, partial(check_native_call, queries)),
+            **methods_of([admin_service.SERVICE], admin, rights.check),
+            **methods_of([admin_service.SERVICE], overview, rights.check),
             **methods_of([health.SERVICE], self._health),
             **ReflectionService(described).methods(),
         }

@@ -8,12 +8,21 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
+from paxos_rsm.core.api.identity import status_of
 from paxos_rsm.core.replica.api import ReplicaHandle
+from paxos_rsm.machines.kv.types import KvError
 from paxos_rsm.settings.definitions import Tuning
+from paxos_rsm.wire.codes import StatusCode
 from paxos_rsm.wire.server_call import ServerCall
 
 PATIENCE_ELECTIONS = 3
 """Election time-outs for which requests wait for a leader: enough for one failed election."""
+DEADLINE_SHARE = 0.8
+"""Share of the deadline that a call waits for a leader, so that the client gets a reason and not a time-out."""
+
+# Both APIs use etcd's messages, which clients compare.
+NO_LEADER = KvError(StatusCode.UNAVAILABLE, "etcdserver: no leader")
+TIMED_OUT = KvError(StatusCode.UNAVAILABLE, "etcdserver: request timed out")
 
 
 def requires_leader(call: ServerCall) -> bool:
@@ -29,6 +38,7 @@ class Leadership:
         self.has_leader = False
         self._replica = replica
         self._least_ms = tuning.election_timeout_ms
+        self._timeout_s = tuning.request_timeout_ms / 1000
         self._known = asyncio.Event()
         self._given_up = given_up
         self._timer: asyncio.TimerHandle | None = None
@@ -59,3 +69,19 @@ class Leadership:
                 async with asyncio.timeout(timeout_s):
                     await self._known.wait()
         return self.has_leader
+
+    async def require(self, call: ServerCall, *, waits: bool = False) -> None:
+        """Waits for a leader, at most the time of an election. Raises StatusError.
+
+        Clients that require a leader do not wait, unless ``waits``.
+        """
+        if self.has_leader:
+            return
+        if requires_leader(call) and not waits:
+            raise status_of(NO_LEADER)
+        patience_s = min(self.patience_ms / 1000, self._timeout_s)
+        remaining_s: float | None = call.time_remaining()
+        if remaining_s is not None:
+            patience_s = min(patience_s, remaining_s * DEADLINE_SHARE)
+        if not await self.wait(patience_s):
+            raise status_of(NO_LEADER)

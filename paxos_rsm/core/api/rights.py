@@ -4,16 +4,19 @@ This module has the table of the native services, and ``etcd/rights.py`` that of
 descriptors of all services, and another one calls every method to make the table in ``docs/SECURITY.md``.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from enum import Enum, auto
-from functools import partial
 from typing import TypeAlias
 
 from paxos_rsm._proto import admin_pb2
 from paxos_rsm.core.api.identity import Identities, claim_of, status_of
+from paxos_rsm.core.api.leadership import NO_LEADER, TIMED_OUT, Leadership
 from paxos_rsm.core.api.queries import Queries, until_readable
 from paxos_rsm.core.api.rpc import parse
+from paxos_rsm.errors import Unavailable
 from paxos_rsm.machines.base import Caller
+from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.wire.server_call import ServerCall
 
 
@@ -72,12 +75,26 @@ async def check_rights(
         raise status_of(error)
 
 
-async def check_native_call(queries: Queries, call: ServerCall) -> None:
-    """Checks the rights for a method of the native services. Raises StatusError or Unavailable."""
-    await check_rights(NATIVE_RIGHTS, queries.identities, partial(_caller_of, queries), call)
+class NativeRights:
+    """Checks the rights for the methods of the native services."""
 
+    def __init__(self, queries: Queries, tuning: Tuning) -> None:
+        self._replica, self._identities = queries.replica, queries.identities
+        self._leadership = Leadership(queries.replica, tuning)
+        self._timeout_s = tuning.request_timeout_ms / 1000
 
-async def _caller_of(queries: Queries, call: ServerCall) -> Caller | None:
-    if queries.identities.is_unknown(claim_of(call)):  # another server may have issued the token just now
-        await until_readable(queries.replica)
-    return queries.identities.caller(call)
+    async def check(self, call: ServerCall) -> None:
+        """Raises StatusError if the call is refused."""
+        await check_rights(NATIVE_RIGHTS, self._identities, self._caller_of, call)
+
+    async def _caller_of(self, call: ServerCall) -> Caller | None:
+        if self._identities.is_unknown(claim_of(call)):  # another server may have issued the token just now
+            await self._leadership.require(call)
+            try:
+                async with asyncio.timeout(self._timeout_s):
+                    await until_readable(self._replica)
+            except TimeoutError:
+                raise status_of(TIMED_OUT) from None
+            except Unavailable:
+                raise status_of(NO_LEADER) from None
+        return self._identities.caller(call)

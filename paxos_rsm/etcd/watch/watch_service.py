@@ -42,11 +42,11 @@ from typing import Any
 
 from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.core.api.identity import LOG_IN, CallOrigin, Identities, Login, claim_of, status_of
-from paxos_rsm.core.api.leadership import Leadership, requires_leader
+from paxos_rsm.core.api.leadership import NO_LEADER, Leadership, requires_leader
 from paxos_rsm.core.api.rpc import parse, status_of_error
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.response_headers import Headers
-from paxos_rsm.etcd.service_calls import NO_LEADER, STOPPED
+from paxos_rsm.etcd.service_calls import STOPPED
 from paxos_rsm.etcd.watch.watch_hub import Gate, HubWatch, RevisionEvents, WatchHub
 from paxos_rsm.etcd.watch.watch_responses import WatchResponses, encoded
 from paxos_rsm.machines.kv.types import COMPACTED, KvError, Range
