@@ -1,4 +1,4 @@
-"""``user``, ``role`` and ``auth``. tests/etcd/test_access_commands.py compares their output with etcdctl's."""
+"""``user``, ``role`` and ``auth``. tests/etcd/test_same_command.py compares their output with etcdctl's."""
 
 import pytest
 
