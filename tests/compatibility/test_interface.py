@@ -1,10 +1,12 @@
 """Programs, scripts and settings for earlier releases still work."""
 
 import tomllib
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 
+from paxos_rsm import testing
 from paxos_rsm.config import ENVIRONMENT_PREFIX, OPTIONS, load_config
 from tests.compatibility import RELEASES
 from tests.compatibility.interface import broken, interface
@@ -77,3 +79,9 @@ def test_a_function_may_take_more(then: str, now: str) -> None:
 )
 def test_a_broken_promise_is_found(then: str, now: str) -> None:
     assert broken([then], [now]) == [then]
+
+
+@pytest.mark.parametrize("module", ["paxos_rsm.testing.cluster", "paxos_rsm.local.cluster"])
+def test_earlier_import_paths_of_the_local_cluster_work(module):
+    for name in ("LocalCluster", "LocalClusterError", "LocalServer"):
+        assert getattr(import_module(module), name) is getattr(testing, name)
