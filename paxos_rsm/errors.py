@@ -1,6 +1,7 @@
 """All errors that paxos_rsm raises on purpose. A message says what happened, to what, and what to do about it."""
 
 __all__ = [
+    "Busy",
     "ClientError",
     "CommandFailed",
     "Compacted",
@@ -96,6 +97,17 @@ class ResourceExhausted(ClientError):
 
 class DeadlineExceeded(ClientError, TimeoutError):
     """The deadline passed before anything was executed."""
+
+
+class Busy(DeadlineExceeded):
+    """A server has answered, and another holder has the lock."""
+
+    def __init__(self, message: str, name: str = "", owner: str = "") -> None:
+        super().__init__(message)
+        self.name = name
+        """Name of the lock."""
+        self.owner = owner
+        """The ``owner`` of the oldest holder; empty if it has given none."""
 
 
 class UnknownOutcome(ClientError):

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from paxos_rsm.client.async_client import AsyncClient
-    from paxos_rsm.client.blocking import Election, Lease, Lock, Scan, Watch
+    from paxos_rsm.client.blocking import Election, Hold, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
     from paxos_rsm.client.client import Client
     from paxos_rsm.client.coordination.elections import AsyncElection, Leader
-    from paxos_rsm.client.coordination.locks import AsyncLock
+    from paxos_rsm.client.coordination.hold import AsyncHold
+    from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
     from paxos_rsm.client.members import Ballot, Member, MemberStatus
     from paxos_rsm.client.overview import Overview, Problem, ServerOverview
@@ -28,9 +29,12 @@ if TYPE_CHECKING:
 __all__ = [
     "AsyncClient",
     "AsyncElection",
+    "AsyncHold",
     "AsyncLease",
     "AsyncLock",
+    "AsyncReadWriteLock",
     "AsyncScan",
+    "AsyncSemaphore",
     "AsyncWatch",
     "Ballot",
     "Client",
@@ -39,6 +43,7 @@ __all__ = [
     "Election",
     "GetResult",
     "GrantResult",
+    "Hold",
     "KeyValue",
     "Leader",
     "Lease",
@@ -50,7 +55,9 @@ __all__ = [
     "Problem",
     "PutResult",
     "RangeResult",
+    "ReadWriteLock",
     "Scan",
+    "Semaphore",
     "ServerOverview",
     "TimeToLive",
     "Tls",
@@ -62,11 +69,12 @@ __all__ = [
 
 _MODULES = {  # relative to this package
     "async_client": ("AsyncClient",),
-    "blocking": ("Election", "Lease", "Lock", "Scan", "Watch"),
+    "blocking": ("Election", "Hold", "Lease", "Lock", "ReadWriteLock", "Scan", "Semaphore", "Watch"),
     "client": ("Client",),
     "coordination.elections": ("AsyncElection", "Leader"),
     "leases": ("AsyncLease", "GrantResult", "TimeToLive"),
-    "coordination.locks": ("AsyncLock",),
+    "coordination.hold": ("AsyncHold",),
+    "coordination.locks": ("AsyncLock", "AsyncReadWriteLock", "AsyncSemaphore"),
     "members": ("Ballot", "Member", "MemberStatus"),
     "overview": ("Overview", "Problem", "ServerOverview"),
     "scan": ("AsyncScan",),

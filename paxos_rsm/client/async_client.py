@@ -56,7 +56,7 @@ if TYPE_CHECKING:  # methods import these when they need them
 
     from paxos_rsm._proto import kv_pb2
     from paxos_rsm.client.coordination.elections import AsyncElection
-    from paxos_rsm.client.coordination.locks import AsyncLock
+    from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
     from paxos_rsm.client.members import Change, Member, MemberRef, MemberStatus
     from paxos_rsm.client.overview import Overview
@@ -506,6 +506,8 @@ class AsyncClient:
         ttl_s: int = 10,
         lease: AsyncLease | None = None,
         raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
     ) -> AsyncLock:
         """Returns a lock that one contender in the whole cluster holds at a time, with a fencing token.
 
@@ -515,12 +517,64 @@ class AsyncClient:
                 await lock.guard(print_it(fence=lock.fencing_token))
 
         ``ttl_s``: seconds until the lock is free after its holder died or lost contact. ``lease``: use this lease
-        instead of a new one. ``raise_if_lost``: the end of the block raises LeaseLost if the lock was lost before. The
-        keys have etcd's format, NAME/LEASE, so etcd's own lock command respects the lock.
+        instead of a new one. ``raise_if_lost``: the end of the block raises LeaseLost if the lock was lost before.
+        ``timeout_s``: seconds to wait for other holders before it raises Busy; 0 does not wait. ``owner``: the name of
+        this holder for others; by default the host name and the process id.
+
+        The lock is also a decorator, and tasks may share it. The keys have etcd's format, NAME/LEASE, so etcd's own
+        lock command respects the lock.
         """
+        from paxos_rsm.client.coordination.hold import Claim
         from paxos_rsm.client.coordination.locks import AsyncLock
 
-        return AsyncLock(self, name, ttl_s, lease, raise_if_lost)
+        return AsyncLock(Claim(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost, timeout_s, owner)
+
+    def semaphore(
+        self,
+        name: StrOrBytes,
+        limit: int,
+        *,
+        ttl_s: int = 10,
+        lease: AsyncLease | None = None,
+        raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
+    ) -> AsyncSemaphore:
+        """Returns a lock that admits a caller when fewer than ``limit`` are ahead of it. See :meth:`lock`.
+
+        Each caller applies its own limit, so a deployment can change it.
+        """
+        from paxos_rsm.client.coordination.hold import Claim
+        from paxos_rsm.client.coordination.locks import AsyncSemaphore, up_to
+
+        claim = Claim(self, to_bytes(name, "a name"), ttl_s, lease, up_to(limit))
+        return AsyncSemaphore(claim, raise_if_lost, timeout_s, owner)
+
+    def read_write_lock(
+        self,
+        name: StrOrBytes,
+        *,
+        ttl_s: int = 10,
+        lease: AsyncLease | None = None,
+        raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
+    ) -> AsyncReadWriteLock:
+        """Returns a lock for many readers or one writer. First come, first served. See :meth:`lock`.
+
+        ::
+
+            schema = kv.read_write_lock("schema")
+            async with schema.read():
+                ...
+        """
+        from paxos_rsm.client.coordination.locks import AsyncReadWriteLock
+
+        return AsyncReadWriteLock(
+            self.lock(
+                name, ttl_s=ttl_s, lease=lease, raise_if_lost=raise_if_lost, timeout_s=timeout_s, owner=owner
+            )
+        )
 
     def election(
         self,
@@ -532,8 +586,9 @@ class AsyncClient:
     ) -> AsyncElection:
         """Returns an election: candidates campaign, one leads, all clients can see which one. See :meth:`lock`."""
         from paxos_rsm.client.coordination.elections import AsyncElection
+        from paxos_rsm.client.coordination.hold import Claim
 
-        return AsyncElection(self, name, ttl_s, lease, raise_if_lost)
+        return AsyncElection(Claim(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost)
 
     # ---- any state machine -------------------------------------------------------------------------------
 

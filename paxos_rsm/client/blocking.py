@@ -4,21 +4,26 @@ There is no ``guard``, because threads cannot be cancelled. Check ``held``, ``le
 between the steps of your work, and pass the fencing token to the resources that you change.
 """
 
+import copy
+import inspect
 import threading
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Generic, Self, TypeVar
+from functools import wraps
+from typing import TYPE_CHECKING, Generic, ParamSpec, Self, TypeVar
 
-from paxos_rsm.client.background import Background, blocking, gaining
+from paxos_rsm.client.background import Background, blocking, described_by, gaining
 from paxos_rsm.client.blocks import Block, Exit, entered_by
+from paxos_rsm.client.coordination.callers import this_caller
 from paxos_rsm.client.coordination.elections import AsyncElection, Leader
-from paxos_rsm.client.coordination.locks import AsyncLock, Contender
+from paxos_rsm.client.coordination.hold import AsyncHold
+from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, Contender
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.scan import AsyncScan
 from paxos_rsm.client.subscription import WatchEvent
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.client.watch import AsyncWatch
-from paxos_rsm.errors import ClientError
+from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.util.locking.kept_alive import KeptAlive
 
 if TYPE_CHECKING:
@@ -26,6 +31,8 @@ if TYPE_CHECKING:
 else:
     V = TypeVar("V")
 
+P = ParamSpec("P")
+T = TypeVar("T")
 C = TypeVar("C", bound=Contender)
 K = TypeVar("K", bound=KeptAlive)
 H = TypeVar("H", bound=KeptAlive | Contender)
@@ -124,7 +131,20 @@ def _leave(
         block.left = True  # in the coroutine, because a signal may cancel its task before the first step
         await holder._twin.__aexit__(kind, error, traceback)
 
-    holder._background.run(leaving)
+    try:
+        holder._background.run(leaving)
+    except Unavailable:  # the client is closed, and has freed what it could
+        if not block.left:
+            block.left = True
+            holder._left_closed(error)
+
+
+def _look(background: Background, question: Callable[[], T]) -> T:
+    """Asks about a hold. After the client is closed nothing changes, so the question needs no event loop."""
+    try:
+        return background.look(question)
+    except Unavailable:
+        return question()
 
 
 class _Held(Generic[H]):
@@ -150,6 +170,9 @@ class _Held(Generic[H]):
     def _dropped(self, block: Block) -> None:
         """The block has ended without ``__exit__``."""
         self._background.soon(lambda: block.left or self._twin.abandon())
+
+    def _left_closed(self, error: object) -> None:
+        """The block has ended after the client was closed."""
 
 
 class _Kept(_Held[K]):
@@ -204,6 +227,42 @@ class Lease(_Kept[AsyncLease]):
     remaining = blocking(AsyncLease.remaining)
 
 
+def twin_lease(lease: Lease | None) -> AsyncLease | None:
+    """Returns the asynchronous twin of an argument ``lease``."""
+    if lease is not None and not isinstance(lease, Lease):
+        raise InvalidArgument(f"lease={lease!r} is not a lease; pass the result of client.lease()")
+    return None if lease is None else lease._twin
+
+
+class Hold:
+    """One acquisition of a lock; see :class:`AsyncHold`."""
+
+    def __init__(self, background: Background, hold: AsyncHold) -> None:
+        self._background = background
+        self._twin = hold
+        self.lost = hold._lost_for_threads
+        """Set when the work must stop. Not set by a release."""
+
+    @property
+    def held(self) -> bool:
+        """See :attr:`AsyncHold.held`."""
+        return _look(self._background, lambda: self._twin.held)
+
+    def check(self) -> None:
+        """See :meth:`AsyncHold.check`."""
+        _look(self._background, self._twin.check)
+
+    @property
+    def fencing_token(self) -> int:
+        """See :attr:`AsyncHold.fencing_token`."""
+        return _look(self._background, lambda: self._twin.fencing_token)
+
+    @property
+    def key(self) -> bytes:
+        """Its key, NAME/LEASE; empty after its release."""
+        return self._twin.key
+
+
 class _Contender(_Held[C]):
     def __init__(self, background: Background, contender: C, lease: Lease | None) -> None:
         super().__init__(background, contender)
@@ -213,12 +272,12 @@ class _Contender(_Held[C]):
     @property
     def fencing_token(self) -> int:
         """See :attr:`AsyncLock.fencing_token`."""
-        return self._background.look(lambda: self._twin.fencing_token)
+        return _look(self._background, lambda: self._twin.fencing_token)
 
     @property
     def key(self) -> bytes:
         """See :attr:`AsyncLock.key`."""
-        return self._twin.key
+        return _look(self._background, lambda: self._twin.key)
 
     @property
     def lease(self) -> Lease | None:
@@ -234,40 +293,113 @@ class _Contender(_Held[C]):
                 self._held_by = Lease(self._background, lease)
             return self._held_by
 
-        return self._background.look(current)
+        return _look(self._background, current)
 
     @property
     def lost(self) -> threading.Event:
         """See :attr:`AsyncLock.lost`."""
-        self._background.look(lambda: self._twin.lost)  # raises if it is not held
-        lease = self.lease
-        if lease is None:
-            raise ClientError("another thread has released it")
-        return lease.lost
+        try:
+            return _look(self._background, self._twin._hold)._lost_for_threads
+        except LeaseLost:
+            if self._shared is None:
+                raise
+            return self._shared.lost
 
     def check(self) -> None:
-        """Raises LeaseLost if it is not held."""
-        self.fencing_token  # noqa: B018
+        """See :meth:`AsyncLock.check`."""
+        _look(self._background, self._twin.check)
+
+    def _left_closed(self, error: object) -> None:
+        hold = self._twin._current()
+        if hold is not None and hold.loss is not None and not hold.is_released:
+            hold._report_loss(error, self._twin._raise_if_lost)
 
 
 class Lock(_Contender[AsyncLock]):
-    """A lock of the cluster; see :class:`AsyncLock`."""
+    """A lock of the cluster; see :class:`AsyncLock`. Threads may share it, and each one sees its own hold."""
 
     # Programs may name the arguments.
     def __init__(self, background: Background, lock: AsyncLock, lease: Lease | None) -> None:
         super().__init__(background, lock, lease)
 
     def __enter__(self) -> Self:
-        return self._enter(self.acquire)
+        caller, hold, block = this_caller(), self._twin._new_hold(), entered_by(self)
+        block.gained = hold
 
-    acquire = gaining(AsyncLock.acquire)
-    try_acquire = gaining(AsyncLock.try_acquire)
+        async def entering() -> AsyncLock:
+            await self._twin._enter_block(caller, hold)
+            return self._twin._for_block(hold)
+
+        block.entered = True
+        twin = self._background.run(entering, undo=lambda: self._twin._drop_block(hold))
+        if twin is self._twin:
+            return self
+        pinned = copy.copy(self)
+        pinned._twin = twin
+        return pinned
+
+    def _dropped(self, block: Block) -> None:
+        if isinstance(hold := block.gained, AsyncHold):
+            self._background.soon(lambda: None if block.left else self._twin._drop_block(hold))
+
+    def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
+        """Decorates a function, so that each call holds the lock."""
+        lazy = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+        if any(is_lazy(function) for is_lazy in lazy):
+            raise InvalidArgument(
+                f"a lock of a Client decorates plain functions, and {function!r} is none; use a with block in a "
+                "generator, and an AsyncClient for a coroutine function"
+            )
+
+        @wraps(function)
+        def locked(*args: P.args, **kwargs: P.kwargs) -> T:
+            with self:
+                return function(*args, **kwargs)
+
+        return locked
+
+    @described_by(AsyncLock.acquire)
+    def acquire(self, *, timeout_s: float | None = None) -> int:
+        caller, hold = this_caller(), self._twin._new_hold()
+        return self._background.run(
+            lambda: self._twin._acquire(caller, hold, timeout_s, True), undo=hold._abandon
+        )
+
+    @described_by(AsyncLock.try_acquire)
+    def try_acquire(self, *, timeout_s: float | None = None) -> bool:
+        caller, hold = this_caller(), self._twin._new_hold()
+        return self._background.run(
+            lambda: self._twin._try_acquire(caller, hold, timeout_s, True), undo=hold._abandon
+        )
+
     release = blocking(AsyncLock.release)
 
     @property
     def held(self) -> bool:
         """See :attr:`AsyncLock.held`."""
-        return not self._background.stopped and self._background.look(lambda: self._twin.held)
+        return not self._background.stopped and _look(self._background, lambda: self._twin.held)
+
+
+class Semaphore(Lock):
+    """A lock that admits several holders; see :meth:`AsyncClient.semaphore`."""
+
+
+class ReadWriteLock:
+    """A lock for many readers or one writer; see :class:`AsyncReadWriteLock`."""
+
+    def __init__(self, background: Background, lock: AsyncReadWriteLock, lease: Lease | None) -> None:
+        self._background = background
+        self._client = background.owner()
+        self._twin = lock
+        self._shared = lease
+
+    @described_by(AsyncReadWriteLock.read)
+    def read(self, *, timeout_s: float | None = None) -> Lock:
+        return Lock(self._background, self._twin.read(timeout_s=timeout_s), self._shared)
+
+    @described_by(AsyncReadWriteLock.write)
+    def write(self, *, timeout_s: float | None = None) -> Lock:
+        return Lock(self._background, self._twin.write(timeout_s=timeout_s), self._shared)
 
 
 class Election(_Contender[AsyncElection]):

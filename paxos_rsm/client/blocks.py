@@ -15,11 +15,13 @@ Leave = Callable[[Any, "Block", object, object, object], None]
 class Block:
     """One execution of a ``with`` statement."""
 
-    __slots__ = ("entered", "holder", "left")
+    __slots__ = ("entered", "gained", "holder", "left")
 
     def __init__(self, holder: object) -> None:
         self.holder = holder
         self.entered = False
+        self.gained: object = None
+        """What this block holds, if several blocks share the holder."""
         self.left = False
         """Whether ``__exit__`` has begun to give up what the block held."""
 

@@ -18,7 +18,7 @@ from paxos_rsm.client.background import Background, blocking, described_by, twin
 from paxos_rsm.client.types import StrOrBytes
 
 if TYPE_CHECKING:  # methods import these when they need them
-    from paxos_rsm.client.blocking import Election, Lease, Lock, Scan, Watch
+    from paxos_rsm.client.blocking import Election, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
     from paxos_rsm.client.leases import AsyncLease
     from paxos_rsm.client.remote_object import Object
     from paxos_rsm.client.scan import AsyncScan
@@ -197,6 +197,8 @@ class Client:
         ttl_s: int = 10,
         lease: Lease | None = None,
         raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
     ) -> Lock:
         """Returns a lock that one contender in the whole cluster holds at a time, with a fencing token.
 
@@ -207,13 +209,66 @@ class Client:
 
         See :meth:`AsyncClient.lock` for the arguments.
         """
-        from paxos_rsm.client.blocking import Lock
+        from paxos_rsm.client.blocking import Lock, twin_lease
 
-        shared = lease._twin if lease else None
-        lock = self._twin.lock(name, ttl_s=ttl_s, lease=shared, raise_if_lost=raise_if_lost)
+        lock = self._twin.lock(
+            name,
+            ttl_s=ttl_s,
+            lease=twin_lease(lease),
+            raise_if_lost=raise_if_lost,
+            timeout_s=timeout_s,
+            owner=owner,
+        )
         return Lock(self._background, lock, lease)
 
-    @described_by(AsyncClient.election)
+    @described_by(AsyncClient.semaphore)
+    def semaphore(
+        self,
+        name: StrOrBytes,
+        limit: int,
+        *,
+        ttl_s: int = 10,
+        lease: Lease | None = None,
+        raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
+    ) -> Semaphore:
+        from paxos_rsm.client.blocking import Semaphore, twin_lease
+
+        semaphore = self._twin.semaphore(
+            name,
+            limit,
+            ttl_s=ttl_s,
+            lease=twin_lease(lease),
+            raise_if_lost=raise_if_lost,
+            timeout_s=timeout_s,
+            owner=owner,
+        )
+        return Semaphore(self._background, semaphore, lease)
+
+    @described_by(AsyncClient.read_write_lock)
+    def read_write_lock(
+        self,
+        name: StrOrBytes,
+        *,
+        ttl_s: int = 10,
+        lease: Lease | None = None,
+        raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
+    ) -> ReadWriteLock:
+        from paxos_rsm.client.blocking import ReadWriteLock, twin_lease
+
+        lock = self._twin.read_write_lock(
+            name,
+            ttl_s=ttl_s,
+            lease=twin_lease(lease),
+            raise_if_lost=raise_if_lost,
+            timeout_s=timeout_s,
+            owner=owner,
+        )
+        return ReadWriteLock(self._background, lock, lease)
+
     def election(
         self,
         name: StrOrBytes,
@@ -222,8 +277,8 @@ class Client:
         lease: Lease | None = None,
         raise_if_lost: bool = False,
     ) -> Election:
-        from paxos_rsm.client.blocking import Election
+        from paxos_rsm.client.blocking import Election, twin_lease
 
-        shared = lease._twin if lease else None
+        shared = twin_lease(lease)
         election = self._twin.election(name, ttl_s=ttl_s, lease=shared, raise_if_lost=raise_if_lost)
         return Election(self._background, election, lease)

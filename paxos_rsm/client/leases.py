@@ -2,10 +2,9 @@
 
 import asyncio
 import logging
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Self
+from typing import Protocol, Self
 
 from paxos_rsm._proto import lease_pb2
 from paxos_rsm.client.commands import (
@@ -15,7 +14,7 @@ from paxos_rsm.client.commands import (
 )
 from paxos_rsm.client.core import ClientCore
 from paxos_rsm.client.transport.calls import Calls
-from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
+from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.util.clean_up import UNDO_S, result_of
 from paxos_rsm.util.locking.kept_alive import KeptAlive
 from paxos_rsm.util.locking.lease_ids import with_lease_id
@@ -61,6 +60,16 @@ async def list_leases(calls: Calls, timeout_s: float) -> list[int]:
     return sorted(each.ID for each in told.leases)
 
 
+class LeaseUser(Protocol):
+    """A hold whose key belongs to a lease."""
+
+    def _lease_ended(self, loss: LeaseLost) -> None:
+        """The lease is lost or revoked."""
+
+    def _client_closed(self) -> None:
+        """The client is being closed, so the hold must free its key."""
+
+
 class AsyncLease(KeptAlive):
     """A lease of this client; see :meth:`AsyncClient.lease`.
 
@@ -84,8 +93,8 @@ class AsyncLease(KeptAlive):
         """Its number in the cluster; 0 until it is granted, unless one was given."""
         self.ttl_s = checked_ttl(ttl_s)
         """Its time in seconds. After the grant, the time that the cluster has granted."""
-        self.uses: dict[bytes, Callable[[], object]] = {}
-        """The locks and elections that use it: the name of each, and what frees it when the client is closed."""
+        self.uses: dict[bytes, LeaseUser] = {}
+        """The holds that use it, by the names of their locks."""
         self.protects = True
         """Whether work may rely on it. Then its loss is reported."""
         self._core = core
@@ -177,10 +186,12 @@ class AsyncLease(KeptAlive):
         """The client is being closed."""
         if self.protects:
             self._lose("the client was closed", logging.INFO)
-        for free in list(self.uses.values()):
-            free()
+        for hold in list(self.uses.values()):
+            hold._client_closed()
         self._over = True
 
     def _stop(self) -> None:
         super()._stop()
         self._core.forget(self)
+        for hold in list(self.uses.values()):
+            hold._lease_ended(self.loss())

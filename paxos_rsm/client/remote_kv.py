@@ -1,7 +1,7 @@
 """The store as locks and elections (``locking``) use it, through an AsyncClient and within its namespace."""
 
 from collections.abc import AsyncGenerator, Iterable
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from typing import TYPE_CHECKING, Protocol
 
 from paxos_rsm._proto import kv_pb2 as pb
@@ -72,12 +72,12 @@ class RemoteKv:
         return [_message(each) async for each in scan if is_place(name, each.key, each.lease)], scan.revision
 
     async def until_deleted(self, key: bytes, after: int, own_key: bytes) -> None:
-        # No watch of ``own_key``: the keep-alive tells a contender when its lease ends.
-        with suppress(Compacted):
-            async with self._client.watch(
-                key, start_revision=after + 1, leave_out="put", timeout_s=self._timeout_s
-            ) as watch:
-                await watch.next()
+        # No watch of ``own_key``: a hold watches it. A put can end a place, too, by detaching the key from its lease.
+        name = key.rpartition(b"/")[0]
+        async with aclosing(self.changes(key, b"", after)) as changes:
+            async for changed in changes:
+                if not is_place(name, key, changed.lease):
+                    return
 
     async def changes(self, key: bytes, end: bytes, after: int) -> AsyncGenerator[pb.KeyValue, None]:
         with suppress(Compacted):

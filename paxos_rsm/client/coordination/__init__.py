@@ -1,1 +1,1 @@
-"""Recipes for coordination, one in each file. All are variations of one queue of keys with leases (``util/locking``)."""
+"""Recipes for coordination, one in each file. All are variations of one queue; read ``hold`` first."""

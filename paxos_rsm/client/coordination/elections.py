@@ -7,6 +7,7 @@ from typing import Self
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.commands import to_bytes
+from paxos_rsm.client.coordination.hold import AsyncHold, Claim, checked_wait
 from paxos_rsm.client.coordination.locks import Contender
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.types import StrOrBytes
@@ -41,43 +42,60 @@ class AsyncElection(Contender):
     One object is one candidate. Leaving the block resigns.
     """
 
+    def __init__(self, claim: Claim, raise_if_lost: bool = False) -> None:
+        super().__init__(claim, raise_if_lost)
+        self._candidacy: AsyncHold | None = None
+
+    def _current(self) -> AsyncHold | None:
+        return self._candidacy
+
     async def __aenter__(self) -> Self:
         return self
+
+    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
+        if self._candidacy is not None:
+            await self._candidacy._end_block(error, self._raise_if_lost)
 
     # ---- candidates --------------------------------------------------------------------------------------
 
     async def campaign(self, value: StrOrBytes, *, timeout_s: float | None = None) -> int:
         """Waits until this candidate leads, at most ``timeout_s`` seconds, and returns the fencing token.
 
-        Other clients see ``value``. Raises DeadlineExceeded, LeaseLost if the given lease is lost, and
+        Other clients see ``value``. Raises Busy, DeadlineExceeded, LeaseLost if the given lease is lost, and
         InvalidArgument if this object is already a candidate. After an error or a cancellation its key is deleted.
         """
-        await self._enter(to_bytes(value, "a value"), timeout_s)
-        return self._token
+        hold, wait_s = AsyncHold(self._claim, to_bytes(value, "a value")), checked_wait(timeout_s)
+        if self._candidacy is not None:
+            self._refuse_second(self._candidacy)
+            self._candidacy._abandon()
+        self._candidacy = hold
+        return await hold._acquire(wait_s)
 
     async def resign(self, *, timeout_s: float | None = None) -> None:
         """Gives up the leadership or the candidacy. The next candidate leads. Does nothing if this is no candidate."""
-        await self._leave(timeout_s)
+        if self._candidacy is not None:
+            await self._candidacy._release(timeout_s)
 
     async def proclaim(self, value: StrOrBytes, *, timeout_s: float | None = None) -> None:
         """Changes the value that other clients see. Raises LeaseLost if this candidate does not lead."""
-        if not self._is_first or self._lease is None:
-            raise self._not_first()
-        key = self._key
-        txn = proclamation(key, self._token, self._lease.id, to_bytes(value, "a value"))
-        if not (await RemoteKv(self._client, timeout_s).write(txn)).succeeded:
-            raise LeaseLost(f"the key {key!r} is gone: its lease has expired, or it was deleted")
+        hold = self._hold()
+        key, token = hold.key, hold.fencing_token
+        txn = proclamation(key, token, hold.lease.id if hold.lease else 0, to_bytes(value, "a value"))
+        if not (await RemoteKv(self._claim.client, timeout_s).write(txn)).succeeded:
+            why = f"the key {key!r} is gone: its lease has expired, or it was deleted"
+            hold._lose_key(why)
+            raise LeaseLost(why)
 
     @property
     def leads(self) -> bool:
         """Whether this candidate leads, according to the local clock."""
-        return self._is_first
+        return self._is_held
 
     # ---- all clients -------------------------------------------------------------------------------------
 
     async def leader(self, *, timeout_s: float | None = None) -> Leader | None:
         """Returns the leader, or None if there is none."""
-        first, revision = await LockQueue(RemoteKv(self._client, timeout_s), self._name).leader()
+        first, revision = await LockQueue(RemoteKv(self._claim.client, timeout_s), self._claim.name).leader()
         return None if first is None else _leader(first, revision)
 
     async def observe(self) -> AsyncGenerator[Leader, None]:
@@ -85,7 +103,7 @@ class AsyncElection(Contender):
 
         It may skip a leader that leads for a short time only. Raises Unavailable if no server answers in time.
         """
-        async with aclosing(LockQueue(RemoteKv(self._client), self._name).leaders()) as leaders:
+        async with aclosing(LockQueue(RemoteKv(self._claim.client), self._claim.name).leaders()) as leaders:
             async for first, revision in leaders:
                 yield _leader(first, revision)
 

@@ -20,11 +20,20 @@ from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, Self, TypeVar
 from weakref import WeakKeyDictionary, WeakSet
 
-from paxos_rsm.errors import ClientError, LeaseLost
+from paxos_rsm.errors import (
+    ClientError,
+    DeadlineExceeded,
+    LeaseLost,
+    ResourceExhausted,
+    Unavailable,
+    UnknownOutcome,
+)
 from paxos_rsm.util.steady_clock import steady_s
 
 T = TypeVar("T")
 
+TRANSIENT = (Unavailable, DeadlineExceeded, ResourceExhausted, UnknownOutcome)
+"""Errors of an outage or an overload. Another attempt may succeed."""
 KEEP_ALIVE_SHARE = 1 / 3
 STEP_SHARE = 0.1
 """Share of the lease's time between the moments at which keep-alives are sent."""
@@ -35,6 +44,30 @@ LOOK_S = 0.25
 """Seconds between two looks whether the machine has slept."""
 
 log = logging.getLogger(__name__)
+
+
+async def guarded(
+    work: Awaitable[T], may_start: bool, stop: asyncio.Event, why: Callable[[], LeaseLost]
+) -> T:
+    """Awaits ``work``. Cancels it and raises ``why()`` when ``stop`` is set, or at once unless it ``may_start``."""
+    task = asyncio.ensure_future(work)
+    task.add_done_callback(
+        lambda done: done.cancelled() or done.exception()
+    )  # asyncio warns if nothing reads it
+    stopped = asyncio.ensure_future(stop.wait())
+    try:
+        if may_start:
+            await asyncio.wait([task, stopped], return_when=asyncio.FIRST_COMPLETED)
+        if task.done():
+            return await task
+        raise why()
+    finally:
+        stopped.cancel()
+        if not task.done():
+            task.cancel()
+            await asyncio.wait([task])
+            if not task.cancelled() and task.exception() is not None:
+                log.warning("an operation that needed a lost lease failed as well", exc_info=task.exception())
 
 
 class KeptAlive(abc.ABC):
@@ -70,7 +103,9 @@ class KeptAlive(abc.ABC):
         try:
             await self.revoke()
         except ClientError as failed:
-            if error is None:
+            if error is None and not isinstance(
+                failed, TRANSIENT
+            ):  # those would ask to repeat the block's work
                 raise
             log.warning("could not revoke lease %x; it will expire: %s", self.id, failed)
 
@@ -129,26 +164,7 @@ class KeptAlive(abc.ABC):
 
     async def guard(self, work: Awaitable[T]) -> T:
         """Awaits ``work``. Cancels it and raises LeaseLost if the lease is lost."""
-        task = asyncio.ensure_future(work)
-        task.add_done_callback(
-            lambda done: done.cancelled() or done.exception()
-        )  # asyncio warns if nothing reads it
-        lost = asyncio.ensure_future(self.lost.wait())
-        try:
-            if self.alive:
-                await asyncio.wait([task, lost], return_when=asyncio.FIRST_COMPLETED)
-            if task.done():
-                return await task
-            raise self.loss()
-        finally:
-            lost.cancel()
-            if not task.done():
-                task.cancel()
-                await asyncio.wait([task])
-                if not task.cancelled() and task.exception() is not None:
-                    log.warning(
-                        "an operation that needed a lost lease failed as well", exc_info=task.exception()
-                    )
+        return await guarded(work, self.alive, self.lost, self.loss)
 
     def forget(self) -> None:
         """Stops keeping it alive, without ending it."""

@@ -8,7 +8,6 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from types import SimpleNamespace
 from unittest.mock import Mock, call
 
 import pytest
@@ -53,8 +52,6 @@ ASYNC_ONLY = {
     AsyncLease: {"guard", "forget", "abandon", "closed", "when_lost", "loss"},
 }
 """Methods for cancellation, which threads do not have, and for internal use."""
-BLOCKING_ONLY = {Lock: {"check"}, Election: {"check"}}
-"""They replace ``guard``."""
 
 
 def public(kind):
@@ -69,7 +66,7 @@ def methods(kind):
 def test_both_have_the_same_methods_parameters_and_properties(kind):
     twin = TWINS[kind]
     names = set(methods(kind)) - ASYNC_ONLY.get(kind, set())
-    assert names == set(methods(twin)) - BLOCKING_ONLY.get(twin, set())
+    assert names == set(methods(twin))
     for name in names | ({"__init__"} if kind is AsyncClient else set()):
         ours, theirs = getattr(twin, name), getattr(kind, name)
         mine, others = (
@@ -90,13 +87,18 @@ def test_the_methods_written_by_hand_hand_on_what_they_are_given():
     kv = Client("a:1")
     asked = kv._twin = Mock()
     kv._background.run = lambda make: make()
-    lease = SimpleNamespace(_twin="the lease")
-    kv.lock("l", ttl_s=3, lease=lease)
+    lease = Mock(Lease, _twin="the lease")
+    options = {"ttl_s": 3, "raise_if_lost": True, "timeout_s": 2, "owner": "me"}
+    kv.lock("l", lease=lease, **options)
+    kv.semaphore("s", 7, lease=lease, **options)
+    kv.read_write_lock("r", lease=lease, **options)
     kv.election("e", ttl_s=4, lease=lease)
     condition, one, other = Compare.exists("k"), Op.get("k"), Op.get("l")
     kv.txn([condition], [one], [other], timeout_s=5)
     assert asked.mock_calls == [
-        call.lock("l", ttl_s=3, lease="the lease", raise_if_lost=False),
+        call.lock("l", lease="the lease", **options),
+        call.semaphore("s", 7, lease="the lease", **options),
+        call.read_write_lock("r", lease="the lease", **options),
         call.election("e", ttl_s=4, lease="the lease", raise_if_lost=False),
         call._txn([condition], [one], [other], 5),
     ]

@@ -8,7 +8,6 @@ import pytest
 
 from paxos_rsm import (
     AsyncClient,
-    ClientError,
     GrantResult,
     InvalidArgument,
     LeaseLost,
@@ -156,8 +155,9 @@ async def test_leaving_in_trouble_does_not_hide_the_trouble(server, caplog):
             await leave(kv, KeyError("the trouble"))
         assert "it will expire" in caplog.text
         server.silent = False
-        with pytest.raises(ClientError):
-            await leave(kv, None)
+        caplog.clear()
+        await leave(kv, None)  # an error would ask the caller to repeat the work
+        assert "it will expire" in caplog.text
         server.silent = False
 
 

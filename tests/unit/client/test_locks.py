@@ -1,6 +1,8 @@
 """The client's locks: their leases, time-outs, and nothing left behind. tests/unit/util/locking has the recipe."""
 
 import asyncio
+import os
+import socket
 from contextlib import nullcontext
 
 import pytest
@@ -37,7 +39,7 @@ async def test_the_key_is_etcds_and_the_token_is_its_create_revision(kv):
         assert lock.key == b"locks/one/%x" % lock.lease.id
         found = await kv.get(lock.key)
         assert found.create_revision == lock.fencing_token == 3
-        assert (found.value, found.lease) == (b"", lock.lease.id)
+        assert (found.value, found.lease) == (f"{socket.gethostname()}:{os.getpid()}".encode(), lock.lease.id)
         assert not lock.lost.is_set()
     assert not lock.held
     assert await keys(kv) == [b"other"]
@@ -105,7 +107,7 @@ async def test_a_holder_whose_lease_is_lost_knows(kv, stage):
     async with asyncio.timeout(20):
         await lost.wait()
     assert not lock.held
-    with pytest.raises(LeaseLost, match="it had ended"):
+    with pytest.raises(LeaseLost, match="is lost"):
         _ = lock.fencing_token
     with pytest.raises(LeaseLost):
         await working

@@ -1,5 +1,7 @@
 import asyncio
 import json
+import os
+import socket
 
 import pytest
 
@@ -43,7 +45,8 @@ def test_the_key_is_printed_and_held_until_ctrl_c(server, line, value, ttl_s):
 
     result = interrupted(*line.split(), meanwhile=look)
     assert (result.exit_code, result.stderr.strip()) == (5, "Error: interrupted")
-    assert result.stdout == f"l/{granted(server).ID:x}\n{value}\n"
+    shown = value or f"{socket.gethostname()}:{os.getpid()}"
+    assert result.stdout == f"l/{granted(server).ID:x}\n{shown}\n"
     assert ttl_s == granted(server).TTL
     assert not stored(server)
 

@@ -1,0 +1,413 @@
+"""One acquisition of a lock, a leadership or any other place in a queue. ``util/locking`` has the queue.
+
+A hold is used once: it queues, is admitted, may be lost, and is released. It is lost when its lease ends, when its key
+is no longer its place, or when it may no longer read its key. A waiter that loses its place queues again, at the end.
+"""
+
+import asyncio
+import logging
+import math
+import os
+import socket
+import threading
+from collections.abc import Awaitable
+from contextlib import suppress
+from dataclasses import dataclass
+from numbers import Real
+from typing import TypeVar
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.client.commands import checked_ttl, open_result, to_bytes
+from paxos_rsm.client.leases import AsyncLease
+from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
+from paxos_rsm.client.types import StrOrBytes
+from paxos_rsm.errors import Busy, ClientError, DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable
+from paxos_rsm.util.clean_up import UNDO_S
+from paxos_rsm.util.locking.admission import FIRST, READING, Admission
+from paxos_rsm.util.locking.kept_alive import TRANSIENT, guarded
+from paxos_rsm.util.locking.lock_queue import LockQueue
+from paxos_rsm.util.locking.places import QueuePlace, entered, entry, place_key, release
+
+T = TypeVar("T")
+
+AGAIN_S = 0.1
+"""Seconds between two attempts to queue."""
+FAREWELL_S = 1.0
+"""Seconds to wait, after the caller's time is over, for the removal of its key and for the name of the holder."""
+WATCH_DELAY_S = 0.1
+"""Seconds after which a hold starts to watch its key, from the revision of its entry. Shorter holds need no watch."""
+POLL_S = 1.0
+"""Seconds between two reads of a key that the servers refuse to watch."""
+NO_LEASE = "requested lease not found"
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Claim:
+    """What a recipe asks for. Each acquisition makes a new hold from it."""
+
+    client: QueueClient
+    name: bytes
+    ttl_s: int = 10
+    lease: AsyncLease | None = None
+    """The caller's lease. None: each hold has its own."""
+    admission: Admission = FIRST
+
+    def __post_init__(self) -> None:
+        if not self.name:
+            raise InvalidArgument("a lock or an election has a name; this one is empty")
+        if self.lease is not None and not isinstance(self.lease, AsyncLease):
+            raise InvalidArgument(f"lease={self.lease!r} is not a lease; pass the result of client.lease()")
+        checked_ttl(self.ttl_s)
+
+
+def owner_value(owner: StrOrBytes | None) -> bytes:
+    """Returns the value of a holder's key: ``owner``, or the host name and the id of this process."""
+    value = to_bytes(f"{socket.gethostname()}:{os.getpid()}" if owner is None else owner, "an owner")
+    if value.endswith(READING):
+        raise InvalidArgument(
+            f"owner={owner!r} ends with {READING.decode()!r}, which marks readers; rename it"
+        )
+    return value
+
+
+def checked_wait(timeout_s: float | None) -> float | None:
+    """Returns ``timeout_s`` if it is None or a number. Zero or less means not to wait."""
+    if timeout_s is None or (_is_number(timeout_s)):
+        return timeout_s
+    raise InvalidArgument(f"timeout_s={timeout_s!r} is not a number of seconds; use None for no limit")
+
+
+def _is_number(given: object) -> bool:
+    return isinstance(given, Real) and not math.isnan(given)
+
+
+class AsyncHold:
+    """One acquisition of a lock. It never shows the state or the token of another one."""
+
+    def __init__(self, claim: Claim, value: bytes) -> None:
+        self.lost = asyncio.Event()
+        """Set when the work must stop. Not set by a release."""
+        self.key = b""
+        """Its key, NAME/LEASE; empty if it is not in the queue."""
+        self.lease = claim.lease
+        """The lease of its key; None if it has none."""
+        self.loss: LeaseLost | None = None
+        """Why it was lost."""
+        self.was_admitted = False
+        self.is_released = False
+        self._lost_for_threads = threading.Event()
+        self._claim = claim
+        self._value = value + READING if claim.admission.reads else value
+        self._core = claim.client._core
+        self._full_name = claim.client._namespace.key(claim.name)
+        self._token = 0
+        """Create revision of its key; 0 if it has none, or does not know it yet."""
+        self._vacated = asyncio.Event()
+        """Set when its present key is gone or given up."""
+        self._watcher: asyncio.TimerHandle | asyncio.Task[None] | None = None
+        self._obstacle: pb.KeyValue | None = None
+        """A place that kept it waiting."""
+
+    # ---- for the work --------------------------------------------------------------------------------------
+
+    @property
+    def held(self) -> bool:
+        """Whether it holds the lock, according to the local clock and the last news of its key."""
+        is_admitted = self.was_admitted and not self.is_released and self.loss is None
+        return is_admitted and self.lease is not None and self.lease.alive
+
+    def check(self) -> None:
+        """Raises LeaseLost if it is not held."""
+        if not self.held:
+            is_lost = self.loss is not None and not self.is_released
+            raise LeaseLost(str(self.loss) if is_lost else f"{self._claim.name!r} is not held")
+
+    @property
+    def fencing_token(self) -> int:
+        """Create revision of its key. Each later holder has a higher one. Raises LeaseLost if it is not held."""
+        self.check()
+        return self._token
+
+    async def guard(self, work: Awaitable[T]) -> T:
+        """Awaits ``work``. Cancels it and raises LeaseLost when ``lost`` is set."""
+        return await guarded(work, self.held, self.lost, self._why_stopped)
+
+    def _why_stopped(self) -> LeaseLost:
+        return LeaseLost(str(self.loss or f"{self._claim.name!r} is not held, or is being handed over"))
+
+    def _dismiss(self) -> None:
+        """Asks the work to stop. The hold stays valid until it is released or lost."""
+        self.lost.set()
+        self._lost_for_threads.set()
+
+    # ---- entering ------------------------------------------------------------------------------------------
+
+    async def _acquire(self, timeout_s: float | None = None) -> int:
+        """Waits for its admission and returns the fencing token. After an error or a cancellation it is released."""
+        if timeout_s is not None and timeout_s <= 0:
+            if not await self._enter(None, waits=False):
+                raise await self._refusal(None, 0)
+        else:
+            await self._enter(timeout_s, waits=True)
+        return self._token
+
+    async def _enter(self, timeout_s: float | None, *, waits: bool) -> bool:
+        """Queues. Returns False if it would have to wait, and ``waits`` is false."""
+        limit = asyncio.timeout(timeout_s)
+        try:
+            async with limit:
+                is_admitted = await self._queue_until_admitted(timeout_s, waits)
+        except BaseException as error:
+            removed = self._abandon()
+            if timeout_s is not None and isinstance(error, TimeoutError) and limit.expired():
+                raise await self._refusal(removed, timeout_s) from None
+            raise
+        if not is_admitted:
+            with suppress(*TRANSIENT):  # the removal is repeated
+                await self._release(timeout_s)
+        return is_admitted
+
+    async def _queue_until_admitted(self, timeout_s: float | None, waits: bool) -> bool:
+        loop = asyncio.get_running_loop()
+        reach_s = self._claim.client._timeout(timeout_s)
+        until = loop.time() + reach_s
+        while True:
+            try:
+                return await self._queue(max(min(until - loop.time(), reach_s), AGAIN_S), waits)
+            except (LeaseLost, *TRANSIENT) as error:
+                if self._core.closed:
+                    raise Unavailable(
+                        f"the client was closed before {self._claim.name!r} was acquired"
+                    ) from error
+                if self._token and waits:
+                    until = math.inf  # the endpoints are right, so this is an outage
+                if self._claim.lease is not None or self.is_released or loop.time() >= until:
+                    raise
+                self._vacate()
+                await asyncio.sleep(AGAIN_S)
+
+    async def _queue(self, reach_s: float, waits: bool) -> bool:
+        """Makes one attempt. ``reach_s`` limits each wait for a server, until the hold has a place."""
+        client, name = self._claim.client, self._claim.name
+        if self._claim.lease is not None and not await self._until_unused(self._claim.lease, waits):
+            return False
+        lease = self._claim.lease or await client.lease(self._claim.ttl_s).grant(
+            timeout_s=min(reach_s, self._claim.ttl_s)
+        )
+        self._occupy(lease)
+        try:
+            self._check_place(lease)
+            response = await RemoteKv(client, reach_s).write(entry(name, lease.id, self._value))
+        except InvalidArgument as error:
+            if NO_LEASE in str(error):
+                raise LeaseLost(f"lease {lease.id:x} is lost: it was revoked or has expired") from None
+            raise
+        place = entered(name, lease.id, response)
+        self._token = place.revision
+        self._check_place(lease)
+        self._watcher = asyncio.get_running_loop().call_later(WATCH_DELAY_S, self._start_watching, place)
+        if not place.is_first:
+            if not await guarded(self._wait(place, waits), True, self._vacated, self._why_vacated):
+                return False
+            self._check_place(lease)
+        self.was_admitted = lease.protects = True
+        return True
+
+    async def _until_unused(self, lease: AsyncLease, waits: bool) -> bool:
+        """A lease has one key for each name. So the holds of one lock object take turns with the caller's lease."""
+        lease.check()
+        while isinstance(other := lease.uses.get(self._full_name), AsyncHold):
+            if other._claim is not self._claim:
+                raise InvalidArgument(
+                    f"lease {lease.id:x} holds or waits for {self._claim.name!r} already; every contender needs its "
+                    "own lease"
+                )
+            self._obstacle = pb.KeyValue(value=other._value)
+            if not waits:
+                return False
+            await other._vacated.wait()
+            lease.check()
+        return True
+
+    def _occupy(self, lease: AsyncLease) -> None:
+        if self._claim.lease is None:
+            lease.protects = False
+        lease.uses[self._full_name] = self
+        self.lease, self.key = lease, place_key(self._claim.name, lease.id)
+        self._vacated = asyncio.Event()
+
+    def _check_place(self, lease: AsyncLease) -> None:
+        lease.check()
+        if self.is_released or self._vacated.is_set():
+            raise self._why_vacated()
+
+    def _why_vacated(self) -> LeaseLost:
+        if self.is_released:
+            return LeaseLost(f"the place in the queue of {self._claim.name!r} was given up")
+        if self.lease is not None and not self.lease.alive:
+            return self.lease.loss()
+        return LeaseLost(
+            f"its key below {self._claim.name!r} is gone: its lease has ended, or it was deleted"
+        )
+
+    def _in_queue(self, timeout_s: float) -> LockQueue:
+        return LockQueue(RemoteKv(self._claim.client, timeout_s), self._claim.name, self._claim.admission)
+
+    async def _wait(self, place: QueuePlace, waits: bool) -> bool:
+        queue = self._in_queue(math.inf)
+        obstacles, revision = await queue.obstacles(place)
+        if obstacles:
+            self._obstacle = obstacles[-1]
+            if not waits:
+                return False
+            await queue.wait_behind(place, obstacles, revision)
+        return True
+
+    async def _refusal(self, removed: "asyncio.Future[bytes] | None", timeout_s: float) -> DeadlineExceeded:
+        """Returns Busy if a server answers and others keep the caller out. ``removed`` is the removal of its key."""
+        name, queue, holder = self._claim.name, self._in_queue(FAREWELL_S), self._obstacle
+        try:
+            async with asyncio.timeout(FAREWELL_S):
+                if removed is not None:
+                    await asyncio.wait([removed])
+                first, _ = await queue.leader()
+                if holder is not None or await queue.is_taken():
+                    holder = first or holder
+        except (TimeoutError, ClientError):
+            if timeout_s:  # what it saw may be old
+                holder = None
+        if holder is None:
+            return DeadlineExceeded(
+                f"{name!r} was not acquired within {timeout_s:g} s: no server answers in time"
+            )
+        owner = holder.value.removesuffix(READING).decode(errors="replace")
+        by = f"somebody else ({owner})" if owner else "somebody else"
+        text = f"is still held by {by} after {timeout_s:g} s" if timeout_s else f"is held by {by}"
+        return Busy(f"{name!r} {text}", name.decode(errors="replace"), owner)
+
+    # ---- losing --------------------------------------------------------------------------------------------
+
+    def _start_watching(self, place: QueuePlace) -> None:
+        self._watcher = asyncio.create_task(self._watch(place), name="paxos_rsm client hold")
+
+    async def _watch(self, place: QueuePlace) -> None:
+        """Reports the end of its place. A read decides, because a watch also ends after a compaction."""
+        store, revision = RemoteKv(self._claim.client, math.inf), place.written
+        while True:
+            try:
+                await store.until_deleted(place.key, revision, place.key)
+            except ClientError:
+                await asyncio.sleep(POLL_S)
+            try:
+                revision = await self._in_queue(math.inf).confirm(place)
+            except TRANSIENT:
+                await asyncio.sleep(POLL_S)
+            except LeaseLost as error:
+                self._lose_key(str(error))
+                return
+            except ClientError as error:
+                self._lose(f"its key {place.key!r} can no longer be read: {error}")
+                return
+
+    def _lose(self, why: str) -> None:
+        if self.was_admitted and self._claim.lease is None and self.lease is not None:
+            self.lease._lose(why)  # it serves only this hold
+        self._note_loss(LeaseLost(f"{self._claim.name!r} is lost: {why}"))
+
+    def _note_loss(self, loss: LeaseLost) -> None:
+        self._vacated.set()
+        self._stop_watching()
+        if self.was_admitted and not self.is_released and self.loss is None:
+            self.loss = loss
+            self._dismiss()
+
+    def _lose_key(self, why: str) -> None:
+        self._lose(why)
+        if self.was_admitted:
+            self._free()  # the key may still exist, without its lease
+
+    def _lease_ended(self, loss: LeaseLost) -> None:
+        """Its lease is lost or revoked. The key is left to expire, because the work may need time to stop."""
+        self._note_loss(loss)
+
+    def _client_closed(self) -> None:
+        self._lose("the client was closed")
+        self._free()
+
+    def _stop_watching(self) -> None:
+        watcher, self._watcher = self._watcher, None
+        if watcher is not None:
+            watcher.cancel()
+
+    # ---- leaving -------------------------------------------------------------------------------------------
+
+    async def _release(self, timeout_s: float | None = None) -> None:
+        """Leaves the queue, also if the caller is cancelled meanwhile. Does nothing the second time."""
+        self.is_released = True
+        lease, deletion = self.lease, self._deletion()
+        self._forget()
+        try:
+            if lease is not None and self._claim.lease is None:
+                await lease.revoke(timeout_s=timeout_s)
+            elif lease is not None and deletion is not None and lease.alive:
+                open_result(await self._core.finish(deletion, self._claim.client._timeout(timeout_s)), "txn")
+        except ClientError as error:
+            error.args = (
+                f"could not release {self._claim.name!r}, which is free when its lease ends: {error}",
+            )
+            raise
+
+    async def _end_block(self, error: object, raise_if_lost: bool) -> None:
+        """Releases it at the end of a block. A failed release is only logged, because the work is done."""
+        is_lost = self.was_admitted and not self.is_released and not self.held
+        try:
+            await self._release()
+        except ClientError as failed:
+            log.warning("%s", failed)
+        if is_lost:
+            self._report_loss(error, raise_if_lost)
+
+    def _report_loss(self, error: object, raise_if_lost: bool) -> None:
+        log.warning("%r was lost before its block ended: %s", self._claim.name, self.loss)
+        if raise_if_lost and error is None:
+            raise self._why_stopped()
+
+    def _abandon(self) -> "asyncio.Future[bytes] | None":
+        """Releases it without waiting. Returns the result of the removal, or None if there is nothing to remove."""
+        self.is_released = True
+        return self._vacate()
+
+    def _vacate(self) -> "asyncio.Future[bytes] | None":
+        removed = self._free()
+        self._forget()
+        if not self.was_admitted:
+            self._token = 0
+        return removed
+
+    def _free(self) -> "asyncio.Future[bytes] | None":
+        """Queues the removal of its key, and of its lease unless that is the caller's."""
+        lease = self.lease
+        if lease is None:
+            return None
+        deletion = self._deletion()
+        self._leave_lease()
+        removed = None if deletion is None else self._core.undo(deletion, UNDO_S)
+        return removed if self._claim.lease is not None else lease.abandon()
+
+    def _deletion(self) -> bytes | None:
+        """Returns the command that deletes its key, but not one that was created again. None: it has no key."""
+        if self.lease is None or self.lease.uses.get(self._full_name) is not self:
+            return None
+        return RemoteKv(self._claim.client).encode(release(self.key, self._token or None))
+
+    def _leave_lease(self) -> None:
+        if self.lease is not None and self.lease.uses.get(self._full_name) is self:
+            del self.lease.uses[self._full_name]
+
+    def _forget(self) -> None:
+        self._stop_watching()
+        self._leave_lease()
+        self._vacated.set()
+        self.lease, self.key = self._claim.lease, b""
