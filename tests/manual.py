@@ -19,6 +19,7 @@ RUN_BY = {
     "docs/MOVING.md": "etcd/test_moving_page.py",
     "docs/OPERATIONS.md": "integration/test_operations_page.py",
     "docs/PATRONI.md": "interop/test_patroni_page.py",
+    "docs/SCRIPTS.md": "integration/test_lock_command.py",
     "docs/SECURITY.md": "integration/test_security_page.py",
     "docs/THREE_MACHINES.md": "interop/test_three_machines_page.py",
 }

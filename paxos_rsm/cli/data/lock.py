@@ -62,7 +62,7 @@ async def _lock(settings: GlobalOptions, name: bytes, command: tuple[str, ...], 
             await held.guard(asyncio.Event().wait())
             return 0
         environment = child_environment("LOCK", {"KEY": held.key, "REV": held.fencing_token})
-        return await held.guard(run_command(command, environment))
+        return await held.guard(run_command(command, environment, held.lease))
 
 
 @subcommand("elect")

@@ -1,21 +1,43 @@
-"""Runs commands of the user, for an event of a watch or while a lock is held."""
+"""Runs commands of the user, for an event of a watch or while a lock is held. ``util/guardian.py`` ends them."""
 
 import asyncio
 import contextlib
+import json
 import os
 import signal
+import socket
+import subprocess
+import sys
 import threading
 from collections.abc import AsyncIterator, Mapping, Sequence
-from typing import Any
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
+import paxos_rsm
+from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.go_strings import quote
 from paxos_rsm.cli.options import SectionCommand
+from paxos_rsm.errors import ConfigError, LeaseLost
+from paxos_rsm.util import guardian, interpreter
+from paxos_rsm.util.job import ShellJob, can_list_processes
 from paxos_rsm.util.process import on_sigterm
 
+if TYPE_CHECKING:
+    from paxos_rsm.client.leases import AsyncLease
+
 GRACE_S = 5.0
-"""Seconds between SIGTERM and SIGKILL."""
+"""Most seconds between SIGTERM and SIGKILL."""
+KILL_MARGIN_S = 0.1
+"""Seconds before the earliest expiry of a lease at which its command gets SIGKILL."""
+NOTICE_SHARE = 0.1
+"""Share of a lease's time between SIGTERM and SIGKILL if the lease is not renewed."""
+VARIABLE_BYTES_MAX = 32_767 if sys.platform == "win32" else 131_071
+"""Maximum bytes of ``NAME=value`` in an environment. The second is the limit of Linux."""
+
+_signals: ContextVar[Sequence[int]] = ContextVar("signals", default=())
+"""The signals that :func:`terminated_as_interrupted` has received."""
 
 
 class ExecCommand(SectionCommand):
@@ -43,32 +65,135 @@ class ExecCommand(SectionCommand):
         return args[:at], args[at:]
 
 
-def child_environment(what: str, values: Mapping[str, bytes | int]) -> dict[bytes, bytes]:
+def child_environment(what: str, values: Mapping[str, bytes | int]) -> dict[str, str]:
     """Returns our environment with ``values`` added as ``ETCD_<WHAT>_<NAME>`` and ``PAXOS_RSM_<WHAT>_<NAME>``.
 
-    For a watch, etcdctl quotes keys and values, and so does the first variable. The second has the plain bytes, and is
-    left out if they contain a zero byte.
+    For a watch, etcdctl quotes keys and values, and so does the first variable. The second has the plain bytes. A
+    variable that an environment cannot hold is left out, with a warning.
     """
-    made = dict(os.environb)
+    made = dict(os.environ)
     for name, value in values.items():
         plain = value if isinstance(value, bytes) else str(value).encode()
         quoted = quote(value).encode() if what == "WATCH" and isinstance(value, bytes) else plain
-        for prefix, shown in ((b"ETCD", quoted), (b"PAXOS_RSM", plain)):
-            variable = b"_".join((prefix, what.encode(), name.encode()))
+        for variable, shown in ((f"ETCD_{what}_{name}", quoted), (f"PAXOS_RSM_{what}_{name}", plain)):
             made.pop(variable, None)
-            if b"\0" not in shown:
-                made[variable] = shown
+            try:
+                made[variable] = _variable_text(variable, shown)
+            except ValueError as error:
+                click.echo(f"Warning: {variable} is not set for the command: {error}", err=True)
     return made
 
 
-async def run_command(command: Sequence[str], environment: Mapping[bytes, bytes]) -> int:
-    """Runs a command until it ends. Returns its :func:`exit_status`. Raises OSError if it cannot be started."""
-    process = await asyncio.create_subprocess_exec(*command, env=dict(environment))
+def _variable_text(name: str, value: bytes) -> str:
+    """Raises ValueError if an environment cannot hold the value."""
+    if len(name) + len("=") + len(value) > VARIABLE_BYTES_MAX:
+        raise ValueError(f"{len(value):,} bytes are too long for an environment variable")
+    if b"\0" in value:
+        raise ValueError("an environment variable cannot contain a zero byte")
+    return os.fsdecode(value)  # Windows takes only UTF-8
+
+
+async def run_command(
+    command: Sequence[str], environment: Mapping[str, str], lease: "AsyncLease | None" = None
+) -> int:
+    """Runs a command until it ends. Returns its :func:`exit_status`. Raises OSError if it cannot be started.
+
+    A cancellation first ends the command and its processes. They also end if this process dies, and before ``lease``
+    can expire, which raises LeaseLost. Background processes survive only if the command exits by itself.
+    """
+    if (start := guardian_command()) is None:
+        return exit_status(await _run_unguarded(command, environment))
+    ours, theirs = socket.socketpair()
+    with ours:
+        with theirs:
+            process = _start_guardian(start, theirs.fileno())
+        try:
+            return exit_status(await _run_guarded(ours, command, environment, lease))
+        finally:
+            ours.close()
+            process.wait()  # takes time only after a second cancellation, which must not free a lock early
+
+
+def guardian_command() -> list[str] | None:
+    """Returns the command line of a guardian, or None if there can be none."""
+    if not can_list_processes():
+        return None
     try:
-        return exit_status(await process.wait())
+        if interpreter.is_frozen():
+            return interpreter.module_command(guardian.__name__)
+        # Without site-packages Python starts faster. -P keeps it from importing files of the current directory.
+        code = f"import sys; sys.path.append(sys.argv[1]); from {guardian.__name__} import main; main()"
+        return [interpreter.python(), "-S", "-P", "-c", code, os.path.dirname(paxos_rsm.__path__[0])]
+    except ConfigError as error:
+        click.echo(f"Warning: the command may outlive this process: {error}", err=True)
+        return None
+
+
+def _start_guardian(start: list[str], channel: int) -> "subprocess.Popen[bytes]":
+    # The guardian unblocks SIGINT when it has a handler. Until then Ctrl-C would print a traceback.
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
+    try:
+        return subprocess.Popen([*start, str(channel)], pass_fds=[channel])
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+async def _run_guarded(
+    channel: socket.socket, command: Sequence[str], environment: Mapping[str, str], lease: "AsyncLease | None"
+) -> int:
+    reports, orders = await asyncio.open_connection(sock=channel)
+
+    def order(*words: object) -> None:
+        if not orders.is_closing():
+            orders.write(guardian.encode(*words))
+
+    async def next_report() -> list[Any]:
+        """Returns an empty list when the guardian has ended."""
+        with contextlib.suppress(ConnectionError):
+            return list(json.loads(await reports.readline() or "[]"))
+        return []
+
+    if lease is not None:
+        notice_s = min(lease.ttl_s * NOTICE_SHARE, GRACE_S)
+        lease.when_renewed(lambda at: order("lease", at - KILL_MARGIN_S - notice_s, at - KILL_MARGIN_S))
+    order("run", list(command), dict(environment), GRACE_S)
+    job, last_order = None, "end"
+    try:
+        while True:
+            match await next_report():
+                case ["started", *ids]:
+                    job = ShellJob(*ids)
+                case ["exited", int(code)]:
+                    # After Ctrl-C a script may exit before the cancellation arrives here.
+                    last_order = "leave" if code >= 0 and not _signals.get() else "end"
+                    return code
+                case ["failed", int(number)]:
+                    raise OSError(number, os.strerror(number), command[0])
+                case ["expired"]:
+                    raise LeaseLost(
+                        "the lock is lost: its lease was not renewed in time. The command was ended"
+                    )
+                case _:
+                    raise Failure("the guardian process of the command has died, so the command was ended")
+    finally:
+        order(last_order)
+        try:
+            while (report := await next_report()) not in ([], ["ended"]):  # the lease is kept alive meanwhile
+                pass
+            if not report and last_order == "end" and job is not None and job.members():
+                job.kill()  # the guardian was killed
+        finally:
+            orders.transport.abort()
+
+
+async def _run_unguarded(command: Sequence[str], environment: Mapping[str, str]) -> int:
+    """Can end only the command's own process, and only while this one lives."""
+    process = await asyncio.create_subprocess_exec(*command, env=environment)
+    try:
+        return await process.wait()
     except asyncio.CancelledError:
         with contextlib.suppress(ProcessLookupError):
-            process.send_signal(signal.SIGTERM)
+            process.terminate()
         try:
             await asyncio.wait_for(process.wait(), GRACE_S)
         except TimeoutError:
@@ -85,25 +210,40 @@ def exit_status(returncode: int) -> int:
 
 @contextlib.asynccontextmanager
 async def terminated_as_interrupted() -> AsyncIterator[None]:
-    """Within this context SIGTERM acts like Ctrl-C, so that locks and leases are released before the exit.
+    """Within this context a signal cancels the task, so that locks and leases are released before the exit.
 
-    A second SIGTERM has no effect. It would release a lock while the user's command still runs.
+    SIGINT and SIGTERM then raise KeyboardInterrupt, and the others end the process as usual. Only the first signal
+    has an effect. A second one would release a lock while the user's command still runs.
     """
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     if task is None or threading.current_thread() is not threading.main_thread():
         yield
         return
-    told = False
+    received: list[int] = []
+    _signals.set(received)
 
-    def end() -> None:
-        nonlocal told
-        told = True
-        loop.call_soon_threadsafe(task.cancel)
+    def end(number: int, _frame: object = None) -> None:
+        if not received:
+            received.append(number)
+            loop.call_soon_threadsafe(task.cancel)
 
     try:
-        with on_sigterm(end, again=lambda: None):
+        with contextlib.ExitStack() as handlers:
+            handlers.enter_context(on_sigterm(lambda: end(signal.SIGTERM), again=lambda: None))
+            for name in guardian.ENDING_SIGNALS:
+                number = getattr(signal, name, None)  # Windows has few
+                if number is not None and _ends_process(number):
+                    handlers.callback(signal.signal, number, signal.signal(number, end))
             yield
     except asyncio.CancelledError:
-        if told:
-            raise KeyboardInterrupt from None
-        raise
+        if not received:
+            raise
+        if received[0] not in (signal.SIGINT, signal.SIGTERM):
+            signal.raise_signal(received[0])
+        raise KeyboardInterrupt from None
+
+
+def _ends_process(number: int) -> bool:
+    """Whether a signal has its usual effect. Under nohup, SIGHUP is ignored and must stay so."""
+    handler = signal.getsignal(number)
+    return handler == signal.SIG_DFL or (number == signal.SIGINT and callable(handler))

@@ -73,7 +73,8 @@ def watch(ctx: click.Context, settings: GlobalOptions, /, **flags: Any) -> None:
 
     COMMAND gets the environment variables PAXOS_RSM_WATCH_EVENT_TYPE (PUT or DELETE), PAXOS_RSM_WATCH_KEY,
     PAXOS_RSM_WATCH_VALUE and PAXOS_RSM_WATCH_REVISION. The same variables exist as ETCD_WATCH_..., with key, value and
-    type in quotes. If COMMAND fails, the watch ends.
+    type in quotes. A variable that would reach 128 KiB or contain a zero byte is left unset. If COMMAND fails, the
+    watch ends.
 
     Exit codes: 1 also if the next revision has been compacted or COMMAND failed; 3 an invalid line with -i;
     5 interrupted.

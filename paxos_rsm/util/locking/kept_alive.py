@@ -84,6 +84,7 @@ class KeptAlive(abc.ABC):
         self.lost = asyncio.Event()
         """Set when the lease has expired or may have. Not set if its holder ends it."""
         self._calls_when_lost: list[Callable[[], None]] = []
+        self._calls_when_renewed: list[Callable[[float], None]] = []
         self._why = ""
         self._over = False
         self._deadline = -math.inf
@@ -149,6 +150,11 @@ class KeptAlive(abc.ABC):
         if self.lost.is_set():
             call()
 
+    def when_renewed(self, call: Callable[[float], None]) -> None:
+        """Calls ``call`` now and after each renewal, with the time of ``steady_s`` before which it cannot expire."""
+        self._calls_when_renewed.append(call)
+        call(self._deadline)
+
     def check(self) -> None:
         """Raises LeaseLost if it is not alive."""
         if not self.alive:
@@ -181,6 +187,8 @@ class KeptAlive(abc.ABC):
             self._lose(f"the answer took longer than its {self.ttl_s:.15g} s")
             return
         self._deadline = sent_at + self.ttl_s
+        for call in self._calls_when_renewed:
+            call(self._deadline)
         if self._alarm is not None:
             self._alarm.cancel()
             self._alarm = None

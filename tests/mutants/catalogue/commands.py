@@ -28,8 +28,8 @@ COMMANDS = (
     Mutant(
         name="command-outlives-its-lock",
         at="cli.data.lock:_lock",
-        old="held.guard(run_command(command, environment))",
-        new="run_command(command, environment)",
+        old="held.guard(run_command(command, environment, held.lease))",
+        new="run_command(command, environment, held.lease)",
         rule="a lock has one holder",
         why="the command of `lock` continues after the lock is lost",
         tests=("tests/unit/cli/data/test_lock.py::test_a_lost_lock_ends_the_command",),

@@ -65,6 +65,7 @@ def programs(monkeypatch):
         return SimpleNamespace(wait=partial(asyncio.sleep, 0, subprocess.call(command, env=env)))  # noqa: ASYNC221
 
     monkeypatch.setattr(asyncio, "create_subprocess_exec", execute)
+    monkeypatch.setattr("paxos_rsm.cli.data.user_programs.guardian_command", lambda: None)
 
 
 @pytest.fixture

@@ -28,8 +28,22 @@ def test_the_lock_is_released_if_the_command_cannot_run(server, programs):
     assert not stored(server)
 
 
+def test_a_failed_release_keeps_the_exit_code_of_the_command(start, monkeypatch, caplog):
+    server, *others = start(3)
+
+    async def run_command(command, environment, lease):
+        for other in others:
+            await other.server.stop()
+        return 7
+
+    monkeypatch.setattr("paxos_rsm.cli.data.lock.run_command", run_command)
+    assert run("lock", "--ttl", "100", "l", "true").exit_code == 7
+    assert stored(server)
+    assert "could not release" in caplog.text
+
+
 def test_a_lost_lock_ends_the_command(server, monkeypatch):
-    async def run_command(command, environment):
+    async def run_command(command, environment, lease):
         await server.call(f"Lease/LeaseRevoke ID: {granted(server).ID}")
         await asyncio.Event().wait()
 

@@ -49,13 +49,13 @@ def test_our_options_stand_before_the_command():
 def test_the_environment_of_a_command(monkeypatch):
     monkeypatch.setenv("PAXOS_RSM_WATCH_VALUE", "of an outer watch")
     made = child_environment("WATCH", {"KEY": b'a"\xff', "VALUE": b"\0", "REVISION": 7})
-    assert made[b"ETCD_WATCH_KEY"] == rb'"a\"\xff"'
-    assert made[b"PAXOS_RSM_WATCH_KEY"] == b'a"\xff'
-    assert made[b"ETCD_WATCH_VALUE"] == rb'"\x00"'
-    assert b"PAXOS_RSM_WATCH_VALUE" not in made
-    assert made[b"ETCD_WATCH_REVISION"] == made[b"PAXOS_RSM_WATCH_REVISION"] == b"7"
-    assert made[b"PATH"] == os.environb[b"PATH"]
-    assert child_environment("LOCK", {"KEY": b"l/7b"})[b"ETCD_LOCK_KEY"] == b"l/7b"
+    assert made["ETCD_WATCH_KEY"] == r'"a\"\xff"'
+    assert os.fsencode(made["PAXOS_RSM_WATCH_KEY"]) == b'a"\xff'
+    assert made["ETCD_WATCH_VALUE"] == r'"\x00"'
+    assert "PAXOS_RSM_WATCH_VALUE" not in made
+    assert made["ETCD_WATCH_REVISION"] == made["PAXOS_RSM_WATCH_REVISION"] == "7"
+    assert made["PATH"] == os.environ["PATH"]
+    assert child_environment("LOCK", {"KEY": b"l/7b"})["ETCD_LOCK_KEY"] == "l/7b"
 
 
 def test_exit_status():
@@ -75,7 +75,7 @@ async def test_a_command_does_not_outlive_who_runs_it(stubborn, monkeypatch, cap
     monkeypatch.setattr("paxos_rsm.cli.data.user_programs.GRACE_S", 0.2 if stubborn else 60.0)
     ignore = "signal.signal(signal.SIGTERM, signal.SIG_IGN);" if stubborn else ""
     code = f"import os, signal, time; {ignore} print(os.getpid(), flush=True); time.sleep(600)"
-    running = asyncio.create_task(run_command([sys.executable, "-c", code], dict(os.environb)))
+    running = asyncio.create_task(run_command([sys.executable, "-c", code], os.environ))
     pid = ""
     while not pid.endswith("\n"):
         await asyncio.sleep(0.02)
