@@ -18,16 +18,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from paxos_rsm.util.addresses import is_secure, parse_address, secure_url
+from paxos_rsm.util.addresses import DEFAULT_ENDPOINT, DEFAULT_PORT, is_secure, parse_address, secure_url
 from paxos_rsm.util.special_files import is_stream
 from paxos_rsm.util.spelling import nearest
-from paxos_rsm.util.text_files import listed, unquoted
+from paxos_rsm.util.text_files import listed, unquoted, user_path
 
 if TYPE_CHECKING:
     from paxos_rsm.client.transport.credentials import Credentials
 
-DEFAULT_PORT = 2379
-DEFAULT_ENDPOINT = f"127.0.0.1:{DEFAULT_PORT}"
 ENVIRONMENT_PREFIX = "PAXOS_RSM"
 
 WRITE_OUT = ("simple", "json", "fields", "table")
@@ -208,11 +206,6 @@ class FiniteRange(click.FloatRange):
         if not math.isfinite(found):
             self.fail(f"{found} is not in the range {self._describe_range()}.", param, ctx)
         return found
-
-
-def user_path(text: str) -> str:
-    """Expands ``~`` and ignores surrounding blanks and quotes, unless a file has exactly the given name."""
-    return text if os.path.lexists(text) else os.path.expanduser(unquoted(text).strip())
 
 
 FILE = Parsed("file", user_path)

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from paxos_rsm.cli.options import DEFAULT_ENDPOINT, DEFAULT_PORT, GlobalOptions, parse_endpoints
+from paxos_rsm.cli.options import GlobalOptions, parse_endpoints
 from paxos_rsm.util import system
-from paxos_rsm.util.addresses import is_secure, socket_path
+from paxos_rsm.util.addresses import DEFAULT_ENDPOINT, DEFAULT_PORT, is_secure, socket_path
 
 if TYPE_CHECKING:
     from paxos_rsm.settings.definitions import ServerConfig

@@ -87,8 +87,10 @@ class AsyncClient:
 
     It connects at the first call to one of ``endpoints`` (``host:port`` or ``https://host:port``, as a list or as one
     str with commas) and changes to another server when that one fails. A command is executed at most once, even if it
-    has to be sent several times.
+    has to be sent several times. After a fork, the child connects again, and holds none of the parent's locks.
 
+    :param endpoints: None reads PAXOS_RSM_ENDPOINTS (default: ``127.0.0.1:2379``), and also PAXOS_RSM_CACERT, _CERT,
+    _KEY, _USER and _PASSWORD, like the command line. A client with endpoints ignores all of them.
     :param timeout_s: default time-out of a call, in seconds.
     :param session_timeout_s: seconds without contact after which the cluster forgets this client; None: its default.
     :param in_flight_max: maximum number of commands that are sent and not yet answered. Further calls wait.
@@ -103,7 +105,7 @@ class AsyncClient:
 
     def __init__(
         self,
-        endpoints: Sequence[str] | str,
+        endpoints: Sequence[str] | str | None = None,
         *,
         timeout_s: float = 5.0,
         session_timeout_s: float | None = None,
@@ -123,7 +125,12 @@ class AsyncClient:
             raise InvalidArgument(f"session_timeout_s={session_timeout_s!r} is not a time in seconds")
         if refresh_endpoints_s is not None and not refresh_endpoints_s >= 0:
             raise InvalidArgument(f"refresh_endpoints_s={refresh_endpoints_s!r} is not a time in seconds")
-        addresses = parse_endpoints(endpoints, tls, credentials_from(user, password))
+        if endpoints is None:
+            from paxos_rsm.client.environment import endpoints_from_environment
+
+            addresses = endpoints_from_environment(tls, user, password)
+        else:
+            addresses = parse_endpoints(endpoints, tls, credentials_from(user, password))
         self._session = SessionStream(
             addresses,
             in_flight_max=in_flight_max,

@@ -4,13 +4,16 @@ import asyncio
 import contextlib
 import os
 import re
+import sys
 import threading
+import time
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial, wraps
 from inspect import signature
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
-from paxos_rsm.errors import ClientError, Unavailable
+from paxos_rsm.errors import ClientError, Unavailable, UnknownOutcome
+from paxos_rsm.util.forks import after_fork, close_in_children, this_process
 from paxos_rsm.util.process import after_exit_handlers, reserve_standard_descriptors
 
 P = ParamSpec("P")
@@ -20,6 +23,10 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 LOOK_S = 5.0
 """Seconds after which a waiting caller checks whether the loop still exists."""
+PAUSE_S = 1.0
+"""Maximum seconds that a fork waits for a loop to finish its callback."""
+IMPORTS_S = 5.0
+"""Maximum seconds that a fork waits for imports."""
 
 
 class _ThreadCall(Generic[T]):
@@ -82,15 +89,47 @@ class Background:
         self._close = close
         self.owner: Callable[[], object] = lambda: None
         """Returns the Client. Watches, locks and all other objects with this Background keep a reference to it."""
-        self._pid = 0
-        """The process in which it was first used."""
+        self.stopped = False
+        self._inherited: list[object] = []
+        """The loops and tasks of the parent process. If they were garbage-collected, they would free what it holds."""
+        self._begin()
+        after_fork(self, Background._forked)
+
+    def _begin(self) -> None:
+        """Sets the state that belongs to one process."""
         self._lock = threading.RLock()  # a signal handler may run while this thread holds it
         self._loops: list[asyncio.AbstractEventLoop] = []
         """The first one is used. A signal handler may add a second one; see :meth:`_start`."""
         self._thread: threading.Thread | None = None
         self._lacks_thread = False
         """Whether the loop runs only during calls, in the thread of the caller."""
-        self.stopped = False
+
+    def _forked(self) -> None:
+        """Drops the parent's loop without touching it. The next call starts a new one."""
+        _started.discard(self)
+        for loop in self._loops[:1]:
+            self._inherited += loop, asyncio.all_tasks(loop)
+            ready = getattr(loop, "_ready", None)
+            if ready is not None:  # with gevent or eventlet, the thread is a greenlet and survives a fork
+                ready.appendleft(asyncio.Handle(threading.Event().wait, (), loop))
+        self._begin()
+
+    def pause(self, until: threading.Event) -> None:
+        """Stops the loop between two callbacks, where it holds no lock of OpenSSL, of logging or of an import."""
+        if self._thread is None or self._thread.native_id == threading.get_native_id():
+            return  # this is the loop's thread, or both are greenlets
+        paused = threading.Event()
+
+        def wait() -> None:
+            for descriptor in _registered(
+                self._loops[0]
+            ):  # includes connections that are not established yet
+                close_in_children(descriptor)
+            paused.set()
+            until.wait()
+
+        self.soon(wait)
+        paused.wait(PAUSE_S)
 
     def look(self, question: Callable[[], T]) -> T:
         """Calls ``question`` on the loop, where nothing changes meanwhile, and returns its result."""
@@ -108,18 +147,22 @@ class Background:
         A signal handler may also interrupt it with an exception. Then the coroutine is cancelled. If it has succeeded
         already, ``undo`` runs on the loop.
         """
-        waiting = _ThreadCall(make, undo)
+        waiting, process = _ThreadCall(make, undo), this_process()
         try:
             loop = self._running_loop()
             loop.call_soon_threadsafe(waiting.start)
             if self._lacks_thread:
                 self._run_here(loop, waiting)
             while not waiting.ended.acquire(timeout=LOOK_S):
+                if process != this_process():
+                    raise UnknownOutcome(
+                        "this call began before a fork, and only the parent process gets its result"
+                    )
                 if loop.is_closed():
                     raise Unavailable("the client was closed before an answer came")
             return waiting.result()
         except BaseException as error:
-            if error is not waiting.error:
+            if error is not waiting.error and process == this_process():
                 self.soon(waiting.cancel)
             if self.stopped and threading.current_thread().daemon and not threading.main_thread().is_alive():
                 threading.Event().wait()  # Python is ending. It would print this error, and then end the thread.
@@ -134,16 +177,12 @@ class Background:
 
     def soon(self, call: Callable[[], object]) -> None:
         """Calls ``call`` on the loop, without waiting for it. Does nothing if there is no loop."""
-        if self._loops and self._pid == os.getpid():
+        this_process()
+        if self._loops:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loops[0].call_soon_threadsafe(call)
 
     def _running_loop(self) -> asyncio.AbstractEventLoop:
-        if self._pid and self._pid != os.getpid():
-            raise ClientError(
-                f"this Client was used in process {self._pid}, but this process is a fork of it without its "
-                "thread and connection; create a Client after the fork"
-            )
         if threading.current_thread() is self._thread:
             raise ClientError("a Client blocks its caller, so it cannot be used on its own event loop")
         if self.stopped or not self._loops:
@@ -156,7 +195,6 @@ class Background:
                 raise Unavailable("not executed: this client is closed; make a new one")
             if self._loops:
                 return
-            self._pid = os.getpid()
             started, errors = threading.Lock(), list[Exception]()
             started.acquire()
             work = threading.Thread(
@@ -188,6 +226,8 @@ class Background:
             errors.append(error)
             started.release()
             return
+        for name in ("_ssock", "_csock"):  # asyncio wakes the loop through this pair
+            close_in_children(getattr(loop, name, None))
         self._loops.append(loop)
         is_first = self._loops[0] is loop
         if is_first:
@@ -205,13 +245,14 @@ class Background:
 
     def stop(self) -> None:
         """Closes the client and ends the thread. Called by ``close``, the garbage collector or at interpreter exit."""
+        this_process()
         with self._lock:
             if self.stopped:
                 return
             self.stopped = True
             thread = self._thread
         _started.discard(self)
-        if not self._loops or self._pid != os.getpid():
+        if not self._loops:
             return
         loop = self._loops[0]
         try:
@@ -242,6 +283,43 @@ _started: set[Background] = set()
 def _stop_all() -> None:
     for background in list(_started):
         background.stop()
+
+
+def _registered(loop: asyncio.AbstractEventLoop) -> list[int]:
+    """Returns the descriptors for which a loop waits, if it is one of asyncio's own."""
+    selector = getattr(loop, "_selector", None)
+    return [] if selector is None else list(selector.get_map())
+
+
+_forking: dict[int, threading.Event] = {}
+"""Set when the fork is over, by the thread that forks."""
+
+
+def _before_fork() -> None:
+    this_process()
+    is_over = _forking[threading.get_ident()] = threading.Event()
+    for background in list(_started):
+        background.pause(is_over)
+    until = time.monotonic() + IMPORTS_S
+    while _is_importing() and time.monotonic() < until:
+        time.sleep(0.001)
+
+
+def _is_importing() -> bool:
+    """Whether another thread is in one of our lazy imports. A child would wait for its lock without end."""
+    locks = getattr(sys.modules["importlib._bootstrap"], "_module_locks", {})  # there is no public way to ask
+    return any(
+        name.startswith("paxos_rsm") and getattr(lock(), "owner", None) not in (None, threading.get_ident())
+        for name, lock in locks.copy().items()
+    )
+
+
+def _after_fork_in_parent() -> None:
+    _forking.pop(threading.get_ident(), threading.Event()).set()
+
+
+if hasattr(os, "register_at_fork"):  # Windows has no forks
+    os.register_at_fork(before=_before_fork, after_in_parent=_after_fork_in_parent)
 
 
 def blocking(

@@ -24,6 +24,7 @@ from paxos_rsm.client.subscription import WatchEvent
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.client.watch import AsyncWatch
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
+from paxos_rsm.util.forks import after_fork, set_inherited
 from paxos_rsm.util.locking.kept_alive import KeptAlive
 
 if TYPE_CHECKING:
@@ -181,6 +182,11 @@ class _Kept(_Held[K]):
         self.lost = threading.Event()
         """Set when the lease has expired or may have. Not set by :meth:`revoke`."""
         lease.when_lost(self.lost.set)
+        after_fork(self, _Kept._forked)
+
+    def _forked(self) -> None:
+        if self._twin._is_inherited and not self._twin._has_ended:
+            set_inherited(self.lost)
 
     def __enter__(self) -> Self:
         return self._enter(lambda: self._background.run(self._twin.grant, undo=self._twin.abandon))

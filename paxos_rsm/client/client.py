@@ -59,7 +59,7 @@ class Client:
 
     def __init__(
         self,
-        endpoints: Sequence[str] | str,
+        endpoints: Sequence[str] | str | None = None,
         *,
         timeout_s: float = 5.0,
         session_timeout_s: float | None = None,

@@ -16,6 +16,7 @@ from paxos_rsm.client.transport.patience import Patience
 from paxos_rsm.client.transport.session import SessionStream
 from paxos_rsm.client.transport.stream import ServerStream
 from paxos_rsm.errors import ClientError, Unavailable
+from paxos_rsm.util.forks import after_fork
 
 if TYPE_CHECKING:
     from paxos_rsm.client.members import Member
@@ -34,6 +35,9 @@ S = TypeVar("S", bound=ServerStream[Any])
 
 log = logging.getLogger(__name__)
 
+_inherited: list[object] = []
+"""What clients had in the parent process. If it was garbage-collected, its tasks would free what the parent holds."""
+
 
 class RenewedLease(Protocol):
     """A lease that this client renews."""
@@ -47,17 +51,37 @@ class ClientCore:
         self, endpoints: Sequence[str], session: SessionStream, refresh_endpoints_s: float | None = None
     ) -> None:
         self.given = self.endpoints = tuple(endpoints)
+        self.closed = False
+        self._refresh_s = refresh_endpoints_s
+        self._begin(session)
+        after_fork(self, ClientCore._forked)
+
+    def _begin(self, session: SessionStream) -> None:
+        """Sets the state that belongs to one process."""
         self.session = session
-        self.session.when_needed = self._needed
+        session.when_needed = self._needed
+        session.in_child = lambda: self.session
+        if self._refresh_s is not None:
+            session.when_connected = self._connected
         self._end: AsyncGenerator[None, None] | None = None
         self.leases: set[RenewedLease] = set()
-        self.closed = False
         self._closing: asyncio.Task[None] | None = None
-        self._refresh_s = refresh_endpoints_s or 0.0
         self._refreshed_at = float("-inf")
         self._refresher: asyncio.Task[None] | None = None
-        if refresh_endpoints_s is not None:
-            self.session.when_connected = self._connected
+
+    def _forked(self) -> None:
+        """Starts again in a child process. Every ``cached_property`` but ``clean_up`` is made again when needed."""
+        _inherited.append(vars(self).copy())
+        session = self.session.for_child(self.endpoints)
+        for each in (self.session, *self._made()):
+            if isinstance(each, ServerStream):
+                each.disown()
+        for name, member in vars(ClientCore).items():
+            if isinstance(member, cached_property) and name != "clean_up":
+                vars(self).pop(name, None)
+        if "clean_up" in vars(self):  # objects and their leases refer to it
+            self.clean_up.disown()
+        self._begin(session)
 
     @cached_property
     def clean_up(self) -> "CleanUp":
@@ -79,9 +103,9 @@ class ClientCore:
         from paxos_rsm.client.watch_stream import WatchStream
 
         self._check_open()
-        return self._sharing(
-            WatchStream(self.endpoints, self.session.of_another_cluster, self._present_revision)
-        )
+        watches = WatchStream(self.endpoints, self.session.of_another_cluster, self._present_revision)
+        watches.in_child = lambda: self.watches
+        return self._sharing(watches)
 
     async def _present_revision(self, key: bytes) -> int:
         """Returns the revision of the store. The client must have the right to read ``key``."""
@@ -108,9 +132,9 @@ class ClientCore:
     def waiting(self) -> SessionStream:
         """Sends queries that wait for an answer. Their connection may be silent for longer than that of others."""
         self._check_open()
-        return self._sharing(
-            SessionStream(self.endpoints, cluster_id=self.session.cluster_id, patience=WAITING)
-        )
+        waiting = SessionStream(self.endpoints, cluster_id=self.session.cluster_id, patience=WAITING)
+        waiting.in_child = lambda: self.waiting
+        return self._sharing(waiting)
 
     def _sharing(self, stream: S) -> S:
         stream.ring.outage = self.session.ring.outage
@@ -153,7 +177,7 @@ class ClientCore:
     def _connected(self) -> None:
         """Updates the addresses after a new connection, if the last update is old enough."""
         loop = asyncio.get_running_loop()
-        is_due = loop.time() >= self._refreshed_at + self._refresh_s
+        is_due = loop.time() >= self._refreshed_at + (self._refresh_s or 0.0)
         if is_due and self._refresher is None and not self.closed:
             self._refreshed_at = loop.time()
             self._refresher = loop.create_task(self._refresh(), name="paxos_rsm client endpoints")
@@ -175,6 +199,9 @@ class ClientCore:
             await self._end.aclose()
 
     async def _finish(self) -> None:
+        inherited_loops = self.session.here.inherited_loops
+        if inherited_loops and asyncio._get_running_loop() in (None, *inherited_loops):
+            return  # a child process leaves a block that its parent has entered
         if self._closing is None:
             self._closing = asyncio.create_task(self._close(), name="paxos_rsm client closing")
         await asyncio.wait([self._closing])

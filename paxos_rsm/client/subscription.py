@@ -135,6 +135,12 @@ class Subscription:
         self.watch_id, self.live = 0, False
         self._fragments.clear()
 
+    def inherit(self) -> None:
+        """This process is a fork. The watch has to be created again, and the parent's tasks no longer wait for it."""
+        self.lost()
+        self.paused = False
+        self._created, self._arrived = asyncio.Event(), asyncio.Event()
+
     @property
     def resume_revision(self) -> int:
         """Revision at which another watch would have to start to continue this one; 0 if it is not known."""

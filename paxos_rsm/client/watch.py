@@ -9,6 +9,7 @@ from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.client.subscription import Subscription, WatchEvent
 from paxos_rsm.client.watch_stream import WatchStream
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable
+from paxos_rsm.util.forks import this_process
 
 Leave: TypeAlias = Literal["put", "delete"]
 """A kind of event to leave out."""
@@ -40,11 +41,12 @@ class AsyncWatch:
         self._subscription = subscription
         self._timeout_s = timeout_s
         self._started = False
+        self._process = this_process()
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def __del__(self) -> None:
         """Ends a watch that was dropped without ``close``. May run in any thread."""
-        if self._loop is not None and not self._subscription.ended:
+        if self._loop is not None and not self._subscription.ended and self._process == this_process():
             with suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._stream.remove, self._subscription)
 
@@ -63,8 +65,18 @@ class AsyncWatch:
         """
         return self._subscription.resume_revision
 
+    def _follow_fork(self) -> None:
+        """A child process continues the watch from its position at the fork."""
+        if self._process != this_process():
+            self._process, self._loop = this_process(), None
+            self._started = self._subscription.ended
+            if not self._started:
+                self._subscription.inherit()
+                self._stream = self._stream.here
+
     async def start(self) -> None:
         """Creates the watch at a server. Called by ``async with`` and by the first :meth:`next`. Raises Unavailable."""
+        self._follow_fork()
         if self._started:
             return
         self._started = True
@@ -122,6 +134,7 @@ class AsyncWatch:
 
     async def close(self) -> None:
         """Ends the watch and the iteration over it. May be called twice."""
+        self._follow_fork()
         self._started = True
         self._stream.remove(self._subscription)
         self._subscription.end()

@@ -67,10 +67,9 @@ class WatchStream(ServerStream[pb.WatchResponse]):
     # ---- for watches -------------------------------------------------------------------------------------
 
     def add(self, watch: Subscription) -> None:
-        """Starts a watch. Raises Unavailable if the client is closed, and ClientError after a fork."""
+        """Starts a watch. Raises Unavailable if the client is closed."""
         if self._closed:
             raise Unavailable("this client is closed; make a new one")
-        self._check_process()
         self._watches[watch] = None
         if self._linger is not None:
             self._linger.cancel()
@@ -105,6 +104,10 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         self._watches.clear()
         if self._runner is not None:
             await self._end(self._runner)
+
+    def disown(self) -> None:
+        super().disown()
+        self._watches = {}
 
     def _create(self, watch: Subscription) -> None:
         if self._is_open and not watch.watch_id and not watch.paused and not watch.ended:

@@ -14,6 +14,8 @@ ADDRESS = re.compile(
 SOCKET = re.compile(r"(?i:unix(?P<secure>s)?):(?![0-9]*/?\Z)(?://)?(?P<path>.*)", re.DOTALL)
 """The spellings of etcdctl: ``unix:///absolute``, ``unix://relative``, ``unix:path``. ``unix:2379`` is a host."""
 PORT_MAX = 65_535
+DEFAULT_PORT = 2379
+DEFAULT_ENDPOINT = f"127.0.0.1:{DEFAULT_PORT}"
 
 
 def parse_address(text: str, default_port: int = 0) -> str:

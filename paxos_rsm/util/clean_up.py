@@ -25,6 +25,10 @@ class CleanUp:
     def __init__(self) -> None:
         self._work: set[asyncio.Future[Any]] = set()
 
+    def disown(self) -> None:
+        """This process is a fork. The work so far is that of the parent."""
+        self._work = set()
+
     def keep(self, work: Awaitable[T]) -> "asyncio.Future[T]":
         """Finishes ``work``. If nobody waits for it, asyncio does not log its exception."""
         done = asyncio.ensure_future(work)

@@ -57,6 +57,11 @@ def unquoted(text: str) -> str:
     return text[1:-1] if is_quoted else text
 
 
+def user_path(text: str) -> str:
+    """Expands ``~`` and ignores surrounding blanks and quotes, unless a file has exactly the given name."""
+    return text if os.path.lexists(text) else os.path.expanduser(unquoted(text).strip())
+
+
 def listed(text: str) -> list[str]:
     """Splits a list at its commas. Quotes may stand around the list and around each part. Leaves out empty parts."""
     return [part for part in (unquoted(each).strip() for each in unquoted(text).split(",")) if part]

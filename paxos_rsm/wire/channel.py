@@ -17,6 +17,7 @@ from functools import cache, partial
 from typing import Any
 
 from paxos_rsm.util.addresses import host_and_port, socket_path
+from paxos_rsm.util.forks import close_in_children
 from paxos_rsm.util.process import reserve_standard_descriptors
 from paxos_rsm.util.structs import frozen
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch, code_of_http_status, code_of_reset
@@ -388,6 +389,7 @@ class Channel:
         else:
             end.core.id_max = 2 * options.calls_per_connection_max - 1
             end.core.on_room = lambda: self._has_room(end)
+            close_in_children(end.transport and end.transport.get_extra_info("socket"))
             self._ends.add(end)
             self._end = end
             self._first_write = first_write

@@ -23,6 +23,7 @@ from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import Busy, ClientError, DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.util.clean_up import UNDO_S
+from paxos_rsm.util.forks import after_fork, set_inherited, this_process
 from paxos_rsm.util.locking.admission import FIRST, READING, Admission
 from paxos_rsm.util.locking.kept_alive import TRANSIENT, guarded
 from paxos_rsm.util.locking.lock_queue import LockQueue
@@ -109,6 +110,10 @@ class AsyncHold:
         self._watcher: asyncio.TimerHandle | asyncio.Task[None] | None = None
         self._obstacle: pb.KeyValue | None = None
         """A place that kept it waiting."""
+        self._is_inherited = False
+        """Whether this process is a fork of the one that has it. Then it counts as released, and ``lost`` is set."""
+        this_process()
+        after_fork(self, AsyncHold._forked)
 
     # ---- for the work --------------------------------------------------------------------------------------
 
@@ -121,7 +126,7 @@ class AsyncHold:
     def check(self) -> None:
         """Raises LeaseLost if it is not held."""
         if not self.held:
-            is_lost = self.loss is not None and not self.is_released
+            is_lost = self.loss is not None and (self._is_inherited or not self.is_released)
             raise LeaseLost(str(self.loss) if is_lost else f"{self._claim.name!r} is not held")
 
     @property
@@ -336,6 +341,18 @@ class AsyncHold:
         self._lose("the client was closed")
         self._free()
 
+    def _forked(self) -> None:
+        """Forgets the parent's place without touching it, or the parent's event loop."""
+        if not self.is_released:
+            self.is_released = self._is_inherited = True
+            self.loss = LeaseLost(
+                f"{self._claim.name!r} belongs to the parent process; this process is a fork of it"
+            )
+            self.lease, self.key, self._watcher = None, b"", None
+            self.lost, self._vacated = asyncio.Event(), asyncio.Event()
+            self.lost.set()
+            set_inherited(self._lost_for_threads)
+
     def _stop_watching(self) -> None:
         watcher, self._watcher = self._watcher, None
         if watcher is not None:
@@ -345,6 +362,7 @@ class AsyncHold:
 
     async def _release(self, timeout_s: float | None = None) -> None:
         """Leaves the queue, also if the caller is cancelled meanwhile. Does nothing the second time."""
+        this_process()
         self.is_released = True
         lease, deletion = self.lease, self._deletion()
         self._forget()
@@ -361,6 +379,7 @@ class AsyncHold:
 
     async def _end_block(self, error: object, raise_if_lost: bool) -> None:
         """Releases it at the end of a block. A failed release is only logged, because the work is done."""
+        this_process()
         is_lost = self.was_admitted and not self.is_released and not self.held
         try:
             await self._release()
@@ -376,6 +395,7 @@ class AsyncHold:
 
     def _abandon(self) -> "asyncio.Future[bytes] | None":
         """Releases it without waiting. Returns the result of the removal, or None if there is nothing to remove."""
+        this_process()
         self.is_released = True
         return self._vacate()
 

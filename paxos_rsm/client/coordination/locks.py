@@ -40,7 +40,7 @@ class Contender(abc.ABC):
 
     def _hold(self) -> AsyncHold:
         hold = self._current()
-        if hold is None or hold.is_released:
+        if hold is None or (hold.is_released and not hold._is_inherited):
             raise LeaseLost(f"{self._claim.name!r} is not held")
         return hold
 
@@ -170,6 +170,8 @@ class AsyncLock(Contender):
         """Releases the lock. After Unavailable or UnknownOutcome it may still be held until its lease expires."""
         hold = self._pinned or self._holds.to_release()
         if hold is None or hold.is_released:
+            if (seen := self._current()) is not None and seen._is_inherited:
+                return
             raise InvalidArgument(f"the lock {self._claim.name!r} was not acquired by this object")
         await hold._release(timeout_s)
 

@@ -61,7 +61,7 @@ class Credentials:
         """Returns the token. Returns "" if access control is off, and asks again next time. Raises RpcError."""
         if not self._token:
             login = self._logins.get(channel.target)
-            if login is None:
+            if login is None or login.get_loop() is not asyncio.get_running_loop():  # as after a fork
                 login = asyncio.create_task(self._log_in(Channel(channel.target, channel.options)))
                 login.add_done_callback(self._ended)
                 self._logins[channel.target] = login

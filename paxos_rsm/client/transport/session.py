@@ -94,6 +94,9 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         self._incarnation = 0
         """The server that had the session last. Distinguishes clusters with the same id."""
         self._loop: asyncio.AbstractEventLoop | None = None
+        self.inherited_loops: tuple[asyncio.AbstractEventLoop, ...] = ()
+        """Loops that this client has used in the ancestors of this process. Their tasks may not use it here."""
+        self._in_flight_max = in_flight_max
         # State of the present stream.
         self._open_sent = False
         self._opened = False
@@ -114,10 +117,24 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         self.cluster_id = cluster_id or self.cluster_id
         return ""
 
+    def for_child(self, endpoints: Sequence[str]) -> "SessionStream":
+        """Returns a stream with the same settings and a session of its own, for a child process."""
+        child = SessionStream(
+            endpoints,
+            in_flight_max=self._in_flight_max,
+            session_timeout_ms=self._timeout_ms,
+            cluster_id=self.cluster_id,
+        )
+        child.inherited_loops = self.inherited_loops + ((self._loop,) if self._loop else ())
+        child._closed = self._closed
+        return child
+
     # ---- for callers -------------------------------------------------------------------------------------
 
     def submit(self, data: bytes, timeout_s: float) -> "asyncio.Future[bytes]":
         """Queues a command. The future gets its result, or the error for the caller."""
+        if (here := self.here) is not self:
+            return here.submit(data, timeout_s)
         loop = self._running_loop()
         future: asyncio.Future[bytes] = loop.create_future()
         deadline = loop.time() + timeout_s
@@ -130,6 +147,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
     def query(
         self, data: bytes, serializable: bool, timeout_s: float, wait_ms: int = 0
     ) -> "asyncio.Future[Answer]":
+        if (here := self.here) is not self:
+            return here.query(data, serializable, timeout_s, wait_ms)
         loop = self._running_loop()
         future: asyncio.Future[Answer] = loop.create_future()
         deadline = loop.time() + timeout_s
@@ -176,15 +195,23 @@ class SessionStream(ServerStream[pb.ServerMessage]):
                 "AsyncClient works only in a coroutine of asyncio. Elsewhere use Client, with trio in "
                 "trio.to_thread.run_sync"
             ) from None
-        self._check_process()
-        self._loop = self._loop or loop
         if loop is not self._loop:
-            raise ClientError(
-                "this client belongs to another event loop, that of its first call; create one client for each loop"
-            )
+            self._adopt(loop)
         if self._closed:
             raise Unavailable("not executed: this client is closed; make a new one")
         return loop
+
+    def _adopt(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Makes the loop of the first call the loop of this stream."""
+        if self._loop is not None:
+            raise ClientError(
+                "this client belongs to another event loop, that of its first call; create one client for each loop"
+            )
+        if loop in self.inherited_loops:
+            raise ClientError(
+                "this process is a fork, and this event loop belongs to its parent; start a new one with asyncio.run"
+            )
+        self._loop = loop
 
     # ---- deadlines ---------------------------------------------------------------------------------------
 

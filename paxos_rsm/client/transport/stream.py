@@ -14,11 +14,10 @@ call ``_drop``.
 import abc
 import asyncio
 import logging
-import os
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import ClassVar, Generic, NoReturn, TypeVar
+from typing import Any, ClassVar, Generic, NoReturn, Self, TypeVar, cast
 
 from google.protobuf.message import DecodeError, Message
 
@@ -26,6 +25,7 @@ from paxos_rsm.client.transport.credentials import LoginRefused
 from paxos_rsm.client.transport.endpoints import EndpointRing, is_starting, may_repeat, open_channel
 from paxos_rsm.client.transport.patience import Lookout, Patience
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.util.forks import this_process
 from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
@@ -63,8 +63,9 @@ class ServerStream(abc.ABC, Generic[M]):
         self._closed = False
         self._closing = asyncio.Event()
         self._last_loss = ""
-        self._pid = 0
-        """The process in which it was first used."""
+        self._process = this_process()
+        self.in_child: Callable[[], Any] | None = None
+        """Returns the stream that replaces this one in a child process."""
         self.when_needed: Callable[[], None] = lambda: None
         """Called before a task of this stream begins."""
         # State of the present stream.
@@ -99,6 +100,17 @@ class ServerStream(abc.ABC, Generic[M]):
     def _is_open(self) -> bool:
         """Whether there is a stream that accepts messages, connected or not."""
         return self._lost is not None
+
+    def disown(self) -> None:
+        """This process is a fork. The stream never connects again, even if the child runs the parent's tasks."""
+        self._closed = True
+
+    @property
+    def here(self) -> Self:
+        """This stream, or the one that replaces it after a fork."""
+        if self._process == this_process() or self.in_child is None:
+            return self
+        return cast(Self, self.in_child())
 
     # ---- for subclasses ------------------------------------------------------------------------------------
 
@@ -161,16 +173,6 @@ class ServerStream(abc.ABC, Generic[M]):
         """Sends a ping, to find out whether the server is alive."""
 
     # ---- for subclasses to call ----------------------------------------------------------------------------
-
-    def _check_process(self) -> None:
-        """Raises ClientError in a fork of the process in which it was first used: both would read its connection."""
-        pid = os.getpid()
-        self._pid = self._pid or pid
-        if self._pid != pid:
-            raise ClientError(
-                f"this client was connected in process {self._pid}, and this process is a fork of it: "
-                "make a new client after the fork"
-            )
 
     def _wake(self) -> None:
         """Sends what is queued, at the end of this iteration of the event loop."""

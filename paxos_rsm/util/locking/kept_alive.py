@@ -28,6 +28,7 @@ from paxos_rsm.errors import (
     Unavailable,
     UnknownOutcome,
 )
+from paxos_rsm.util.forks import after_fork, this_process
 from paxos_rsm.util.steady_clock import steady_s
 
 T = TypeVar("T")
@@ -86,7 +87,9 @@ class KeptAlive(abc.ABC):
         self._calls_when_lost: list[Callable[[], None]] = []
         self._calls_when_renewed: list[Callable[[float], None]] = []
         self._why = ""
-        self._over = False
+        self._has_ended = False
+        self._process: int | None = None
+        """The process that was granted the lease."""
         self._deadline = -math.inf
         self._timer: asyncio.TimerHandle | None = None
         """Sends the next keep-alive."""
@@ -135,6 +138,19 @@ class KeptAlive(abc.ABC):
     # ---- state ---------------------------------------------------------------------------------------------
 
     @property
+    def _is_inherited(self) -> bool:
+        """Whether this process is a fork of its holder. Then it is not alive, and nothing here can end it."""
+        return self._process is not None and self._process != this_process()
+
+    @property
+    def _over(self) -> bool:
+        return self._has_ended or self._is_inherited
+
+    @_over.setter
+    def _over(self, has_ended: bool) -> None:
+        self._has_ended = has_ended
+
+    @property
     def alive(self) -> bool:
         """Whether the lease still exists, according to the local clock. Time in which the machine slept counts."""
         if self._over or self._deadline == -math.inf or self.lost.is_set():
@@ -162,6 +178,8 @@ class KeptAlive(abc.ABC):
 
     def loss(self) -> LeaseLost:
         """Returns the error that explains why it is not alive."""
+        if self._is_inherited:
+            return LeaseLost(f"lease {self.id:x} belongs to the parent process; this process is a fork of it")
         if self._why:
             return LeaseLost(f"lease {self.id:x} is lost: {self._why}. {self.CONSEQUENCE}")
         return LeaseLost(
@@ -182,6 +200,9 @@ class KeptAlive(abc.ABC):
     def _renewed(self, sent_at: float) -> None:
         """The grant or a keep-alive that was sent at ``sent_at``, a time of ``steady_s``, is acknowledged."""
         loop = asyncio.get_running_loop()
+        if self._process is None:
+            self._process = this_process()
+            after_fork(self, KeptAlive._forked)
         waited_s = steady_s() - sent_at
         if waited_s >= self.ttl_s:
             self._lose(f"the answer took longer than its {self.ttl_s:.15g} s")
@@ -202,6 +223,11 @@ class KeptAlive(abc.ABC):
             loop.call_later(LOOK_S, _look_for_sleep, loop, _slept_s(loop))
         self._kept_with = _kept[loop]
         self._kept_with.add(self)
+
+    def _forked(self) -> None:
+        if not self._has_ended:
+            self.lost = asyncio.Event()  # the parent's tasks wait for the old one
+            self.lost.set()
 
     def _woke(self) -> None:
         """The machine has slept, so the timers are late. Reports the loss, or sends a keep-alive at once."""

@@ -6,7 +6,7 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli import quick
-from paxos_rsm.cli.options import DEFAULT_ENDPOINT
+from paxos_rsm.util.addresses import DEFAULT_ENDPOINT
 from paxos_rsm.wire import lone_call
 from tests.unit.cli.helpers import own_environment, run
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-import os
 import pickle
 
 import pytest
@@ -145,17 +144,6 @@ async def test_delete(kv):
     with pytest.raises(InvalidArgument, match="prefix=''"):
         await kv.delete()
     assert await kv.delete(prefix="") == 1
-
-
-async def test_a_fork_cannot_use_what_was_connected_before_it(kv, monkeypatch):
-    async with kv.watch("k"):
-        await kv.put("k", "v")
-        with monkeypatch.context() as patch:
-            patch.setattr(os, "getpid", lambda: 1)
-            for call in (kv.put, kv.get, lambda key: kv.watch(key).start()):
-                with pytest.raises(ClientError, match="this process is a fork of it: make a new client"):
-                    await call("k")
-        await kv.put("k", "v")
 
 
 def test_misuse_is_explained():

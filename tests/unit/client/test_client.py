@@ -228,14 +228,8 @@ FORK = """
 kv.put('k', 'v')
 child = os.fork()
 if child == 0:
-    try:
-        kv.get('k')
-    except ClientError as error:
-        print(error, flush=True)
-    with Client(sys.argv[1], timeout_s=30) as own:
-        print(own.get('k').value, flush=True)
-    kv.close()
-    os._exit(0)
+    print(kv.compare_and_swap('k', 'v', 'w'), flush=True)
+    sys.exit()
 os.waitpid(child, 0)
 kv.members()
 print(kv.get('k').value, [name for name in sys.modules if name.startswith('grpc')])
@@ -274,11 +268,10 @@ async def test_a_daemon_thread_ends_in_silence(server):
 
 
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
-async def test_a_fork_makes_a_client_of_its_own_and_no_program_has_to_close_one(server):
+async def test_a_fork_has_its_own_session_and_no_program_has_to_close_a_client(server):
     told = (await run(server, FORK)).splitlines()
-    assert told[0].endswith("create a Client after the fork")
-    assert told[1:] == ["b'v'", "b'v' []"], "the program has not imported grpc"
-    assert server.closes == 2, "both clients ended their sessions, one of them at the exit"
+    assert told == ["True", "b'w' []"], "the program has not imported grpc"
+    assert server.closes == 2, "both processes ended their sessions at the exit"
 
 
 SIGNALS = """
