@@ -36,6 +36,7 @@ if TYPE_CHECKING:  # not from typing, whose import takes longer than a command s
     from paxos_rsm.client import (
         AsyncClient,
         AsyncElection,
+        AsyncGroup,
         AsyncHold,
         AsyncLease,
         AsyncLock,
@@ -49,6 +50,7 @@ if TYPE_CHECKING:  # not from typing, whose import takes longer than a command s
         Election,
         GetResult,
         GrantResult,
+        Group,
         Hold,
         KeyValue,
         Leader,
@@ -83,6 +85,7 @@ if TYPE_CHECKING:  # not from typing, whose import takes longer than a command s
 __all__ = [
     "AsyncClient",
     "AsyncElection",
+    "AsyncGroup",
     "AsyncHold",
     "AsyncLease",
     "AsyncLock",
@@ -102,6 +105,7 @@ __all__ = [
     "EventsLost",
     "GetResult",
     "GrantResult",
+    "Group",
     "Hold",
     "InvalidArgument",
     "KeyValue",

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from paxos_rsm.client.blocking import Election, Hold, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
     from paxos_rsm.client.client import Client
     from paxos_rsm.client.coordination.elections import AsyncElection, Leader
+    from paxos_rsm.client.coordination.group import AsyncGroup, Group
     from paxos_rsm.client.coordination.hold import AsyncHold
     from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
@@ -29,6 +30,7 @@ if TYPE_CHECKING:
 __all__ = [
     "AsyncClient",
     "AsyncElection",
+    "AsyncGroup",
     "AsyncHold",
     "AsyncLease",
     "AsyncLock",
@@ -43,6 +45,7 @@ __all__ = [
     "Election",
     "GetResult",
     "GrantResult",
+    "Group",
     "Hold",
     "KeyValue",
     "Leader",
@@ -72,6 +75,7 @@ _MODULES = {  # relative to this package
     "blocking": ("Election", "Hold", "Lease", "Lock", "ReadWriteLock", "Scan", "Semaphore", "Watch"),
     "client": ("Client",),
     "coordination.elections": ("AsyncElection", "Leader"),
+    "coordination.group": ("AsyncGroup", "Group"),
     "leases": ("AsyncLease", "GrantResult", "TimeToLive"),
     "coordination.hold": ("AsyncHold",),
     "coordination.locks": ("AsyncLock", "AsyncReadWriteLock", "AsyncSemaphore"),

@@ -56,6 +56,7 @@ if TYPE_CHECKING:  # methods import these when they need them
 
     from paxos_rsm._proto import kv_pb2
     from paxos_rsm.client.coordination.elections import AsyncElection
+    from paxos_rsm.client.coordination.group import AsyncGroup
     from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
     from paxos_rsm.client.members import Change, Member, MemberRef, MemberStatus
@@ -596,6 +597,25 @@ class AsyncClient:
         from paxos_rsm.client.coordination.hold import Claim
 
         return AsyncElection(Claim(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost)
+
+    # ---- groups, barriers and views ----------------------------------------------------------------------
+
+    def group(
+        self, name: StrOrBytes, member: str | None = None, *, value: StrOrBytes = b"", ttl_s: int = 10
+    ) -> AsyncGroup:
+        """Returns a group of processes. In its block this process is ``member``, and knows all members.
+
+        ::
+
+            async with kv.group("workers", "w1", value="10.0.0.5:80") as group:
+                print(group.members)
+
+        It registers again after an outage or a deleted key. A name belongs to the process that joined last. Without
+        ``member`` it only observes. ``ttl_s``: seconds until a member that died or lost contact is removed.
+        """
+        from paxos_rsm.client.coordination.group import AsyncGroup
+
+        return AsyncGroup(self, name, member, value, ttl_s)
 
     # ---- any state machine -------------------------------------------------------------------------------
 

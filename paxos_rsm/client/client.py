@@ -19,6 +19,7 @@ from paxos_rsm.client.types import StrOrBytes
 
 if TYPE_CHECKING:  # methods import these when they need them
     from paxos_rsm.client.blocking import Election, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
+    from paxos_rsm.client.coordination.group import AsyncGroup, Group
     from paxos_rsm.client.leases import AsyncLease
     from paxos_rsm.client.remote_object import Object
     from paxos_rsm.client.scan import AsyncScan
@@ -45,6 +46,12 @@ def _lease(client: Client, make: Callable[[], AsyncLease]) -> Lease:
     from paxos_rsm.client.blocking import Lease
 
     return Lease(client._background, make())
+
+
+def _group(client: Client, make: Callable[[], AsyncGroup]) -> Group:
+    from paxos_rsm.client.coordination.group import Group
+
+    return Group(client._background, make())
 
 
 class Client:
@@ -137,6 +144,8 @@ class Client:
     keep_alive_once = blocking(AsyncClient.keep_alive_once)
     time_to_live = blocking(AsyncClient.time_to_live)
     leases = blocking(AsyncClient.leases)
+
+    group = twin_of(AsyncClient.group, _group, "Group")
 
     submit = blocking(AsyncClient.submit)
     query = blocking(AsyncClient.query)

@@ -6,7 +6,7 @@ a session. The other parts are imported and created when needed.
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Awaitable, Iterable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
@@ -192,6 +192,16 @@ class ClientCore:
 
     # ---- closing -----------------------------------------------------------------------------------------
 
+    @cached_property
+    def closers(self) -> dict[Callable[[], object], None]:
+        """What :meth:`on_close` has added. Its owner removes a call that is no longer needed."""
+        return {}
+
+    def on_close(self, call: Callable[[], object]) -> None:
+        """Calls ``call`` when the client begins to close. Raises Unavailable if it is closed."""
+        self._check_open()
+        self.closers[call] = None
+
     async def close(self) -> None:
         """Closes the client. If the caller is cancelled, the closing goes on."""
         await self._finish()
@@ -226,6 +236,8 @@ class ClientCore:
 
     async def _close(self) -> None:
         self.closed = True
+        for call in list(self.closers):
+            call()
         for lease in list(self.leases):
             lease.closed()
         if "clean_up" in vars(self):

@@ -35,7 +35,9 @@ class QueueClient(Protocol):
         key: StrOrBytes | None = None,
         *,
         end: StrOrBytes | None = None,
+        prefix: StrOrBytes | None = None,
         start_revision: int = 0,
+        progress: bool = False,
         leave_out: "Leave" = ...,
         timeout_s: float | None = None,
     ) -> "AsyncWatch": ...

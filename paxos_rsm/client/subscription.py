@@ -10,6 +10,7 @@ when half of the buffer is free. So a slow consumer delays no other watch.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -58,6 +59,8 @@ class Subscription:
         """0: starts with the creation of the watch, which is not confirmed yet."""
         self.seen_revision = 0
         """Highest revision of the store that a server has named."""
+        self.confirmed_at = -math.inf
+        """Time of ``steady_s`` at which its server had no further events for it."""
         self.ended = False
         self.error: ClientError | None = None
         """Why the watch has ended. Raised when the buffer is empty."""
@@ -110,9 +113,11 @@ class Subscription:
         self.seen_revision = max(self.seen_revision, whole[-1].kv.mod_revision)
         self._arrived.set()
 
-    def looked_through(self, revision: int) -> None:
-        """All events up to ``revision`` have arrived."""
+    def looked_through(self, revision: int, asked_at: float = -math.inf) -> None:
+        """All events up to ``revision`` have arrived. The server had no later ones at the time ``asked_at``."""
         self.cancelled_in_a_row = 0
+        if revision + 1 >= self.next_revision:
+            self.confirmed_at = max(self.confirmed_at, asked_at)
         if revision < self.next_revision or self._fragments:
             return
         self.next_revision = revision + 1

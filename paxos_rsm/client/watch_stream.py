@@ -3,8 +3,8 @@
 After a loss each watch is created again at the next server, from its own position (subscription.py). The same happens
 if a server cancels a watch, for example because its reader was too slow.
 
-A silent server gets a progress request. The answer also advances watches without events, so that a compaction does not
-overtake them.
+The server gets a progress request once per second, however busy the stream is. The answer advances watches without
+events, so that a compaction does not overtake them.
 
 If a server names an earlier revision than the last one did, it may lag behind, or another cluster may have been founded
 at the same addresses. A linearizable read decides that. In another cluster, a watch would miss all changes up to its
@@ -12,6 +12,7 @@ position, so it ends with Compacted.
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
@@ -22,12 +23,15 @@ from paxos_rsm.client.transport.failures import COMPACTED
 from paxos_rsm.client.transport.patience import Patience
 from paxos_rsm.client.transport.stream import WRONG_FOR_EVER, LostError, ServerStream
 from paxos_rsm.errors import ClientError, Compacted, InvalidArgument, ResourceExhausted, Unavailable
+from paxos_rsm.util.steady_clock import steady_s
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 NO_WATCH = -1
 """Watch id of responses that concern the whole stream, or a watch that could not be created."""
 
 PATIENCE = Patience(tick_s=0.25, probe_s=1.0, connect_s=1.0, silent_s=2.5, stuck_s=5.0)
+PROGRESS_S = 1.0
+"""Seconds between two progress requests."""
 LINGER_S = 5.0
 """Seconds that a stream without watches stays open."""
 AGAIN_S = 0.05
@@ -63,6 +67,10 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         self._next_id = 1
         self._timers: set[asyncio.TimerHandle] = set()
         self._linger: asyncio.TimerHandle | None = None
+        self._progress_timer: asyncio.TimerHandle | None = None
+        self._awaits_progress = False
+        self._progress_asked_at = -math.inf
+        """Time of ``steady_s`` of the first progress request since the previous answer."""
 
     # ---- for watches -------------------------------------------------------------------------------------
 
@@ -95,7 +103,17 @@ class WatchStream(ServerStream[pb.WatchResponse]):
 
     def request_progress(self) -> None:
         """Asks the server up to which revision the watches have all events."""
+        if not self._is_open:
+            return
+        if not self._awaits_progress:
+            self._awaits_progress, self._progress_asked_at = True, steady_s()
+        self._request_progress_later()
         self._send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())
+
+    def _request_progress_later(self) -> None:
+        if self._progress_timer is not None:
+            self._progress_timer.cancel()
+        self._progress_timer = asyncio.get_running_loop().call_later(PROGRESS_S, self.request_progress)
 
     async def close(self) -> None:
         self._closed = True
@@ -139,6 +157,7 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         return bool(self._watches)
 
     def _begin(self) -> None:
+        self._request_progress_later()
         for watch in self._watches:
             self._create(watch)
 
@@ -162,9 +181,10 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         for timer in self._timers:
             timer.cancel()
         self._timers.clear()
-        if self._linger is not None:
-            self._linger.cancel()
-            self._linger = None
+        for timer in filter(None, (self._linger, self._progress_timer)):
+            timer.cancel()
+        self._linger = self._progress_timer = None
+        self._awaits_progress = False
         for watch in self._watches:
             watch.lost()
 
@@ -192,12 +212,18 @@ class WatchStream(ServerStream[pb.WatchResponse]):
                 if watch.is_full:
                     self._cancel(watch)
                     watch.paused = True
-        elif answer.watch_id == NO_WATCH:
+        else:
+            self._take_progress(answer)
+
+    def _take_progress(self, answer: pb.WatchResponse) -> None:
+        """If one watch starts in the future, the server answers for each of the others."""
+        asked_at, self._awaits_progress = self._progress_asked_at, False
+        if answer.watch_id == NO_WATCH:
             for watch in self._by_id.values():
                 if watch.live:
-                    watch.looked_through(answer.header.revision)
+                    watch.looked_through(answer.header.revision, asked_at)
         elif answer.watch_id in self._by_id:
-            self._by_id[answer.watch_id].looked_through(answer.header.revision)
+            self._by_id[answer.watch_id].looked_through(answer.header.revision, asked_at)
 
     def _take_created(self, answer: pb.WatchResponse) -> None:
         """Responses come in the order of the requests. A watch that could not be created has no number."""

@@ -1,0 +1,235 @@
+"""Groups: each member is a place in the queue of the group's name, and every member follows the whole queue::
+
+    workers/694d8f0c1a2b3c04    w1=10.0.0.5:80
+    workers/694d8f0c1a2b3c31    w2=10.0.0.6:80
+
+A name belongs to the process that registered it last, which deletes the older places of that name. So a restarted
+member replaces its old key at once. A member without a place registers again, but not while another process has its
+name. So two processes with one name do not keep evicting each other.
+"""
+
+import asyncio
+import logging
+import math
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import NamedTuple, Self
+from urllib.parse import quote, unquote
+
+from paxos_rsm.client.background import Background, blocking, gaining
+from paxos_rsm.client.commands import checked_ttl, to_bytes
+from paxos_rsm.client.follower import Follower, back_off
+from paxos_rsm.client.leases import AsyncLease
+from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
+from paxos_rsm.client.types import KeyValue, StrOrBytes
+from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost
+from paxos_rsm.util.locking.places import entered, entry, is_place, release
+
+LEAVE_S = 1.0
+"""Seconds that leaving waits for the removal of the key. The removal is queued in any case."""
+
+log = logging.getLogger(__name__)
+
+
+class _Registration(NamedTuple):
+    revision: int
+    """Create revision of the place."""
+    key: bytes
+    lease: int
+    member: str
+    value: bytes
+
+
+class AsyncGroup:
+    """A group of processes; see :meth:`AsyncClient.group`."""
+
+    def __init__(
+        self,
+        client: QueueClient,
+        name: StrOrBytes,
+        member: str | None,
+        value: StrOrBytes,
+        ttl_s: int,
+    ) -> None:
+        self._name = to_bytes(name, "a name")
+        if not self._name:
+            raise InvalidArgument("a group has a name; this one is empty")
+        if member is not None and not (to_bytes(member, "a member") and isinstance(member, str)):
+            raise InvalidArgument(f"member={member!r} is not a name; give a str, or None to only observe")
+        self._value = to_bytes(value, "a value")
+        if member is None and self._value:
+            raise InvalidArgument("a value belongs to a member; give the member's name, too")
+        self._client = client
+        self._member = member
+        self._ttl_s = checked_ttl(ttl_s)
+        self._follower: Follower[_Registration] | None = None
+        self._lease: AsyncLease | None = None
+        """The lease of its last place."""
+        self._keeper: asyncio.Task[None] | None = None
+
+    async def __aenter__(self) -> Self:
+        await self.join()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.leave()
+
+    @property
+    def members(self) -> dict[str, bytes]:
+        """The members and their values, in the order of joining, from local memory. An outage keeps the last ones."""
+        newest = {each.member: each for each in sorted(self._followed.entries.values())}
+        return {each.member: each.value for each in sorted(newest.values())}
+
+    @property
+    def age_s(self) -> float:
+        """Seconds since a server last confirmed :attr:`members`. Below two, unless there is an outage."""
+        return self._followed.age_s
+
+    async def wait(
+        self, known: Mapping[str, bytes] | None = None, *, timeout_s: float | None = None
+    ) -> dict[str, bytes]:
+        """Waits until the members, their values or their order differ from ``known``, and returns the members.
+
+        Without ``known`` it waits for the next change. Raises DeadlineExceeded, or Unavailable after :meth:`leave`.
+        """
+        before = list((self.members if known is None else known).items())
+        await self._followed.until(lambda: list(self.members.items()) != before, timeout_s)
+        return self.members
+
+    async def join(self, *, timeout_s: float | None = None) -> None:
+        """Registers the member and reads the others. Called by ``async with``. Raises if no server answers in time."""
+        reach_s = self._client._timeout(timeout_s)
+        if self._follower is not None and not self._follower.is_stopped:
+            raise InvalidArgument(f"this object has joined {self._name!r} already; leave it first")
+        follower = self._follower = Follower(self._client, self._name + b"/", self._registration)
+        try:
+            self._client._core.on_close(self.abandon)
+            if self._member is None:
+                await follower.start(reach_s)
+                return
+            revision = await self._register(reach_s)
+            await follower.start(reach_s)
+            await self._evict(revision, reach_s)
+        except BaseException:
+            self.abandon()
+            raise
+        self._keeper = asyncio.create_task(self._stay(), name="paxos_rsm client group")
+
+    async def leave(self) -> None:
+        """Leaves the group. Called at the end of ``async with``. Without a server, the key expires instead."""
+        if (removed := self.abandon()) is not None:
+            await asyncio.wait([removed], timeout=LEAVE_S)
+
+    def abandon(self) -> "asyncio.Future[bytes] | None":
+        """Queues the removal of its key. Returns the result, or None if there is nothing to remove."""
+        self._client._core.closers.pop(self.abandon, None)
+        if self._keeper is not None:
+            self._keeper.cancel()
+        if self._follower is not None:
+            self._follower.stop()
+        lease, self._lease = self._lease, None
+        return None if lease is None else lease.abandon()
+
+    @property
+    def _followed(self) -> Follower[_Registration]:
+        if self._follower is None:
+            raise InvalidArgument(f"the group {self._name!r} was not joined; use it in a with block")
+        return self._follower
+
+    def _registration(self, kv: KeyValue, _before: object) -> _Registration | None:
+        member, separator, value = kv.value.partition(b"=")
+        if not separator or not is_place(self._name, kv.key, kv.lease):
+            return None
+        return _Registration(kv.create_revision, kv.key, kv.lease, unquote(member), value)
+
+    # ---- staying a member ----------------------------------------------------------------------------------
+
+    async def _register(self, timeout_s: float) -> int:
+        """Creates a place, and only then ends its previous one. Returns the revision."""
+        lease = await self._client.lease(self._ttl_s).grant(timeout_s=timeout_s)
+        try:
+            value = quote(self._member or "", safe=":/@ ").encode() + b"=" + self._value
+            response = await RemoteKv(self._client, timeout_s).write(entry(self._name, lease.id, value))
+        except BaseException:
+            lease.abandon()
+            raise
+        previous, self._lease = self._lease, lease
+        if previous is not None:
+            previous.abandon()
+        return entered(self._name, lease.id, response).revision
+
+    async def _evict(self, revision: int, timeout_s: float) -> None:
+        """Deletes the places of this member that are older than its new one."""
+        await self._followed.reach(revision, timeout_s)
+        for rival in self._rivals():
+            if rival.revision < revision:
+                await RemoteKv(self._client, timeout_s).write(release(rival.key, rival.revision))
+
+    async def _stay(self) -> None:
+        while self._lease is not None:
+            with suppress(LeaseLost):
+                await self._lease.guard(self._followed.until(self._has_no_place))
+            for pause_s in back_off():
+                await asyncio.sleep(pause_s)
+                try:
+                    await self._until_name_is_free()
+                    await self._evict(await self._register(self._ttl_s), math.inf)
+                    break
+                except ClientError as error:
+                    level = logging.WARNING if isinstance(error, InvalidArgument) else logging.INFO
+                    log.log(level, "%r could not register in %r again: %s", self._member, self._name, error)
+
+    def _has_no_place(self) -> bool:
+        return all(map(self._is_foreign, self._places()))
+
+    async def _until_name_is_free(self) -> None:
+        if self._rivals():
+            log.warning(
+                "another process has joined %r as %r; this one registers again when that one has left",
+                self._name,
+                self._member,
+            )
+            await self._followed.until(lambda: not self._rivals())
+
+    def _places(self) -> list[_Registration]:
+        return [each for each in self._followed.entries.values() if each.member == self._member]
+
+    def _rivals(self) -> list[_Registration]:
+        return list(filter(self._is_foreign, self._places()))
+
+    def _is_foreign(self, place: _Registration) -> bool:
+        return self._lease is None or place.lease != self._lease.id
+
+
+class Group:
+    """A group of processes, for threads; see :meth:`Client.group`."""
+
+    def __init__(self, background: Background, group: AsyncGroup) -> None:
+        self._background = background
+        self._client = background.owner()
+        self._twin = group
+
+    def __enter__(self) -> Self:
+        self.join()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.leave()
+
+    join = gaining(AsyncGroup.join)
+    wait = blocking(AsyncGroup.wait)
+
+    @property
+    def members(self) -> dict[str, bytes]:
+        """See :attr:`AsyncGroup.members`."""
+        return self._twin.members
+
+    @property
+    def age_s(self) -> float:
+        """See :attr:`AsyncGroup.age_s`."""
+        return self._twin.age_s
+
+    def leave(self) -> None:
+        """See :meth:`AsyncGroup.leave`."""
+        if not self._background.stopped:
+            self._background.run(self._twin.leave)

@@ -1,0 +1,192 @@
+"""Keeps a copy of the keys below a prefix in memory. Views and groups are built on it.
+
+1. Read all keys at one revision.
+2. Watch from the next revision. The watch continues through outages, and its progress tells the age of the copy.
+3. If the watch ends, for example after a compaction or a restore, back off and begin again at step 1.
+
+Each change makes a new dict, which is never changed afterwards. So any thread may read the copy without a lock, and
+sees only whole transactions.
+"""
+
+import asyncio
+import logging
+import random
+import sys
+from collections.abc import Callable, Iterator, Mapping
+from typing import Generic, NamedTuple, NoReturn, TypeVar
+
+from paxos_rsm.client.remote_kv import QueueClient
+from paxos_rsm.client.subscription import WatchEvent
+from paxos_rsm.client.types import KeyValue
+from paxos_rsm.client.watch import AsyncWatch
+from paxos_rsm.errors import ClientError, Compacted, DeadlineExceeded, InvalidArgument, Unavailable
+from paxos_rsm.util.steady_clock import steady_s
+
+E = TypeVar("E")
+
+PAUSE_S_MIN = 0.05
+PAUSE_S_MAX = 2.0
+"""Limits of the seconds between two attempts after an error."""
+
+log = logging.getLogger(__name__)
+
+
+class StorePosition(NamedTuple):
+    """A point in the history of a store. A restored cluster has another id, and may have lower revisions."""
+
+    cluster_id: int
+    revision: int
+
+
+def back_off() -> Iterator[float]:
+    """Yields the seconds of an exponential back-off with jitter."""
+    pause_s = PAUSE_S_MIN
+    while True:
+        yield random.uniform(pause_s / 2, pause_s)
+        pause_s = min(2 * pause_s, PAUSE_S_MAX)
+
+
+def checked_wait(timeout_s: object) -> float | None:
+    """Checks the limit of a wait. 0 does not wait, and None waits without a limit."""
+    if timeout_s is None or (isinstance(timeout_s, int | float) and timeout_s >= 0):
+        return timeout_s
+    raise InvalidArgument(f"timeout_s={timeout_s!r} is not a time in seconds; for no limit give None")
+
+
+class Follower(Generic[E]):
+    """The copy of one prefix. Its keys are relative to the prefix; bytes that are not UTF-8 become surrogates.
+
+    ``convert`` gets a new version of a key and its present entry, and returns the new entry or None for no entry.
+    """
+
+    def __init__(
+        self, client: QueueClient, prefix: bytes, convert: Callable[[KeyValue, E | None], E | None]
+    ) -> None:
+        self._client = client
+        self._prefix = prefix
+        self._convert = convert
+        self.copy: tuple[Mapping[str, E], int] = {}, 0
+        """The entries and their revision. The dict stays the same object while no entry changes."""
+        self.is_stopped = False
+        self._cluster_id = 0
+        self._read_at = steady_s()
+        self._watch: AsyncWatch | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._moved = asyncio.Event()
+
+    @property
+    def entries(self) -> Mapping[str, E]:
+        return self.copy[0]
+
+    @property
+    def age_s(self) -> float:
+        """Seconds since a server last confirmed the copy."""
+        watch = self._watch
+        return steady_s() - (self._read_at if watch is None else max(self._read_at, watch._confirmed_at))
+
+    async def start(self, timeout_s: float | None) -> None:
+        """Reads the keys, or raises. Then follows them until :meth:`stop`, or until the client is closed."""
+        await self._read(timeout_s)
+        if not self.is_stopped:
+            self._client._core.on_close(self.stop)
+            self._task = asyncio.create_task(self._follow(), name="paxos_rsm client follower")
+            self._task.add_done_callback(lambda _: self.stop())
+
+    def stop(self) -> None:
+        self.is_stopped = True
+        self._client._core.closers.pop(self.stop, None)
+        if self._task is not None:
+            self._task.cancel()
+        self._announce()
+
+    async def until(self, condition: Callable[[], object], timeout_s: float | None = None) -> None:
+        """Waits until the copy meets ``condition``. Raises DeadlineExceeded, or Unavailable if it is stopped."""
+        try:
+            async with asyncio.timeout(checked_wait(timeout_s)):
+                while not condition():
+                    if self.is_stopped:
+                        raise Unavailable(f"{self._prefix!r} is not followed: it or its client was closed")
+                    await self._moved.wait()
+        except TimeoutError:
+            raise DeadlineExceeded(f"{self._prefix!r} has not changed within {timeout_s:g} s") from None
+
+    async def reach(self, revision: int, timeout_s: float | None = None) -> None:
+        """Waits until the copy includes a revision that a server has just reported."""
+        wanted = StorePosition(self._client._core.session.cluster_id, revision)
+        await self.until(lambda: self._includes(wanted), timeout_s)
+
+    def ask_for_progress(self) -> None:
+        """Makes the copy advance soon, also to revisions that have changed none of its keys."""
+        self._client._core.watches.request_progress()
+
+    def _includes(self, wanted: StorePosition) -> bool:
+        if self._cluster_id == wanted.cluster_id:
+            return self.copy[1] >= wanted.revision
+        return (
+            self._cluster_id == self._client._core.session.cluster_id
+        )  # a restore has replaced that history
+
+    async def _follow(self) -> None:
+        pauses, is_read, reported = back_off(), True, ""
+        while True:
+            try:
+                if not is_read:
+                    await self._read(None)
+                await self._apply_changes()
+            except ClientError as error:
+                if self._watch is not None and self._watch._confirmed_at > self._read_at:
+                    pauses, reported = back_off(), ""
+                # The transport reports outages. Other errors, such as a lost permission, need an operator.
+                is_expected = isinstance(error, Compacted | Unavailable | DeadlineExceeded)
+                level = logging.INFO if is_expected or str(error) == reported else logging.WARNING
+                log.log(level, "reading %r again, and keeping its last values: %s", self._prefix, error)
+                reported = str(error)
+            self._read_at, self._watch, is_read = steady_s() - self.age_s, None, False
+            await asyncio.sleep(next(pauses))
+
+    async def _read(self, timeout_s: float | None) -> None:
+        asked_at, session = steady_s(), self._client._core.session
+        cluster_id = session.cluster_id
+        scan, entries = self._client.scan(prefix=self._prefix, timeout_s=timeout_s), dict[str, E]()
+        async for kv in scan:
+            name = self._name(kv)
+            if (entry := self._convert(kv, self.entries.get(name))) is not None:
+                entries[name] = entry
+        if cluster_id not in (0, session.cluster_id):
+            return await self._read(timeout_s)  # some pages may be from before a restore
+        self._cluster_id, self._read_at = session.cluster_id, asked_at
+        return self._publish(entries, scan.revision)
+
+    async def _apply_changes(self) -> NoReturn:
+        self._watch = self._client.watch(prefix=self._prefix, start_revision=self.copy[1] + 1, progress=True)
+        async with self._watch as watch:
+            while self._cluster_id == self._client._core.session.cluster_id:
+                self._apply(await watch.next_batch(sys.maxsize))  # the buffer has only whole revisions
+        raise Compacted("a restored cluster has replaced the one that was read")
+
+    def _apply(self, events: list[WatchEvent]) -> None:
+        changes = [event for event in events if event.kind != "progress"]
+        if not changes:
+            self._publish(self.entries, events[-1].revision)
+            return
+        entries = dict(self.entries)
+        for event in changes:
+            name = self._name(event.kv)
+            entry = self._convert(event.kv, entries.get(name)) if event.kind == "put" else None
+            if entry is None:
+                entries.pop(name, None)
+            else:
+                entries[name] = entry
+        self._publish(entries, events[-1].revision)
+
+    def _publish(self, entries: Mapping[str, E], revision: int) -> None:
+        is_same = entries is self.entries or entries == self.entries
+        self.copy = self.entries if is_same else entries, revision
+        self._announce()
+
+    def _announce(self) -> None:
+        self._moved.set()
+        self._moved.clear()
+
+    def _name(self, kv: KeyValue) -> str:
+        return kv.key[len(self._prefix) :].decode(errors="surrogateescape")
