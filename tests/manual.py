@@ -37,6 +37,8 @@ NOT_RUN = {
         "make build": "needs a container engine; tests/integration/test_container.py runs the steps of the file",
     },
     "docs/OPERATIONS.md": {
+        "make build": "needs a container engine; tests/integration/test_compose.py plays these steps",
+        "docker compose exec n1 paxos-rsm member replace": "the same",
         "paxos-rsm cert paxos,": "needs Kubernetes; tests/integration/test_kubernetes.py plays these steps",
         "kubectl exec paxos-0 -- paxos-rsm member add paxos-3": "the same",
         "kubectl exec paxos-0 -- paxos-rsm member remove paxos-3": "the same",
