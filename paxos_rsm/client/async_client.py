@@ -17,6 +17,7 @@ from copy import copy
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, overload
 
+from paxos_rsm._proto import kv_pb2
 from paxos_rsm.client.commands import (
     ALL_KEYS,
     Kind,
@@ -29,6 +30,7 @@ from paxos_rsm.client.commands import (
     lease_id,
     open_result,
     put_of,
+    put_request,
     range_bounds,
     range_query,
     range_request,
@@ -50,11 +52,11 @@ from paxos_rsm.client.types import (
     StrOrBytes,
 )
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.util.arguments import checked_flag, checked_number, checked_timeout, is_seconds
 
 if TYPE_CHECKING:  # methods import these when they need them
     import asyncio
 
-    from paxos_rsm._proto import kv_pb2
     from paxos_rsm.client.coordination.elections import AsyncElection
     from paxos_rsm.client.coordination.group import AsyncGroup
     from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
@@ -117,7 +119,7 @@ class AsyncClient:
         user: str | None = None,
         password: str | None = None,
     ) -> None:
-        self.timeout_s = _checked_timeout(timeout_s)
+        self.timeout_s = checked_timeout(timeout_s)
         if not 1 <= in_flight_max <= IN_FLIGHT_MAX:
             raise InvalidArgument(f"in_flight_max={in_flight_max!r} is not within 1..{IN_FLIGHT_MAX}")
         if not 0 <= cluster_id < 2**64:
@@ -207,17 +209,11 @@ class AsyncClient:
         lease. ``ignore_value`` keeps the current value, ``ignore_lease`` the current lease. Raises InvalidArgument if
         the lease does not exist, or if a key that should keep something does not exist.
         """
-        if lease or ignore_value or ignore_lease:
-            command = kv_command(
-                "put",
-                key=self._key(key),
-                value=to_bytes(value, "a value"),
-                lease=lease_id(lease),
-                prev_kv=prev_kv,
-                ignore_value=ignore_value,
-                ignore_lease=ignore_lease,
-            )
+        if lease != 0 or ignore_value or ignore_lease:
+            request = put_request(self._key(key), value, lease, prev_kv, ignore_value, ignore_lease)
+            command = kv_pb2.KvCommand(put=request).SerializeToString()
         else:
+            prev_kv = prev_kv and checked_flag("prev_kv", prev_kv)
             command = put_command(self._key(key), to_bytes(value, "a value"), prev_kv)
         raw = await self._session.submit(command, self._timeout(timeout_s))
         return put_of(open_result(raw, "put").put, self._strip)
@@ -261,9 +257,9 @@ class AsyncClient:
     ) -> RangeResult:
         """Reads the keys from ``key`` to ``end`` (exclusive), all keys that start with ``prefix``, or all keys.
 
-        A ``key`` without ``end`` is a range of one key; ``end=b"\\0"`` means no end. Keys are sorted by name, or by
-        ``sort_by``. The ``min_`` and ``max_`` revisions filter keys; 0 means no filter. See :meth:`get` for the other
-        arguments, and :meth:`scan` for ranges of unknown size.
+        A ``key`` without ``end``, or with an empty one, is a range of one key; ``end=b"\\0"`` means no end. Keys are
+        sorted by name, or by ``sort_by``. The ``min_`` and ``max_`` revisions filter keys; 0 means no filter. See
+        :meth:`get` for the other arguments, and :meth:`scan` for ranges of unknown size.
         """
         request = range_request(
             self._namespace.bounds(range_bounds(key, end, prefix) or ALL_KEYS),
@@ -339,6 +335,7 @@ class AsyncClient:
         if bounds is None:
             raise InvalidArgument("no key was given; give prefix='' to delete all keys")
         start, range_end = self._namespace.bounds(bounds)
+        prev_kv = checked_flag("prev_kv", prev_kv)
         done = await self._execute("delete_range", timeout_s, key=start, range_end=range_end, prev_kv=prev_kv)
         return delete_of(done.delete_range, self._strip)
 
@@ -348,16 +345,27 @@ class AsyncClient:
         expected: StrOrBytes | None,
         new: StrOrBytes,
         *,
+        lease: LeaseRef = 0,
+        ignore_lease: bool = False,
         timeout_s: float | None = None,
     ) -> bool:
-        """Writes ``new`` if the value is ``expected`` (None: if the key does not exist). Returns whether it did."""
+        """Writes ``new`` if the value is ``expected`` (None: if the key does not exist). Returns whether it did.
+
+        Like :meth:`put`, it attaches the key to ``lease``, or else detaches it from its old lease, so that it no longer
+        expires. ``ignore_lease`` keeps the current lease.
+        """
         from paxos_rsm.client.txn import Compare, Op
 
+        put = Op.put(key, new, lease=lease, ignore_lease=ignore_lease)
+        if ignore_lease and expected is None:
+            raise InvalidArgument(
+                "a key that does not exist has no lease to keep; give lease=, not ignore_lease"
+            )
         condition = Compare.missing(key) if expected is None else Compare.value(key, "==", expected)
-        return (await self._txn([condition], [Op.put(key, new)], [], timeout_s)).succeeded
+        return (await self._txn([condition], [put], [], timeout_s)).succeeded
 
     @overload
-    def txn(self) -> TxnBuilder[Coroutine[Any, Any, TxnResult]]: ...
+    def txn(self, *, timeout_s: float | None = None) -> TxnBuilder[Coroutine[Any, Any, TxnResult]]: ...
 
     @overload
     def txn(
@@ -383,12 +391,13 @@ class AsyncClient:
 
             await kv.txn([Compare.value("owner", "==", "me")], [Op.put("job", "done")], [Op.get("owner")])
 
-        Without arguments it returns a builder: ``await kv.txn().when(...).then(...).otherwise(...).commit()``.
+        Give lists or tuples. Iterators are refused, because they would be empty when you repeat the transaction.
+        Without lists it returns a builder: ``await kv.txn().when(...).then(...).otherwise(...).commit()``.
         """
-        from paxos_rsm.client.txn import TxnBuilder
+        from paxos_rsm.client.txn import builder_of
 
         if compares is None:
-            return TxnBuilder(self._txn)
+            return builder_of(self._txn, success, failure, timeout_s)
         return self._txn(compares, success, failure, timeout_s)
 
     async def _txn(
@@ -401,6 +410,7 @@ class AsyncClient:
         from paxos_rsm.client.txn import txn_command, txn_result
 
         command, reads_only = txn_command(compares, success, failure, self._namespace)
+        success, failure = tuple(success), tuple(failure)  # the caller may change its lists meanwhile
         timeout = self._timeout(timeout_s)
         if reads_only:
             raw = (await self._session.query(command, False, timeout)).result
@@ -410,7 +420,7 @@ class AsyncClient:
 
     async def compact(self, revision: int, *, timeout_s: float | None = None) -> None:
         """Deletes the history before ``revision``. Raises Compacted if it is already gone, OutOfRange in the future."""
-        await self._execute("compact", timeout_s, revision=revision)
+        await self._execute("compact", timeout_s, revision=checked_number("revision", revision))
 
     # ---- watches -----------------------------------------------------------------------------------------
 
@@ -437,6 +447,7 @@ class AsyncClient:
         ``start_revision``: the first revision to report; 0: only new changes. ``prev_kv``: also report the previous
         version of the key. ``progress``: report an event of kind ``"progress"`` from time to time if nothing changes.
         ``leave_out``: ``"put"`` or ``"delete"``. ``timeout_s`` limits the time until a server has created the watch.
+        It begins with its block, with ``start()`` or when you first wait for an event, and not with this call.
         """
         from paxos_rsm._proto.watch_pb2 import WatchCreateRequest
         from paxos_rsm.client.subscription import Subscription
@@ -445,13 +456,15 @@ class AsyncClient:
         if type(start_revision) is not int or not 0 <= start_revision < 2**63:
             raise InvalidArgument(f"start_revision={start_revision!r} is not a revision")
         start, range_end = self._namespace.bounds(range_bounds(key, end, prefix) or ALL_KEYS)
+        if not start and not range_end:
+            raise InvalidArgument("the key is empty; give prefix='' to watch all keys")
         request = WatchCreateRequest(
             key=start,
             range_end=range_end,
             start_revision=start_revision,
             filters=filters_of(leave_out),
-            prev_kv=prev_kv,
-            progress_notify=progress,
+            prev_kv=checked_flag("prev_kv", prev_kv),
+            progress_notify=checked_flag("progress", progress),
             fragment=True,
         )
         return AsyncWatch(self._core.watches, Subscription(request, self._strip), self._timeout(timeout_s))
@@ -496,6 +509,7 @@ class AsyncClient:
         """Returns the remaining time of a lease, with ``keys`` also its keys. False if the lease does not exist."""
         from paxos_rsm.client import leases
 
+        keys = checked_flag("keys", keys)
         told = await leases.time_to_live(self._core.calls, lease_id(lease), keys, self._timeout(timeout_s))
         return replace(told, keys=self._namespace.strip(told.keys))
 
@@ -642,6 +656,7 @@ class AsyncClient:
         self, request: bytes, serializable: bool, timeout_s: float | None, wait_s: float = 0
     ) -> asyncio.Future[Answer]:
         wait_ms = _checked_wait_ms(wait_s)
+        serializable = checked_flag("serializable", serializable)
         session = self._core.waiting if wait_ms else self._session
         timeout = self._timeout(timeout_s) + wait_s
         return session.query(_checked_bytes(request), serializable, timeout, wait_ms)
@@ -682,7 +697,8 @@ class AsyncClient:
         """
         from paxos_rsm.client.members import add_member, member_of, members_of
 
-        answer = await add_member(self._core.calls, peer_url, learner, self._timeout(timeout_s))
+        learner = checked_flag("learner", learner)
+        answer = await add_member(self._core.calls, _checked_url(peer_url), learner, self._timeout(timeout_s))
         self._core.use_members(members_of(answer.members))
         return member_of(answer.member)
 
@@ -694,7 +710,7 @@ class AsyncClient:
         self, member: MemberRef, peer_url: str, *, timeout_s: float | None = None
     ) -> list[Member]:
         """Changes the peer URL of a member. Returns all members, sorted by name."""
-        return await self._change("MemberUpdate", member, timeout_s, peerURLs=[peer_url])
+        return await self._change("MemberUpdate", member, timeout_s, peerURLs=[_checked_url(peer_url)])
 
     async def member_promote(self, member: MemberRef, *, timeout_s: float | None = None) -> list[Member]:
         """Makes a learner a voter. Raises InvalidArgument if it has not caught up. Returns all members by name."""
@@ -747,7 +763,7 @@ class AsyncClient:
         return open_result(raw, kind)
 
     def _timeout(self, timeout_s: float | None) -> float:
-        return self.timeout_s if timeout_s is None else _checked_timeout(timeout_s)
+        return self.timeout_s if timeout_s is None else checked_timeout(timeout_s)
 
 
 class _ObjectCalls:
@@ -773,18 +789,14 @@ class _ObjectCalls:
         return answer.result, answer.leader_age_ms
 
 
-def _checked_timeout(timeout_s: float) -> float:
-    """Checks a time-out. Infinity is valid and means none."""
-    try:
-        if timeout_s > 0:  # false for NaN, too
-            return timeout_s
-    except TypeError:
-        pass
-    raise InvalidArgument(f"timeout_s={timeout_s!r} is not a time in seconds; for no limit give math.inf")
+def _checked_url(peer_url: object) -> str:
+    if isinstance(peer_url, str) and peer_url:
+        return peer_url
+    raise InvalidArgument(f"peer_url={peer_url!r} is not one URL, such as 'http://db4.example:2380'")
 
 
-def _checked_wait_ms(wait_s: Any) -> int:
-    if isinstance(wait_s, int | float) and 0 <= wait_s <= WAIT_S_MAX:
+def _checked_wait_ms(wait_s: float) -> int:
+    if is_seconds(wait_s) and 0 <= wait_s <= WAIT_S_MAX:
         return math.ceil(wait_s * 1000)
     raise InvalidArgument(f"wait_s={wait_s!r} is not a time of 0 to {WAIT_S_MAX} seconds")
 

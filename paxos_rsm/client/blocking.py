@@ -24,6 +24,7 @@ from paxos_rsm.client.subscription import WatchEvent
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.client.watch import AsyncWatch
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
+from paxos_rsm.util.arguments import checked_number, checked_wait
 from paxos_rsm.util.forks import after_fork, set_inherited
 from paxos_rsm.util.locking.kept_alive import KeptAlive
 
@@ -57,8 +58,11 @@ class Scan:
         return self._twin.revision
 
     def __iter__(self) -> Iterator[KeyValue]:
+        unread = self._twin._unread
         while page := self.next_page():
-            yield from page
+            unread.extend(page)
+            while unread:
+                yield unread.popleft()
 
 
 class Watch:
@@ -90,6 +94,7 @@ class Watch:
 
     def next(self, timeout_s: float | None = None) -> WatchEvent | None:
         """See :meth:`AsyncWatch.next`."""
+        checked_wait(timeout_s)
         if not self._events and not self._closed:
             self._events.extend(
                 self._background.run(lambda: self._twin.next_batch(BATCH_EVENTS_MAX, timeout_s))
@@ -101,6 +106,7 @@ class Watch:
 
     def next_batch(self, events_max: int = 1_000, timeout_s: float | None = None) -> list[WatchEvent]:
         """See :meth:`AsyncWatch.next_batch`."""
+        checked_number("events_max", events_max, 1)
         first = self.next(timeout_s)
         if first is None:
             return []

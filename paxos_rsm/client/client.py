@@ -161,7 +161,7 @@ class Client:
     overview = blocking(AsyncClient.overview)
 
     @overload
-    def txn(self) -> TxnBuilder[TxnResult]: ...
+    def txn(self, *, timeout_s: float | None = None) -> TxnBuilder[TxnResult]: ...
 
     @overload
     def txn(
@@ -182,10 +182,10 @@ class Client:
         timeout_s: float | None = None,
     ) -> TxnResult | TxnBuilder[TxnResult]:
         """See :meth:`AsyncClient.txn`."""
-        from paxos_rsm.client.txn import TxnBuilder
+        from paxos_rsm.client.txn import builder_of
 
         if compares is None:
-            return TxnBuilder(self._txn)
+            return builder_of(self._txn, success, failure, timeout_s)
         return self._txn(compares, success, failure, timeout_s)
 
     _txn = blocking(AsyncClient._txn)

@@ -1,6 +1,7 @@
 """Encodes commands and queries for the key-value machine, and decodes its results.
 
-The client checks only what it cannot encode. The store refuses other invalid commands, such as those with an empty key.
+The client refuses what it cannot encode, and what the store would read with another meaning. The store refuses other
+invalid commands, such as those with an empty key.
 """
 
 import asyncio
@@ -22,6 +23,7 @@ from paxos_rsm.client.types import (
     StrOrBytes,
 )
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.util.arguments import checked_flag, checked_number
 from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
 
 SortBy: TypeAlias = Literal["key", "version", "create_revision", "mod_revision", "value"]
@@ -37,6 +39,7 @@ _SORT_TARGETS: dict[str, pb.RangeRequest.SortTarget.ValueType] = {
     "mod_revision": pb.RangeRequest.MOD,
     "value": pb.RangeRequest.VALUE,
 }
+_RANGE_FLAGS = frozenset({"keys_only", "count_only", "serializable"})
 
 Kind: TypeAlias = Literal[
     "range", "put", "delete_range", "txn", "compact", "lease_grant", "lease_revoke", "lease_keep_alive"
@@ -87,19 +90,47 @@ def kv_command(kind: Kind, **fields: Any) -> bytes:
     try:
         return pb.KvCommand(**command).SerializeToString()
     except (TypeError, ValueError) as error:
-        raise _invalid(fields, error) from None
+        given = ", ".join(
+            f"{name}={value!r}" for name, value in fields.items() if not isinstance(value, bytes)
+        )
+        raise InvalidArgument(f"{given}: {error}") from None
 
 
-def _invalid(fields: dict[str, Any], error: Exception) -> InvalidArgument:
-    given = ", ".join(f"{name}={value!r}" for name, value in fields.items() if not isinstance(value, bytes))
-    return InvalidArgument(f"{given}: {error}")
+def put_request(
+    key: bytes,
+    value: StrOrBytes,
+    lease: LeaseRef | None,
+    prev_kv: bool,
+    ignore_value: bool,
+    ignore_lease: bool,
+) -> pb.PutRequest:
+    request = pb.PutRequest(
+        key=key,
+        value=to_bytes(value, "a value"),
+        lease=0 if lease is None else lease_id(lease),
+        prev_kv=checked_flag("prev_kv", prev_kv),
+        ignore_value=checked_flag("ignore_value", ignore_value),
+        ignore_lease=checked_flag("ignore_lease", ignore_lease),
+    )
+    # The same messages as the store's.
+    if request.ignore_value and request.value:
+        raise InvalidArgument("etcdserver: value is provided")
+    if request.ignore_lease and request.lease:
+        raise InvalidArgument("etcdserver: lease is provided")
+    return request
+
+
+def _optional_number(name: str, given: int | None) -> int:
+    """Checks a revision or a limit. None means 0, which means no restriction. As in etcd, so does a limit of -1."""
+    return 0 if given is None else checked_number(name, given, -1 if name == "limit" else 0)
 
 
 def get_query(key: bytes, revision: int, serializable: bool) -> bytes:
-    try:
-        request = pb.RangeRequest(key=key, revision=revision, serializable=serializable)
-    except (TypeError, ValueError) as error:
-        raise _invalid({"revision": revision}, error) from None
+    request = pb.RangeRequest(key=key)
+    if revision != 0:
+        request.revision = _optional_number("revision", revision)
+    if serializable:
+        request.serializable = checked_flag("serializable", serializable)
     return pb.KvCommand(range=request).SerializeToString()
 
 
@@ -108,19 +139,19 @@ def range_request(
 ) -> pb.RangeRequest:
     order = pb.RangeRequest.NONE
     target = pb.RangeRequest.KEY
-    if sort_by is not None or descending:
+    if checked_flag("descending", descending) or sort_by is not None:
         order = pb.RangeRequest.DESCEND if descending else pb.RangeRequest.ASCEND
         try:
             target = _SORT_TARGETS[sort_by or "key"]
-        except KeyError:
+        except (KeyError, TypeError):
             raise InvalidArgument(f"sort_by={sort_by!r} is not one of {', '.join(_SORT_TARGETS)}") from None
-    filters: dict[str, Any] = fields
-    try:
-        return pb.RangeRequest(
-            key=bounds[0], range_end=bounds[1], sort_order=order, sort_target=target, **filters
-        )
-    except (TypeError, ValueError) as error:
-        raise _invalid(fields, error) from None
+    filters: dict[str, Any] = {
+        name: checked_flag(name, given) if name in _RANGE_FLAGS else _optional_number(name, given)
+        for name, given in fields.items()
+    }
+    return pb.RangeRequest(
+        key=bounds[0], range_end=bounds[1], sort_order=order, sort_target=target, **filters
+    )
 
 
 def range_query(request: pb.RangeRequest) -> bytes:
@@ -129,6 +160,10 @@ def range_query(request: pb.RangeRequest) -> bytes:
 
 def lease_id(lease: LeaseRef) -> int:
     number = lease if isinstance(lease, int) else getattr(lease, "id", None)
+    if number == 0 and not isinstance(lease, int):  # to the store, 0 means no lease
+        raise InvalidArgument(
+            "this lease was never granted; use it in its `with` block, or call its grant() first"
+        )
     if type(number) is int and 0 <= number < 2**63:
         return number
     raise InvalidArgument(f"a lease is a Lease or its number of at most 63 bits, not {lease!r}")

@@ -15,6 +15,7 @@ from paxos_rsm.client.commands import (
 from paxos_rsm.client.core import ClientCore
 from paxos_rsm.client.transport.calls import Calls
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
+from paxos_rsm.util.arguments import checked_timeout
 from paxos_rsm.util.clean_up import UNDO_S, result_of
 from paxos_rsm.util.locking.kept_alive import KeptAlive
 from paxos_rsm.util.locking.lease_ids import with_lease_id
@@ -119,7 +120,7 @@ class AsyncLease(KeptAlive):
         """``is_own`` says that the client has drawn ``number``."""
         sent_at = steady_s()
         command = kv_command("lease_grant", ID=number, TTL=self.ttl_s)
-        granting = self._core.session.submit(command, self._timeout_s if timeout_s is None else timeout_s)
+        granting = self._core.session.submit(command, self._timeout(timeout_s))
         self.id, self._requested, self._over = number, True, False
         try:
             raw = await (granting if is_own else result_of(granting))
@@ -153,9 +154,10 @@ class AsyncLease(KeptAlive):
 
         A cancelled caller does not stop the revocation. After an error it is repeated, or the lease expires.
         """
+        timeout_s = self._timeout(timeout_s)
         if self._requested and not self._over:
             self.forget()
-            revoked = self._core.finish(self._revocation, self._timeout_s if timeout_s is None else timeout_s)
+            revoked = self._core.finish(self._revocation, timeout_s)
             with suppress(InvalidArgument):  # it had expired
                 open_result(await revoked, "lease_revoke")
 
@@ -168,11 +170,13 @@ class AsyncLease(KeptAlive):
 
     async def remaining(self, *, timeout_s: float | None = None) -> int:
         """Asks a server for the remaining seconds; 0 if the lease does not exist."""
-        wait_s = self._timeout_s if timeout_s is None else timeout_s
-        told = await time_to_live(self._core.calls, self.id, False, wait_s)
+        told = await time_to_live(self._core.calls, self.id, False, self._timeout(timeout_s))
         if not told and self.alive:
             self._lose("the servers no longer know it")
         return max(told.ttl_s, 0)
+
+    def _timeout(self, timeout_s: float | None) -> float:
+        return self._timeout_s if timeout_s is None else checked_timeout(timeout_s)
 
     # ---- keep-alives -------------------------------------------------------------------------------------
 

@@ -145,7 +145,14 @@ def members_of(listed: Iterable[pb.ClusterMember]) -> list[Member]:
     return sorted(map(member_of, listed), key=lambda member: (member.name, member.id))
 
 
+def _check_member(member: object) -> None:
+    is_id = type(member) is int and 0 <= member < 2**64
+    if not is_id and not isinstance(member, str):
+        raise InvalidArgument(f"{member!r} is neither the name nor the id of a member")
+
+
 async def find_member(calls: Calls, member: MemberRef, timeout_s: float) -> int:
+    _check_member(member)
     if isinstance(member, int):
         return member
     return _id_of(member, [(each.name, each.id) for each in await list_members(calls, timeout_s)])
@@ -281,6 +288,8 @@ def _made(kind: Any, value: Any) -> Any:
 
 async def move_leader(endpoints: Sequence[str], to: MemberRef | None, timeout_s: float) -> Moved:
     """Transfers the leadership to ``to``, or to the most up-to-date voter."""
+    if to is not None:
+        _check_member(to)
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout_s
     while True:

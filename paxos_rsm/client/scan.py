@@ -4,6 +4,7 @@ Pages start small, grow while keys are small, and shrink if a server refuses an 
 keys differ by orders of magnitude, limit the pages with ``page``.
 """
 
+from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 from paxos_rsm._proto import kv_pb2 as pb
@@ -37,6 +38,8 @@ class AsyncScan:
         self._page = page
         self._namespace = namespace
         self._done = False
+        self._unread: deque[KeyValue] = deque()
+        """The rest of a page, so that a loop can continue after an earlier one that was left."""
         request.limit = min(page, FIRST_LIMIT)
 
     @property
@@ -46,6 +49,10 @@ class AsyncScan:
 
     async def next_page(self) -> tuple[KeyValue, ...]:
         """Returns the next keys, or none at the end. Raises Compacted if the revision was compacted meanwhile."""
+        if self._unread:
+            rest = tuple(self._unread)
+            self._unread.clear()
+            return rest
         request = self._request
         while not self._done:
             answer = await self._query(range_query(request), request.serializable)
@@ -66,5 +73,6 @@ class AsyncScan:
 
     async def __aiter__(self) -> AsyncIterator[KeyValue]:
         while page := await self.next_page():
-            for kv in page:
-                yield kv
+            self._unread.extend(page)
+            while self._unread:
+                yield self._unread.popleft()

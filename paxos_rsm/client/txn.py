@@ -3,7 +3,8 @@
 A transaction that only reads is sent as a query and does not go through the log.
 """
 
-from collections.abc import Callable, Sequence
+import warnings
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import (
     TYPE_CHECKING,
@@ -11,6 +12,7 @@ from typing import (
     Concatenate,
     Generic,
     Literal,
+    NoReturn,
     ParamSpec,
     Protocol,
     Self,
@@ -26,6 +28,7 @@ from paxos_rsm.client.commands import (
     lease_id,
     open_result,
     put_of,
+    put_request,
     range_bounds,
     range_of,
     range_request,
@@ -34,6 +37,7 @@ from paxos_rsm.client.commands import (
 from paxos_rsm.client.namespace import ROOT, Namespace
 from paxos_rsm.client.types import DeleteResult, GetResult, LeaseRef, PutResult, RangeResult, StrOrBytes
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.util.arguments import checked_flag, checked_timeout
 from paxos_rsm.util.key_ranges import prefix_end
 
 if TYPE_CHECKING:
@@ -74,6 +78,16 @@ class Compare:
     """
 
     message: pb.Compare
+
+    def __bool__(self) -> bool:
+        # Only a warning, because a program may test a variable that is a condition or None.
+        warnings.warn(
+            "a Compare is always true in Python, so `and`, `or`, `not` and `if` do not evaluate it; "
+            "give all conditions to txn() as a list",
+            RuntimeWarning,
+            stacklevel=2,
+        )
+        return True
 
     @staticmethod
     def value(key: StrOrBytes, relation: Relation, value: StrOrBytes) -> "Compare":
@@ -167,14 +181,7 @@ class Op:
         ignore_lease: bool = False,
     ) -> "Op":
         """Writes a key; see :meth:`AsyncClient.put`. The result is a PutResult."""
-        request = pb.PutRequest(
-            key=to_bytes(key),
-            value=to_bytes(value, "a value"),
-            lease=lease_id(lease),
-            prev_kv=prev_kv,
-            ignore_value=ignore_value,
-            ignore_lease=ignore_lease,
-        )
+        request = put_request(to_bytes(key), value, lease, prev_kv, ignore_value, ignore_lease)
         return Op(pb.RequestOp(request_put=request))
 
     @staticmethod
@@ -223,13 +230,16 @@ class Op:
     ) -> "Op":
         """Deletes a key or a range. The result is a DeleteResult, the number of deleted keys."""
         start, range_end = _required(range_bounds(key, end, prefix))
-        request = pb.DeleteRangeRequest(key=start, range_end=range_end, prev_kv=prev_kv)
+        request = pb.DeleteRangeRequest(
+            key=start, range_end=range_end, prev_kv=checked_flag("prev_kv", prev_kv)
+        )
         return Op(pb.RequestOp(request_delete_range=request))
 
     @staticmethod
     def txn(compares: "Sequence[Compare]", success: "Sequence[Op]", failure: "Sequence[Op]" = ()) -> "Op":
         """Nests a transaction. The result is a TxnResult."""
         request = _txn_request(compares, success, failure)
+        _refuse_calls(success)
         return Op(pb.RequestOp(request_txn=request), branches=(tuple(success), tuple(failure)))
 
     @staticmethod
@@ -244,6 +254,8 @@ class Op:
 
         If the method raises an exception, the whole transaction has no effect and raises that exception.
         """
+        if not hasattr(replicated, "encoded"):
+            raise InvalidArgument(f"Op.call needs the result of client.object(...) first, not {replicated!r}")
         return Op(pb.RequestOp(), called=replicated.encoded(method, *arguments, **named))
 
 
@@ -271,6 +283,9 @@ class TxnResult:
 class TxnBuilder(Generic[R]):
     """Builds a transaction step by step. Nothing is sent before :meth:`commit`.
 
+    Each step adds to this builder, and each :meth:`commit` executes all that was added. A builder that is dropped with
+    operations that were never committed gives a RuntimeWarning.
+
     ``R`` is the type that :meth:`commit` returns: an awaitable with an AsyncClient, a TxnResult with a Client.
     """
 
@@ -279,36 +294,78 @@ class TxnBuilder(Generic[R]):
         self._compares: list[Compare] = []
         self._success: list[Op] = []
         self._failure: list[Op] = []
+        self._timeout_s: float | None = None
+        self._has_unsent_ops = False
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError("this transaction has not been executed; call commit(), and test its result")
+
+    def __del__(self) -> None:
+        if self._has_unsent_ops:
+            warnings.warn("a transaction was never executed; call its commit()", RuntimeWarning, stacklevel=2)
 
     def when(self, *compares: Compare) -> Self:
         """Adds conditions. Without any, the transaction succeeds."""
-        self._compares += compares
+        self._compares += _checked(compares, Compare)
         return self
 
     def then(self, *ops: Op) -> Self:
         """Adds operations for the case that all conditions hold."""
-        self._success += ops
+        self._success += _checked(ops, Op)
+        self._has_unsent_ops |= bool(ops)
         return self
 
     def otherwise(self, *ops: Op) -> Self:
         """Adds operations for the case that a condition does not hold."""
-        self._failure += ops
+        self._failure += _checked(ops, Op)
+        self._has_unsent_ops |= bool(ops)
         return self
 
     def commit(self, *, timeout_s: float | None = None) -> R:
         """Executes the transaction as one atomic step. See :meth:`AsyncClient.txn` for the errors."""
+        self._has_unsent_ops = False
+        timeout_s = self._timeout_s if timeout_s is None else timeout_s
         return self._run(list(self._compares), list(self._success), list(self._failure), timeout_s)
 
 
-def _txn_request(compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]) -> pb.TxnRequest:
-    for given, kind in ((compares, Compare), (success, Op), (failure, Op)):
-        for each in given:
-            if not isinstance(each, kind):
-                raise InvalidArgument(
-                    f"a transaction needs conditions (Compare), then two lists of operations (Op), not {each!r}"
-                )
-    if any(op.called is not None for op in failure):
+def builder_of(
+    run: Callable[[list[Compare], list[Op], list[Op], float | None], R],
+    success: Sequence[Op],
+    failure: Sequence[Op],
+    timeout_s: float | None,
+) -> TxnBuilder[R]:
+    """Returns the builder for a call of ``txn`` without conditions. ``timeout_s`` is the default of its commits."""
+    if success != () or failure != ():
+        raise InvalidArgument("a transaction with operations needs a list of conditions; give [] for none")
+    builder = TxnBuilder(run)
+    builder._timeout_s = None if timeout_s is None else checked_timeout(timeout_s)
+    return builder
+
+
+def _checked(given: Iterable[T], kind: type[T]) -> Iterable[T]:
+    """Checks the conditions or operations of a transaction. They can be read more than once."""
+    if isinstance(given, Iterator | str | bytes) or not hasattr(given, "__iter__"):
+        raise InvalidArgument(
+            f"a transaction needs a list of {kind.__name__} here, not a {type(given).__name__}"
+        )
+    for each in given:
+        if not isinstance(each, kind):
+            raise InvalidArgument(
+                f"a transaction needs conditions (Compare), then operations (Op); {each!r} is no {kind.__name__}"
+            )
+    return given
+
+
+def _refuse_calls(ops: Sequence[Op]) -> None:
+    if any(op.called is not None for op in ops):
         raise InvalidArgument("Op.call is only possible in the outermost `success` of a transaction")
+
+
+def _txn_request(compares: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]) -> pb.TxnRequest:
+    _checked(compares, Compare)
+    _checked(success, Op)
+    _checked(failure, Op)
+    _refuse_calls(failure)
     return pb.TxnRequest(
         compare=[each.message for each in compares],
         success=[each.message for each in success if each.called is None],

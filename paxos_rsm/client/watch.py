@@ -9,6 +9,7 @@ from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.client.subscription import Subscription, WatchEvent
 from paxos_rsm.client.watch_stream import WatchStream
 from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable
+from paxos_rsm.util.arguments import checked_number, checked_wait
 from paxos_rsm.util.forks import this_process
 
 Leave: TypeAlias = Literal["put", "delete"]
@@ -21,9 +22,8 @@ _FILTERS: dict[str, pb.WatchCreateRequest.FilterType.ValueType] = {
 
 
 def filters_of(leave_out: Leave | Iterable[Leave]) -> list[pb.WatchCreateRequest.FilterType.ValueType]:
-    kinds = [leave_out] if isinstance(leave_out, str) else list(leave_out)
     try:
-        return [_FILTERS[kind] for kind in kinds]
+        return [_FILTERS[kind] for kind in ([leave_out] if isinstance(leave_out, str) else leave_out)]
     except (KeyError, TypeError):
         raise InvalidArgument(f"leave_out={leave_out!r}: a watch can leave out 'put' or 'delete'") from None
 
@@ -106,6 +106,8 @@ class AsyncWatch:
 
     async def next_batch(self, events_max: int = 1_000, timeout_s: float | None = None) -> list[WatchEvent]:
         """Waits for an event and returns it with those behind it. Returns none if the watch is closed."""
+        checked_number("events_max", events_max, 1)
+        checked_wait(timeout_s)
         await self.start()
         subscription = self._subscription
         try:

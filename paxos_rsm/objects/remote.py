@@ -13,6 +13,7 @@ from paxos_rsm.objects.leasing import END, AsyncObjectLease, Leased, V
 from paxos_rsm.objects.methods import Method
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.watching import AsyncEventWatch
+from paxos_rsm.util.arguments import checked_flag, checked_wait
 from paxos_rsm.util.clean_up import CleanUp
 
 T = TypeVar("T")
@@ -78,6 +79,8 @@ class AsyncObject(Generic[T]):
         serializable: bool = False,
         timeout_s: float | None = None,
     ) -> None:
+        if not isinstance(name, str):
+            raise InvalidArgument(f"the name of an object is a str, not {name!r}")
         if "\0" in name:
             raise InvalidArgument(f"{name!r} cannot be the name of an object, because it has a zero byte")
         if not isinstance(cls, type):
@@ -86,8 +89,8 @@ class AsyncObject(Generic[T]):
         self._definition = definition_of(cls)
         self._methods = self._definition.methods
         self._prefix = b"\0%s\0" % name.encode() if name else b""
-        self._serializable = serializable
-        self._timeout_s = timeout_s
+        self._serializable = checked_flag("serializable", serializable)
+        self._timeout_s = checked_wait(timeout_s)
         for name in NEWER & self._definition.methods.keys():
             setattr(self, name, self.__getattr__(name))
 
@@ -103,7 +106,7 @@ class AsyncObject(Generic[T]):
 
         Raises CommandFailed if the method raised another exception. Its changes were undone then.
         """
-        called = self._methods.get(method.__name__) or self._unknown(method)
+        called = self._methods.get(getattr(method, "__name__", "")) or self._unknown(method)
         request = self._prefix + called.call(arguments, named)
         if called.is_command:
             answer = await self._calls.submit(request, timeout_s=self._timeout_s)
@@ -226,11 +229,12 @@ class AsyncObject(Generic[T]):
         self, method: Callable[Concatenate[T, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> tuple[Method, bytes]:
         """Returns the method and an encoded call. Raises InvalidArgument if an argument has another type."""
-        called = self._methods.get(method.__name__) or self._unknown(method)
+        called = self._methods.get(getattr(method, "__name__", "")) or self._unknown(method)
         return called, self._prefix + called.call(arguments, named)
 
     def _unknown(self, method: Callable[..., Any]) -> NoReturn:
-        raise InvalidArgument(f"{method.__qualname__} is no command or query of {self._definition.name}")
+        given = getattr(method, "__qualname__", repr(method))
+        raise InvalidArgument(f"{given} is no command or query of {self._definition.name}")
 
     def __getattr__(self, name: str) -> Callable[..., Coroutine[Any, Any, Any]]:
         if name not in self._definition.methods:

@@ -14,6 +14,7 @@ from msgspec import Meta
 from paxos_rsm.errors import DeadlineExceeded, EventsLost, InvalidArgument
 from paxos_rsm.objects.methods import Marked, Method
 from paxos_rsm.objects.state.events import Events
+from paxos_rsm.util.arguments import checked_wait
 
 E = TypeVar("E")
 
@@ -89,6 +90,7 @@ class AsyncEventWatch(Generic[E]):
 
         Raises EventsLost if the servers no longer keep it.
         """
+        checked_wait(timeout_s)
         async with self._reading:
             await self.start()
             try:

@@ -64,7 +64,17 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     mine = {name.split(".")[1] for name in with_both if name.startswith("paxos_rsm.")}
     assert mine == {"client", "wire", "_proto", "errors", "util"}
     util = {name.split(".")[2] for name in with_both if name.startswith("paxos_rsm.util.")}
-    assert util == {"addresses", "key_ranges", "loop_clock", "process", "structs", "text_files", "varint"}
+    assert util == {
+        "addresses",
+        "arguments",
+        "forks",
+        "key_ranges",
+        "loop_clock",
+        "process",
+        "structs",
+        "text_files",
+        "varint",
+    }
 
 
 def test_the_package_runs_as_a_module():

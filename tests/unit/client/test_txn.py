@@ -38,8 +38,8 @@ def test_invalid_conditions(subtests):
 
 
 def test_operations():
-    put = {"lease": 7, "prev_kv": True, "ignore_value": True, "ignore_lease": True}
-    assert Op.put("k", "v", **put).message.request_put == pb.PutRequest(key=b"k", value=b"v", **put)
+    for put in ({"lease": 7, "ignore_value": True}, {"value": b"v", "prev_kv": True, "ignore_lease": True}):
+        assert Op.put("k", **put).message.request_put == pb.PutRequest(key=b"k", **put)
     assert Op.get("k").message.request_range == pb.RangeRequest(key=b"k")
     found = {"limit": 2, "keys_only": True, "min_mod_revision": 1, "max_mod_revision": 2}
     found |= {"min_create_revision": 3, "max_create_revision": 4}

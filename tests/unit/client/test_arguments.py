@@ -1,0 +1,403 @@
+"""No argument is ignored silently: it has the meaning that the caller intended, or is refused before anything is sent.
+
+``ROWS`` has a row for each parameter of each public method. A method or parameter without one fails the tests.
+"""
+
+import asyncio
+import inspect
+import math
+import select
+import socket
+from contextlib import suppress
+from datetime import timedelta
+from decimal import Decimal
+from itertools import islice
+from types import SimpleNamespace
+from typing import NamedTuple
+
+import pytest
+
+from examples.inventory import Inventory
+from paxos_rsm import (
+    AsyncClient,
+    Client,
+    Compare,
+    DeadlineExceeded,
+    Events,
+    InvalidArgument,
+    Leased,
+    Op,
+    Replicated,
+    TxnBuilder,
+    command,
+    query,
+)
+from tests.stage import settle, simulated
+
+
+class Shop(Replicated):
+    sold: Events[str] = Events()
+
+    @command
+    def add(self, items: list[str]) -> None: ...
+
+    @command
+    def reserve(self, items: list[str]) -> Leased[int]: ...
+
+    @query
+    def has(self, items: list[str]) -> bool: ...
+
+
+class Row(NamedTuple):
+    valid: object
+    refused: tuple
+
+
+def row(valid, *refused):
+    return Row(valid, refused)
+
+
+NOT_GRANTED = SimpleNamespace(id=0)
+NO_TEXT = (1, True, ["k"], iter("k"), bytearray(b"k"), "\ud800")
+NO_NUMBER = (True, 1.5, math.nan, "1", [1], 2**64)
+NO_TIME = (True, math.nan, "1", timedelta(seconds=1), Decimal(1))
+CONDITION, PUT = Compare.exists("k"), Op.put("k")
+SHOP = AsyncClient("127.0.0.1:1").object(Shop)
+CALL = Op.call(SHOP, Shop.add, [])
+
+TEXT = row("k", None, *NO_TEXT)
+OPTIONAL_TEXT = row(None, *NO_TEXT)
+FLAG = row(False, "false", b"0")
+NUMBER = row(0, -1, *NO_NUMBER)
+COMPARED = row(1, None, *NO_NUMBER)
+COUNT = row(1, 0, -1, None, *NO_NUMBER)
+LEASE = row(7, NOT_GRANTED, -1, "", (), *NO_NUMBER)
+WAIT = row(1, *NO_TIME)
+MEMBER = row("n1", b"n1", -1, True, 1.0, ["n1"], 2**64)
+BYTES = row(b"x", "x", None, bytearray(b"x"))
+OPS = row([PUT], PUT, iter([PUT]), (op for op in [PUT]), None, "", [[PUT]], [CONDITION], [None])
+CONDITIONS = (CONDITION, iter([CONDITION]), map(Compare.exists, "k"), "", [[CONDITION]], [PUT], [True], True)
+NO_METHOD = ("add", None, Inventory.take)
+ITEMS = ("bolt", iter(["bolt"]), None, [1])
+
+ROWS = {
+    # By name, for all methods.
+    **dict.fromkeys(("key", "value", "new", "name"), TEXT),
+    **dict.fromkeys(("end", "prefix"), OPTIONAL_TEXT),
+    **dict.fromkeys(("prev_kv", "ignore_value", "ignore_lease", "serializable", "descending"), FLAG),
+    **dict.fromkeys(("keys_only", "count_only", "progress", "keys", "learner"), FLAG),
+    **dict.fromkeys(("revision", "min_mod_revision", "max_mod_revision"), NUMBER),
+    **dict.fromkeys(("min_create_revision", "max_create_revision"), NUMBER),
+    **dict.fromkeys(("start_revision", "id"), row(0, None, *NUMBER.refused)),
+    **dict.fromkeys(("events_max", "ttl_s"), COUNT),
+    "page": row(1, 0, -1, None, True, 1.5, "1"),
+    **dict.fromkeys(("command", "request"), BYTES),
+    "expected": row("k", *NO_TEXT),
+    "limit": row(0, -2, *NO_NUMBER),
+    "sort_by": row(None, "name", ["key"], True),
+    "leave_out": row((), None, "progress", b"put", ["put", "all"], 1),
+    "lease": LEASE,
+    "timeout_s": row(1, 0, -1, *NO_TIME),
+    "wait_s": row(0, -1, 61, math.inf, None, *NO_TIME),
+    "compares": row([CONDITION], None, *CONDITIONS),
+    "success": OPS,
+    "failure": row([], [CALL], *OPS.refused),
+    "ops": row(PUT, [PUT], iter([PUT]), CONDITION, None),
+    "relation": row("==", "=", ">=", None, ["=="]),
+    "member": row("n1", None, *MEMBER.refused),
+    "to": MEMBER,
+    "peer_url": row("http://127.0.0.1:1", "", None, ["http://127.0.0.1:1"]),
+    "cls": row(Shop, "Shop", None, SHOP),
+    "events": row(Shop.sold, "stock", None, Shop.has),
+    "after": row(None, -1, True, 1.5, "1"),
+    "method": row(Shop.has, Shop.add, *NO_METHOD),
+    "arguments": row(["bolt"], *ITEMS),
+    "named": row({}, {"timeout_s": 1}, {"items": ["bolt"]}),
+    "replicated": row(SHOP, Shop, "shop", None),
+    # Exceptions, by method.
+    **dict.fromkeys(("Client.range key", "Client.scan key"), row("k", *NO_TEXT)),
+    "Client.watch key": row("k", "", *NO_TEXT),
+    "Client.namespace prefix": row("k", "", *TEXT.refused),
+    "Client.compact revision": row(1, None, *NUMBER.refused),
+    "Client.object name": row("shop", None, b"shop", 1, "a\0"),
+    "Client.object timeout_s": WAIT,
+    **dict.fromkeys(
+        ("Watch.next timeout_s", "Watch.next_batch timeout_s", "EventWatch.next timeout_s"), WAIT
+    ),
+    **dict.fromkeys(("Compare.create_revision revision", "Compare.mod_revision revision"), COMPARED),
+    "Compare.version version": COMPARED,
+    "Compare.up_to end": TEXT,
+    "Op.txn success": row([PUT], [CALL], *OPS.refused),
+    "TxnBuilder.when compares": row(CONDITION, [CONDITION], iter([CONDITION]), PUT, True, None),
+    **dict.fromkeys(
+        ("Op.call method", "Object.call method", "Object.encoded method"), row(Shop.add, *NO_METHOD)
+    ),
+    "Object.lease method": row(Shop.reserve, Shop.add, *NO_METHOD),
+}
+
+OWNERS = {
+    "Client": lambda kv: kv,
+    "Compare": lambda kv: CONDITION,
+    "Op": lambda kv: PUT,
+    "TxnBuilder": lambda kv: kv.txn(),
+    "Watch": lambda kv: kv.watch("k"),
+    "Scan": lambda kv: kv.scan(),
+    "Lease": lambda kv: kv.lease(5),
+    "Object": lambda kv: kv.object(Shop),
+    "EventWatch": lambda kv: kv.object(Shop).watch(Shop.sold),
+}
+RECIPES = (
+    "lock election semaphore read_write_lock barrier group view update run_as_leader run_partitions run_every"
+)
+LEFT_OUT = {
+    "Lease.guard",
+    "Lease.when_lost",
+    "Lease.when_renewed",
+    "Lease.abandon",
+    *(f"Client.{each}" for each in RECIPES.split()),
+}
+"""Methods that take code, are for internal use, or have their own tests."""
+
+
+def methods(owner, kv):
+    """Yields the name of each public method that has parameters, and their rows."""
+    made = OWNERS[owner](kv)
+    for name in dir(type(made)):
+        title, member = f"{owner}.{name}", getattr(type(made), name)
+        if name.startswith("_") or not inspect.isfunction(member) or title in LEFT_OUT:
+            continue
+        rows = {}
+        for each in inspect.signature(getattr(made, name)).parameters:
+            rows[each] = ROWS.get(f"{title} {each}", ROWS.get(each))
+            assert rows[each], f"{title} has a new parameter {each}: add a row"
+        if rows:
+            yield name, rows
+
+
+def call(owner, kv, name, rows, /, **changed):
+    method = getattr(OWNERS[owner](kv), name)
+    given = {parameter: each.valid for parameter, each in rows.items()} | changed
+    ordered, named = [], {}
+    for parameter in inspect.signature(method).parameters.values():
+        if parameter.kind is parameter.VAR_KEYWORD:
+            named |= given[parameter.name]
+        elif parameter.kind is parameter.KEYWORD_ONLY:
+            named[parameter.name] = given[parameter.name]
+        else:
+            ordered.append(given[parameter.name])
+    result = method(*ordered, **named)
+    return result.commit() if isinstance(result, TxnBuilder) else result
+
+
+def changes(rows):
+    """Yields each refused argument. A prefix replaces the key, because a call cannot have both."""
+    for parameter, each in rows.items():
+        for value in each.refused:
+            yield {parameter: value} | ({"key": None} if parameter == "prefix" and "key" in rows else {})
+
+
+async def awaited(result):
+    return await result if inspect.isawaitable(result) else result
+
+
+@simulated
+@pytest.mark.parametrize("owner", OWNERS)
+async def test_each_parameter_refuses_what_it_cannot_mean(owner):
+    connections, accepted = [], []
+    async with await asyncio.start_server(
+        lambda _, writer: connections.append(writer.close()), "127.0.0.1", 1
+    ):
+        for name, rows in methods(owner, AsyncClient("127.0.0.1:1")):
+            async with AsyncClient("127.0.0.1:1") as kv:
+                for changed in changes(rows):
+                    with suppress(InvalidArgument):
+                        await awaited(call(owner, kv, name, rows, **changed))
+                        accepted.append((name, changed))
+                await settle()
+                assert not connections, f"{name} has sent a request"
+                # The valid call shows that the others were refused for the changed argument.
+                valid = asyncio.create_task(awaited(call(owner, kv, name, rows)))
+                await settle()
+                assert connections or valid.exception() is None, name
+                valid.cancel()
+                await asyncio.gather(valid, return_exceptions=True)
+            await settle()
+            connections.clear()
+    assert accepted == []
+
+
+@pytest.fixture
+def silent():
+    """The endpoint of a socket to which no client may connect."""
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        yield f"127.0.0.1:{listener.getsockname()[1]}"
+        assert not select.select([listener], [], [], 0)[0], "a request was sent"
+
+
+def test_the_blocking_client_refuses_the_same(silent):
+    accepted = []
+    with Client(silent) as kv:
+        for owner in OWNERS:
+            for name, rows in methods(owner, kv):
+                for changed in changes(rows):
+                    with suppress(InvalidArgument):
+                        call(owner, kv, name, rows, **changed)
+                        accepted.append((owner, name, changed))
+    assert accepted == []
+
+
+def test_arguments_that_contradict_each_other_are_refused(silent):
+    with Client(silent) as kv:
+        for contradiction in (
+            *(lambda each=each: each("a", prefix="a") for each in (kv.range, kv.scan, kv.delete, kv.watch)),
+            *(lambda each=each: each(end="b") for each in (kv.range, kv.scan, kv.delete, kv.watch)),
+            *(lambda each=each: each("k", "v", ignore_value=True) for each in (kv.put, Op.put)),
+            *(lambda each=each: each("k", lease=7, ignore_lease=True) for each in (kv.put, Op.put)),
+            lambda: kv.compare_and_swap("k", "a", "b", lease=7, ignore_lease=True),
+            lambda: kv.compare_and_swap("k", None, "b", ignore_lease=True),
+            lambda: kv.txn(success=[PUT]),
+            lambda: kv.txn(failure=[PUT]),
+        ):
+            with pytest.raises(InvalidArgument):
+                contradiction()
+
+
+# ---- forgotten words -------------------------------------------------------------------------------------
+
+
+async def test_a_lease_without_its_block_is_refused_by_both_clients(silent):
+    with Client(silent) as blocking:
+        async with AsyncClient(silent) as kv:
+            for lease in (kv.lease(5), blocking.lease(5)):
+                for client in (kv, blocking):
+                    with pytest.raises(InvalidArgument, match="never granted"):
+                        await awaited(client.put("k", lease=lease))
+
+
+async def test_the_words_of_the_other_client_are_refused(silent):
+    with Client(silent) as blocking:
+        async with AsyncClient(silent) as kv:
+            for make in OWNERS.values():
+                with pytest.raises(TypeError), make(kv):
+                    pass
+                with pytest.raises(TypeError):
+                    iter(make(kv))
+                with pytest.raises(TypeError):
+                    async with make(blocking):
+                        pass
+                for client in (kv, blocking):
+                    with pytest.raises(TypeError):
+                        await make(client)
+
+
+def test_a_transaction_without_commit_is_reported(silent):
+    with Client(silent) as kv:
+        with pytest.raises(TypeError, match="commit"):
+            bool(kv.txn().when(CONDITION))
+        for step in ("then", "otherwise"):
+            with pytest.warns(RuntimeWarning, match="commit"):
+                getattr(kv.txn().when(CONDITION), step)(PUT)
+
+
+def test_conditions_that_are_joined_by_and_are_reported():
+    with pytest.warns(RuntimeWarning, match="always true"):
+        assert (Compare.missing("a") and CONDITION) is CONDITION
+
+
+# ---- arguments with a meaning ----------------------------------------------------------------------------
+
+
+@simulated
+async def test_none_and_etcds_empty_values_mean_no_restriction(kv):
+    await kv.put("a", "1", lease=None)
+    await kv.txn((), {"b": Op.put("b", "2", lease=None)}.values())
+    assert (await kv.get("a", revision=None, serializable=None, timeout_s=math.inf)).value == b"1"
+    for limit in (None, 0, -1):
+        assert [each.key for each in await kv.range(prefix=None, limit=limit)] == [b"a", b"b"]
+    assert await kv.delete("a", "") == 1
+    async with kv.watch("b", leave_out=iter(["put"])) as watch:
+        await kv.put("b", "3")
+        await kv.delete("b")
+        assert (await watch.next(math.inf)).kind == "delete"
+        with pytest.raises(DeadlineExceeded):
+            await watch.next(-1)
+
+
+@simulated
+async def test_an_empty_key_does_not_widen_a_deletion_or_void_a_condition(kv):
+    await kv.put("a")
+    for client in (kv, kv.namespace("a")):
+        for end in (None, "", "z", b"\0"):
+            with pytest.raises(InvalidArgument, match="key is not provided"):
+                await client.delete("", end)
+        with pytest.raises(InvalidArgument, match="key is not provided"):
+            await client.txn([Compare.missing("").for_prefix()], [Op.delete(prefix="")])
+    assert await kv.get("a")
+
+
+@simulated
+async def test_a_swap_keeps_changes_or_drops_the_lease(kv):
+    async with kv.lease(5) as first, kv.lease(5) as second:
+        assert not await kv.compare_and_swap("k", "0", "1", ignore_lease=True)
+        for expected, new, options, lease in (
+            (None, "1", {"lease": first}, first.id),
+            ("1", "2", {"ignore_lease": True}, first.id),
+            ("2", "3", {"lease": second}, second.id),
+            ("3", "4", {}, 0),
+        ):
+            assert await kv.compare_and_swap("k", expected, new, **options)
+            assert (await kv.get("k")).lease == lease
+
+
+@simulated
+async def test_a_lease_that_has_ended_gets_no_key(kv):
+    async with kv.lease(5) as revoked, kv.lease(5) as lost:
+        await revoked.revoke()
+        await kv.revoke(lost)
+        await lost.lost.wait()
+        for lease in (revoked, lost):
+            with pytest.raises(InvalidArgument, match="lease not found"):
+                await kv.put("k", lease=lease)
+    assert not await kv.get("k")
+
+
+@simulated
+async def test_a_builder_adds_up_its_steps_and_can_be_repeated(kv):
+    builder = kv.txn().then(Op.put("a")).when(Compare.missing("c")).then(Op.put("b"))
+    assert await builder.commit()
+    assert await builder.commit()
+    await kv.put("c")
+    assert not await builder.commit()
+    assert [each.version for each in await kv.range()] == [2, 2, 1]
+
+
+@simulated
+async def test_the_timeout_of_txn_applies_to_its_builder():
+    loop = asyncio.get_running_loop()
+    async with AsyncClient("127.0.0.1:1", timeout_s=60) as kv:
+        began = loop.time()
+        with pytest.raises(ConnectionError):
+            await kv.txn(timeout_s=1).then(PUT).commit()
+        assert loop.time() - began < 2
+
+
+@simulated
+async def test_a_transaction_does_not_see_later_changes_of_its_lists(kv):
+    ops = [PUT]
+    sent = asyncio.create_task(kv.txn([], ops))
+    await asyncio.sleep(0)
+    ops.clear()
+    assert len((await sent).responses) == 1
+
+
+async def test_a_scan_continues_after_a_loop_that_was_left(kv, server):
+    await kv.txn([], [Op.put(key) for key in "abc"])
+    scan = kv.scan()
+    assert [(await anext(aiter(scan))).key for _ in "abc"] == [b"a", b"b", b"c"]
+
+    def in_batches():
+        with Client(server.endpoint, timeout_s=30) as blocking:
+            scan = blocking.scan()
+            return [[each.key for each in islice(scan, 2)] for _ in range(3)]
+
+    assert await asyncio.to_thread(in_batches) == [[b"a", b"b"], [b"c"], []]
