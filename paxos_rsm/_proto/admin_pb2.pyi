@@ -899,16 +899,22 @@ Global___Problem: _TypeAlias = Problem  # noqa: Y015
 
 @_typing.final
 class Queue(_message.Message):
-    """The keys NAME/LEASE that wait for a lock or an election, in their order. The first one holds it."""
+    """The keys NAME/LEASE that wait for a lock or an election, holders first, otherwise in their order."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     NAME_FIELD_NUMBER: _builtins.int
     PLACES_FIELD_NUMBER: _builtins.int
     WAITING_FIELD_NUMBER: _builtins.int
+    OTHER_HOLDERS_FIELD_NUMBER: _builtins.int
+    IS_GROUP_FIELD_NUMBER: _builtins.int
     name: _builtins.bytes
     waiting: _builtins.int
-    """number of places behind the first one"""
+    """number of places that wait"""
+    other_holders: _builtins.int
+    """number of holders besides the first: of a semaphore or a read lock"""
+    is_group: _builtins.bool
+    """the holders are members of a group or parties of a barrier, and exclude nothing"""
     @_builtins.property
     def places(self) -> _containers.RepeatedCompositeFieldContainer[Global___Place]:
         """at most ten"""
@@ -919,10 +925,12 @@ class Queue(_message.Message):
         name: _builtins.bytes = ...,
         places: _abc.Iterable[Global___Place] | None = ...,
         waiting: _builtins.int = ...,
+        other_holders: _builtins.int = ...,
+        is_group: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["name", b"name", "places", b"places", "waiting", b"waiting"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_group", b"is_group", "name", b"name", "other_holders", b"other_holders", "places", b"places", "waiting", b"waiting"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -940,7 +948,7 @@ class Place(_message.Message):
     revision: _builtins.int
     """at which the key was created: the fencing token"""
     value: _builtins.bytes
-    """its beginning; a candidate's value usually says who it is"""
+    """its beginning: the owner of a lock, or the proposal of a candidate"""
     @_builtins.property
     def client(self) -> Global___Client:
         """that keeps the lease alive; not set if it is not known"""

@@ -187,20 +187,24 @@ class Place:
     revision: int
     """Create revision of the key, which is the fencing token."""
     value: bytes
-    """Beginning of the value. A candidate's usually says who it is."""
+    """Beginning of the value: the owner of a lock, or the proposal of a candidate."""
     client: ClientName = ClientName()
     """The client that keeps the lease alive."""
 
 
 @dataclass(frozen=True, slots=True)
 class QueueOverview:
-    """A lock or an election. The first place holds it."""
+    """A lock, an election, a semaphore or a group."""
 
     name: bytes
     places: tuple[Place, ...]
-    """At most ten."""
+    """At most ten, holders first."""
     waiting: int
-    """Number of all places behind the first one."""
+    """Number of all places that wait."""
+    other_holders: int = 0
+    """Number of holders besides the first, of a semaphore or a read lock."""
+    is_group: bool = False
+    """Whether the holders are members of a group or parties of a barrier, which exclude nothing."""
 
 
 @dataclass(frozen=True, slots=True)

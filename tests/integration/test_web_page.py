@@ -81,6 +81,25 @@ def test_the_page_says_who_holds_a_lock_and_who_waits(stage: Stage) -> None:
     stage.shows("No lock is held.", "#queues")
 
 
+def test_the_page_names_the_owners_of_locks_and_semaphores_and_the_members_of_groups(stage: Stage) -> None:
+    stage.open()
+    kv = stage.kv
+    with ThreadPoolExecutor(1) as pool, kv.group("workers", "w1"), kv.group("workers", "w2"):
+        with (
+            kv.lock("report", owner=b"<img src=x>\0\xff"),
+            kv.semaphore("exports", 2, owner="a"),
+            kv.semaphore("exports", 2, owner="b"),
+        ):
+            third = pool.submit(kv.semaphore("exports", 2, owner="c")(lambda: None))
+            stage.shows("1 client waits for exports, held by a (limit 2) and 1 other.", "#verdict")
+            stage.shows("held by 2: a (limit 2), b (limit 2)", "#queues")
+            stage.shows("1 other waits: c (limit 2)", "#queues")
+            stage.shows(r"held by <img src=x>\x00\xff", "#queues")
+            stage.shows("2 members: w1=, w2=", "#queues")
+        third.result()
+    assert not stage.browser.complaints
+
+
 def test_a_full_disk_is_the_headline_and_costs_a_vote(stage: Stage) -> None:
     stage.open()
     servers = [{"status": {"name": name, "leader": "n1"}, "spare_voters": 1} for name in ("n1", "n2", "n3")]

@@ -61,7 +61,7 @@ STYLES = {"leader": "bold green", "silent": "bold red", "candidate": "yellow", "
 
 BARS, ASCII_BARS = " ▁▂▃▄▅▆▇█", " .:-=+*%#"
 PLOT_LINES = 4
-WAITERS_SHOWN = 3
+PLACES_SHOWN = 3
 BUSY_SHOWN = 3
 WATCHERS_SHOWN = 2
 
@@ -208,20 +208,30 @@ def _queues(queues: "Sequence[QueueOverview]", more: int) -> list[Text]:
         return []
     lines = [_line(("locks and elections", "bold"))]
     for queue in queues:
-        first, *others = map(_who, queue.places)
-        lines.append(_line(f"{text_of(queue.name, 40)}  held by {first}"))
+        holders = 1 + queue.other_holders
+        if queue.is_group:
+            state = f"{holders:,} member{'s' * (holders > 1)}: "
+        else:
+            state = f"held by {holders:,}: " if queue.other_holders else "held by "
+        # Only one holder is named if others wait, so that the line has room for that.
+        names = _names(queue.places[: 1 if queue.waiting else holders], holders)
+        lines.append(_line(f"{text_of(queue.name, 40)}  {state}{names}"))
         if queue.waiting:
-            names = ", ".join(others[:WAITERS_SHOWN]) + ", ..." * (queue.waiting > WAITERS_SHOWN)
             lines[-1].append(f"; {queue.waiting:,} wait{'s' * (queue.waiting == 1)}: ", "yellow")
-            lines[-1].append(names)
+            lines[-1].append(_names(queue.places[holders:], queue.waiting))
     if more:
         lines.append(_line((f"and {more:,} more", "dim")))
     return lines
 
 
+def _names(places: "Sequence[Place]", total: int) -> str:
+    names = [_who(place) for place in places[:PLACES_SHOWN]]
+    return ", ".join(names + ["..."] * (total > len(names)))
+
+
 def _who(place: "Place") -> str:
     if place.value:
-        return text_of(place.value, 20)
+        return text_of(place.value, 40)
     return _client(place.client) if place.client.address else f"lease {place.lease:x}"
 
 

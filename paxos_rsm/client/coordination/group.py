@@ -1,7 +1,7 @@
 """Groups: each member is a place in the queue of the group's name, and every member follows the whole queue::
 
-    workers/694d8f0c1a2b3c04    w1=10.0.0.5:80
-    workers/694d8f0c1a2b3c31    w2=10.0.0.6:80
+    workers/694d8f0c1a2b3c04    w1=10.0.0.5:80 (member)
+    workers/694d8f0c1a2b3c31    w2=10.0.0.6:80 (member)
 
 A name belongs to the process that registered it last, which deletes the older places of that name. So a restarted
 member replaces its old key at once. A member without a place registers again, but not while another process has its
@@ -23,6 +23,7 @@ from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
 from paxos_rsm.client.types import KeyValue, StrOrBytes
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost
+from paxos_rsm.util.locking.admission import MEMBER
 from paxos_rsm.util.locking.places import entered, entry, is_place, release
 
 LEAVE_S = 1.0
@@ -137,7 +138,7 @@ class AsyncGroup:
         return self._follower
 
     def _registration(self, kv: KeyValue, _before: object) -> _Registration | None:
-        member, separator, value = kv.value.partition(b"=")
+        member, separator, value = kv.value.removesuffix(MEMBER).partition(b"=")
         if not separator or not is_place(self._name, kv.key, kv.lease):
             return None
         return _Registration(kv.create_revision, kv.key, kv.lease, unquote(member), value)
@@ -148,7 +149,7 @@ class AsyncGroup:
         """Creates a place, and only then ends its previous one. Returns the revision."""
         lease = await self._client.lease(self._ttl_s).grant(timeout_s=timeout_s)
         try:
-            value = quote(self._member or "", safe=":/@ ").encode() + b"=" + self._value
+            value = quote(self._member or "", safe=":/@ ").encode() + b"=" + self._value + MEMBER
             response = await RemoteKv(self._client, timeout_s).write(entry(self._name, lease.id, value))
         except BaseException:
             lease.abandon()

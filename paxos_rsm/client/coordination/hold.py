@@ -24,7 +24,7 @@ from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import Busy, ClientError, DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.util.clean_up import UNDO_S
 from paxos_rsm.util.forks import after_fork, set_inherited, this_process
-from paxos_rsm.util.locking.admission import FIRST, READING, Admission
+from paxos_rsm.util.locking.admission import FIRST, READING, Admission, unmarked
 from paxos_rsm.util.locking.kept_alive import TRANSIENT, guarded
 from paxos_rsm.util.locking.lock_queue import LockQueue
 from paxos_rsm.util.locking.places import QueuePlace, entered, entry, place_key, release
@@ -100,7 +100,7 @@ class AsyncHold:
         self.is_released = False
         self._lost_for_threads = threading.Event()
         self._claim = claim
-        self._value = value + READING if claim.admission.reads else value
+        self._value = value + claim.admission.mark
         self._core = claim.client._core
         self._full_name = claim.client._namespace.key(claim.name)
         self._token = 0
@@ -287,7 +287,7 @@ class AsyncHold:
             return DeadlineExceeded(
                 f"{name!r} was not acquired within {timeout_s:g} s: no server answers in time"
             )
-        owner = holder.value.removesuffix(READING).decode(errors="replace")
+        owner = unmarked(holder.value)[0].decode(errors="replace")
         by = f"somebody else ({owner})" if owner else "somebody else"
         text = f"is still held by {by} after {timeout_s:g} s" if timeout_s else f"is held by {by}"
         return Busy(f"{name!r} {text}", name.decode(errors="replace"), owner)

@@ -6,14 +6,18 @@ most a twentieth of the time.
 """
 
 import asyncio
+import codecs
 from collections.abc import Callable
+from contextlib import suppress
 from heapq import nlargest
-from itertools import islice
+from itertools import compress, islice
+from operator import attrgetter, not_
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import KeyVersion, KvRangeResult, Range
 from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.util.locking.admission import MEMBER, admitted
 from paxos_rsm.util.locking.places import place_key
 
 FRESH_S = 2.0
@@ -50,6 +54,7 @@ class QueueList:
                 self._fresh_until = loop.time() + max(FRESH_S, REST * (loop.time() - began_at))
         allowed = [each for each in self._found if may_read(each[0] + b"/", prefix_end(each[0] + b"/"))]
         shown = [queue for queue in (self._queue(*each) for each in allowed[:QUEUES_MAX]) if queue.places]
+        shown.sort(key=attrgetter("waiting"), reverse=True)
         return shown, len(allowed) - min(len(allowed), QUEUES_MAX)
 
     async def _find(self) -> list[tuple[bytes, list[bytes]]]:
@@ -70,12 +75,29 @@ class QueueList:
     def _queue(self, name: bytes, keys: list[bytes]) -> pb.Queue:
         found = [kv for key in keys[:PLACES_SORTED_MAX] if (kv := self._get(key)) is not None]
         found.sort(key=lambda kv: kv.create_revision)
-        places = [
-            pb.Place(lease=kv.lease, revision=kv.create_revision, value=kv.value[:VALUE_BYTES_MAX])
-            for kv in found[:PLACES_MAX]
-        ]
-        return pb.Queue(name=name, places=places, waiting=max(0, len(keys) - 1))
+        if not found:
+            return pb.Queue()
+        is_group = all(kv.value.endswith(MEMBER) for kv in found)
+        holds = [is_group or each for each in admitted(kv.value for kv in found)]
+        holders, waiters = list(compress(found, holds)), list(compress(found, map(not_, holds)))
+        unread = max(0, len(keys) - PLACES_SORTED_MAX)  # assumed to be like the last place that was read
+        return pb.Queue(
+            name=name,
+            places=map(_place, (holders + waiters)[:PLACES_MAX]),
+            waiting=len(waiters) + unread * (not holds[-1]),
+            other_holders=len(holders) - 1 + unread * holds[-1],
+            is_group=is_group,
+        )
 
     def _get(self, key: bytes) -> KeyVersion | None:
         result = self._store.read(Range(key))
         return result.kvs[0] if isinstance(result, KvRangeResult) and result.kvs else None
+
+
+def _place(kv: KeyVersion) -> pb.Place:
+    value = kv.value[: VALUE_BYTES_MAX + len(MEMBER)].removesuffix(MEMBER)
+    if len(value) > VALUE_BYTES_MAX:
+        value = value[:VALUE_BYTES_MAX]
+        with suppress(UnicodeDecodeError):  # half a character would make text look like binary data
+            value = codecs.utf_8_decode(value, "strict", False)[0].encode()
+    return pb.Place(lease=kv.lease, revision=kv.create_revision, value=value)

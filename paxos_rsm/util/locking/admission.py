@@ -1,12 +1,17 @@
 """The rules that admit a place of a queue. Places ahead can only leave, so an admitted place stays admitted."""
 
-from collections.abc import Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.util.structs import frozen
 
 READING = b" (reading)"
 """Ends the value of a reader's key. Every other place is a writer, so a plain lock excludes readers."""
+MEMBER = b" (member)"
+"""Ends the value of a place that neither holds nor waits, as in a group. Only the overview needs it."""
+LIMIT = re.compile(rb" \(limit ([1-9]\d{0,9})\)\Z")
+"""Ends the value of a semaphore's key. Only the overview needs it."""
 READERS_PAGE = 64
 """Number of places ahead that a reader fetches at first."""
 
@@ -23,6 +28,11 @@ class Admission:
         """Number of places ahead that usually suffice for a decision."""
         return READERS_PAGE if self.reads else self.limit
 
+    @property
+    def mark(self) -> bytes:
+        """The end of the value of a place with this rule."""
+        return READING if self.reads else b" (limit %d)" % self.limit if self.limit > 1 else b""
+
     def obstacles(self, ahead: Sequence[pb.KeyValue]) -> list[pb.KeyValue]:
         """Returns the places of which one must leave before the admission; none if the place is admitted.
 
@@ -34,3 +44,21 @@ class Admission:
 
 FIRST = Admission()
 """The rule of locks, writers and elections."""
+
+
+def unmarked(value: bytes) -> tuple[bytes, Admission]:
+    """Splits the value of a place into its owner and its rule."""
+    if value.endswith(READING):
+        return value.removesuffix(READING), Admission(reads=True)
+    if found := LIMIT.search(value[-32:]):
+        return value.removesuffix(found[0]), Admission(int(found[1]))
+    return value, FIRST
+
+
+def admitted(values: Iterable[bytes]) -> Iterator[bool]:
+    """Yields for the value of each place, from the first to the last, whether its rule admits it."""
+    writers = 0
+    for ahead, value in enumerate(values):
+        _, rule = unmarked(value)
+        yield (writers if rule.reads else ahead) < rule.limit
+        writers += not rule.reads

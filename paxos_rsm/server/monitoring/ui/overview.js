@@ -39,10 +39,11 @@ export function showVerdict({ level, headline, detail }) {
 }
 
 /** Names the lock with the most waiting clients, which is the first, because the list is further down. */
-function contention([{ name, places, waiting } = {}]) {
+function contention([{ name, places, waiting, other_holders = 0 } = {}]) {
   if (!waiting) return null;
   return [` ${plural(waiting, "client")} ${waiting === 1 ? "waits" : "wait"} for `,
-    make("a", { href: "#queues" }, shortened(shown(fromBase64(name)), LOCK_CHARS)), `, held by ${placeName(places[0])}.`];
+    make("a", { href: "#queues" }, shortened(shown(fromBase64(name)), LOCK_CHARS)),
+    `, held by ${placeName(places[0])}${other_holders ? ` and ${plural(other_holders, "other")}` : ""}.`];
 }
 
 /** Groups neighbours that have the same remedy: three full disks need one card. */
@@ -88,17 +89,19 @@ function usage(own, servers) {
   ];
 }
 
-function queue({ name, places = [], waiting = 0 }) {
-  const [holder, ...others] = places.map(placeName);
+function queue({ name, places = [], waiting = 0, other_holders = 0, is_group = false }) {
+  const holders = 1 + other_holders;
+  const names = (some, total) => some.map(placeName).join(", ") + (total > some.length ? " …" : "");
+  const state = is_group ? `${plural(holders, "member")}: ` : other_holders ? `held by ${count(holders)}: ` : "held by ";
   const wait = waiting === 1 ? "1 other waits" : `${count(waiting)} others wait`;
-  const names = others.join(", ") + (waiting > others.length ? " …" : "");
+  const note = waiting ? `${wait}: ${names(places.slice(holders), waiting)}` : "no waiting clients";
   return make("li", {},
     make("code", {}, shown(fromBase64(name))),
-    make("span", {}, "held by ", make("b", {}, holder)),
-    make("span", { class: "note" }, waiting ? `${wait}: ${names}` : "no waiting clients"));
+    make("span", {}, state, make("b", {}, names(places.slice(0, holders), holders))),
+    is_group ? null : make("span", { class: "note" }, note));
 }
 
-/** A candidate's value usually says who it is. Locks have none, so the client of their lease is named. */
+/** The value is the owner or the proposal. Locks of etcd's clients have none, so the client of their lease is named. */
 function placeName({ value, lease, client }) {
   if (value) return shown(fromBase64(value));
   return client?.address ? clientName(client) : `lease ${BigInt(lease ?? 0).toString(16)}`;

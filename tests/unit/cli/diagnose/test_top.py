@@ -25,4 +25,5 @@ def test_json_has_everything_with_bytes_as_in_other_commands():
     assert told["servers"][0]["status"]["revision"] == 2
     client = {"address": "", "user": ""}
     place = {"lease": 171, "revision": 2, "value": "/w==", "client": client}
-    assert told["queues"] == [{"name": "cHJpbnRlcg==", "places": [place], "waiting": 0}]
+    counts = {"waiting": 0, "other_holders": 0, "is_group": False}
+    assert told["queues"] == [{"name": "cHJpbnRlcg==", "places": [place], **counts}]

@@ -150,6 +150,19 @@ def test_a_contended_lock_is_seen_even_with_many_problems() -> None:
     assert lines[-1].startswith("and ")
 
 
+def test_several_holders_and_members_are_not_shown_as_waiting() -> None:
+    places = tuple(Place(1, 1, owner) for owner in (b"web-7d9f8b6c5-x2x4q:4711", b"[b]b", b"c"))
+    queues = (
+        QueueOverview(b"a", places, 1, other_holders=1),
+        QueueOverview(b"b", places[1:], 0, other_holders=1),
+        QueueOverview(b"c", places[1:], 0, other_holders=11, is_group=True),
+    )
+    lines = drawn(replace(HEALTHY, queues=queues))
+    assert row(lines, "a  ") == "a  held by 2: web-7d9f8b6c5-x2x4q:4711, ...; 1 waits: c"
+    assert row(lines, "b  ") == "b  held by 2: [b]b, c"
+    assert row(lines, "c  ") == "c  12 members: [b]b, c, ..."
+
+
 def test_a_lock_without_a_value_names_its_client() -> None:
     places = tuple(Place(lease, lease, b"", ClientName(f"c{lease}.example:5", "ann")) for lease in (1, 2))
     lines = drawn(replace(HEALTHY, queues=(QueueOverview(b"a", places, 1),)))

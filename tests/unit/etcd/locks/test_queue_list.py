@@ -3,6 +3,8 @@
 import asyncio
 import math
 
+import pytest
+
 from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.etcd.locks import queue_list
 from paxos_rsm.etcd.locks.queue_list import QueueList
@@ -32,6 +34,41 @@ async def test_the_first_place_holds_and_the_longest_queue_comes_first():
     ]
     assert [place.revision for place in queues[0].places] == [3, 4, 5]
     assert more == 0
+
+
+async def queue_of(*values):
+    store = KeyValueMachine(KvCodec())
+    for lease, value in enumerate(values, 1):
+        store.execute(LeaseGrant(60, lease))
+        store.execute(Put(b"name/%x" % lease, value, lease))
+    ((queue,), _) = await QueueList(store).read(lambda *_: True)
+    return queue
+
+
+@pytest.mark.parametrize(
+    ("marks", "holders", "waiters"),
+    [
+        ([b" (limit 2)"] * 4, [1, 2], [3, 4]),
+        ([b" (limit 2)", b"", b" (limit 3)"], [1, 3], [2]),
+        ([b" (reading)", b" (reading)", b"", b" (reading)"], [1, 2], [3, 4]),
+        ([b"", b" (reading)"], [1], [2]),
+    ],
+)
+async def test_each_place_holds_or_waits_by_its_own_rule(marks, holders, waiters):
+    queue = await queue_of(*(b"x" * 100 + mark for mark in marks))
+    assert [place.lease for place in queue.places] == holders + waiters
+    assert (1 + queue.other_holders, queue.waiting, queue.is_group) == (len(holders), len(waiters), False)
+
+
+async def test_no_member_of_a_large_group_waits(monkeypatch):
+    monkeypatch.setattr(queue_list, "PLACES_SORTED_MAX", 2)
+    queue = await queue_of(*[b"w=1 (member)"] * 3)
+    assert (queue.is_group, queue.other_holders, queue.waiting, queue.places[0].value) == (True, 2, 0, b"w=1")
+
+
+async def test_a_long_owner_is_cut_between_characters():
+    queue = await queue_of(("x" + "ü" * 40).encode(), b"\xff" * 80)
+    assert [place.value for place in queue.places] == [("x" + "ü" * 31).encode(), b"\xff" * 64]
 
 
 async def test_only_readable_queues_are_told():
