@@ -12,7 +12,7 @@ import socket
 import threading
 from collections.abc import Awaitable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from numbers import Real
 from typing import TypeVar
 
@@ -54,6 +54,8 @@ class Claim:
     lease: AsyncLease | None = None
     """The caller's lease. None: each hold has its own."""
     admission: Admission = FIRST
+    origin: object = field(default_factory=object)
+    """Identifies the lock object. The readers and writers of a read-write lock share it."""
 
     def __post_init__(self) -> None:
         if not self.name:
@@ -224,7 +226,10 @@ class AsyncHold:
         """A lease has one key for each name. So the holds of one lock object take turns with the caller's lease."""
         lease.check()
         while isinstance(other := lease.uses.get(self._full_name), AsyncHold):
-            if other._claim is not self._claim:
+            if other._vacated.is_set():
+                other._free()
+                break
+            if other._claim.origin is not self._claim.origin:
                 raise InvalidArgument(
                     f"lease {lease.id:x} holds or waits for {self._claim.name!r} already; every contender needs its "
                     "own lease"

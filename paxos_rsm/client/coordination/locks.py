@@ -117,8 +117,6 @@ class AsyncLock(Contender):
         self._owner = owner
         self._timeout_s = checked_wait(timeout_s)
         self._holds = HoldsByCaller()
-        self._siblings: tuple[HoldsByCaller, ...] = (self._holds,)
-        """Its holds, and those of the other side of a read-write lock. A caller may have only one of them."""
         self._pinned: AsyncHold | None = None
         """The hold that this copy shows to all callers, until it acquires again; see :meth:`_for_block`."""
 
@@ -185,7 +183,7 @@ class AsyncLock(Contender):
 
     def _begin(self, caller: Caller, hold: AsyncHold, is_direct: bool, *, for_block: bool = False) -> None:
         """``is_direct``: the caller itself waits, and not a task that it has started."""
-        for earlier in (each for holds in self._siblings for each in holds.of(caller)):
+        for earlier in self._holds.of(caller):
             if is_direct:
                 self._refuse_second(earlier)
             if earlier.was_admitted and not earlier.held:
@@ -197,8 +195,9 @@ class AsyncLock(Contender):
         self, caller: Caller, hold: AsyncHold, timeout_s: float | None, is_direct: bool = False
     ) -> int:
         wait_s = self._timeout_s if timeout_s is None else checked_wait(timeout_s)
-        self._begin(caller, hold, is_direct or caller.is_running)
-        return await hold._acquire(wait_s)
+        is_direct = is_direct or caller.is_running
+        self._begin(caller, hold, is_direct)
+        return await self._wait(caller, hold, wait_s, is_direct)
 
     async def _try_acquire(
         self, caller: Caller, hold: AsyncHold, timeout_s: float | None, is_direct: bool = False
@@ -210,10 +209,13 @@ class AsyncLock(Contender):
     async def _enter_block(self, caller: Caller, hold: AsyncHold) -> None:
         self._begin(caller, hold, True, for_block=True)
         try:
-            await hold._acquire(self._timeout_s)
+            await self._wait(caller, hold, self._timeout_s, True)
         except BaseException:
             self._holds.end_block(hold)
             raise
+
+    async def _wait(self, caller: Caller, hold: AsyncHold, timeout_s: float | None, is_direct: bool) -> int:
+        return await hold._acquire(timeout_s)
 
     def _drop_block(self, hold: AsyncHold) -> None:
         """A signal has ended the block of a thread without its ``__exit__``."""
@@ -226,14 +228,6 @@ class AsyncLock(Contender):
         pinned = copy.copy(self)
         pinned._pinned = hold
         return pinned
-
-    def _with_timeout(self, timeout_s: float | None) -> Self:
-        """Returns the same lock with another default for ``timeout_s``."""
-        if timeout_s is None:
-            return self
-        other = copy.copy(self)
-        other._timeout_s = checked_wait(timeout_s)
-        return other
 
 
 class AsyncSemaphore(AsyncLock):
@@ -250,17 +244,44 @@ def up_to(limit: int) -> Admission:
 class AsyncReadWriteLock:
     """Admits any number of readers or one writer, in the order of arrival; see :meth:`AsyncClient.read_write_lock`."""
 
-    def __init__(self, writer: AsyncLock) -> None:
-        self._writer = writer
-        self._reader = copy.copy(writer)
-        self._reader._claim = replace(writer._claim, admission=Admission(reads=True))
-        self._reader._holds = HoldsByCaller()
-        self._reader._siblings = writer._siblings = (self._reader._holds, writer._holds)
+    def __init__(self, plain: AsyncLock) -> None:
+        """``plain`` has the name and the options."""
+        self._plain = plain
+        self._readers, self._writers = HoldsByCaller(), HoldsByCaller()
 
     def read(self, *, timeout_s: float | None = None) -> AsyncLock:
-        """Returns the lock of readers. It waits for the writers that came earlier."""
-        return self._reader._with_timeout(timeout_s)
+        """Returns a lock for readers. It waits for the writers that came earlier."""
+        return ReaderOrWriter(self, timeout_s, reads=True)
 
     def write(self, *, timeout_s: float | None = None) -> AsyncLock:
-        """Returns the lock of writers. It waits for all readers and writers that came earlier."""
-        return self._writer._with_timeout(timeout_s)
+        """Returns a lock for writers. It waits for all readers and writers that came earlier."""
+        return ReaderOrWriter(self, timeout_s, reads=False)
+
+
+class ReaderOrWriter(AsyncLock):
+    """One side of a read-write lock."""
+
+    def __init__(self, whole: AsyncReadWriteLock, timeout_s: float | None, *, reads: bool) -> None:
+        plain = whole._plain
+        claim = replace(plain._claim, admission=Admission(reads=reads))
+        wait_s = plain._timeout_s if timeout_s is None else timeout_s
+        super().__init__(claim, plain._raise_if_lost, wait_s, plain._owner)
+        self._both = (whole._readers, whole._writers)
+        self._side = self._holds = whole._readers if reads else whole._writers
+        """The holds of all locks of this side. It shows them until it acquires, so ``write().release()`` works."""
+
+    def _begin(self, caller: Caller, hold: AsyncHold, is_direct: bool, *, for_block: bool = False) -> None:
+        if self._holds is self._side:
+            self._holds = HoldsByCaller()
+        super()._begin(caller, hold, is_direct, for_block=for_block)
+        self._side.add(caller, hold, for_block=False)
+
+    async def _wait(self, caller: Caller, hold: AsyncHold, timeout_s: float | None, is_direct: bool) -> int:
+        holds_it = any(each.held for side in self._both for each in side.of(caller))
+        if not (holds_it and is_direct and timeout_s is None):
+            return await hold._acquire(timeout_s)
+        if not await hold._enter(None, waits=False):
+            raise InvalidArgument(
+                f"{self._claim.name!r} is held by this caller already, which would wait for itself; release it first"
+            )
+        return hold.fencing_token
