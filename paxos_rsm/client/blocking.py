@@ -251,6 +251,7 @@ class Hold:
 
     def __init__(self, background: Background, hold: AsyncHold) -> None:
         self._background = background
+        self._client = background.owner()
         self._twin = hold
         self.lost = hold._lost_for_threads
         """Set when the work must stop. Not set by a release."""

@@ -241,6 +241,8 @@ class ClientCore:
         for lease in list(self.leases):
             lease.closed()
         if "clean_up" in vars(self):
+            for call in list(self.clean_up.when_closed):
+                call()
             await self.clean_up.wait(CLOSE_S)
         refresher = self._refresher
         if refresher is not None:

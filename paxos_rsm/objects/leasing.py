@@ -1,6 +1,7 @@
 """Leases of objects, as programs hold them. ``Replicated.lease`` grants them."""
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
@@ -87,6 +88,7 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
             self._requested = False
             raise
         self.id, self.ttl_s, self.value = leased.id, leased.seconds, leased.value
+        self._clean_up.when_closed.add(self._closed)
         self._renewed(sent_at)
         return self
 
@@ -110,6 +112,14 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         """Ends a lease that was granted after its caller had been cancelled."""
         if not granted.cancelled() and granted.exception() is None:
             self._end(granted.result().id)
+
+    def _closed(self) -> None:
+        self._lose("the client was closed", logging.INFO)
+        self._over = True
+
+    def _stop(self) -> None:
+        super()._stop()
+        self._clean_up.when_closed.discard(self._closed)
 
     def _ask(self, timeout_s: float) -> "asyncio.Future[bytes]":
         return asyncio.ensure_future(self._send(RENEW, self.id, timeout_s))

@@ -24,6 +24,8 @@ class CleanUp:
 
     def __init__(self) -> None:
         self._work: set[asyncio.Future[Any]] = set()
+        self.when_closed: set[Callable[[], None]] = set()
+        """The client calls these when it is being closed."""
 
     def disown(self) -> None:
         """This process is a fork. The work so far is that of the parent."""

@@ -25,6 +25,7 @@ from paxos_rsm.lab.world.program_run import ProgramRun
 from tests.campaigns import examples
 from tests.campaigns.cancellations import cancellations
 from tests.campaigns.gateway import gateway
+from tests.campaigns.holds import candidacies, read_write_locks, semaphores, shared_locks
 from tests.campaigns.identities import identities
 from tests.campaigns.leases import leases
 from tests.campaigns.locks import elections, locks
@@ -44,6 +45,7 @@ PROGRAMS = {
     program.__name__: program
     for program in (
         *(store, members, gateway, watches, events, leases, object_leases, locks, elections, identities),
+        *(shared_locks, candidacies, semaphores, read_write_locks),
         *(object_time, upgrades, cancellations, seats),
         *(
             examples.cashier,

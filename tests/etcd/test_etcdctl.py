@@ -11,8 +11,10 @@ from collections.abc import Callable
 
 import pytest
 
+from paxos_rsm import Busy, Client
 from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.etcd.etcdctl import Etcdctl, Running
+from tests.integration.waiting import eventually
 
 
 @pytest.fixture(autouse=True)
@@ -111,6 +113,22 @@ def test_locks_exclude_each_other(etcdctl: Etcdctl) -> None:
             assert other.says_nothing(1.0)
             holder.interrupt()
             assert other.line().startswith("mutex/")
+
+
+def test_the_library_and_etcdctl_exclude_each_other(etcdctl: Etcdctl, cluster: LocalCluster) -> None:
+    with Client(cluster.endpoints, timeout_s=30) as kv:
+        for ours in (kv.lock("both"), kv.semaphore("both", 1), kv.read_write_lock("both").read()):
+            ours.acquire()
+            with etcdctl.start("lock", "both") as theirs:
+                eventually(lambda: len(kv.range(prefix="both/")) == 2, "key of etcdctl")
+                assert theirs.says_nothing(0.5)
+                ours.release()
+                assert theirs.line().startswith("both/")
+                with pytest.raises(Busy):
+                    ours.acquire(timeout_s=0.2)
+                theirs.interrupt()
+            with ours:
+                pass
 
 
 def test_elections(etcdctl: Etcdctl) -> None:

@@ -6,10 +6,13 @@ be lost or executed twice.
 
 import asyncio
 import itertools
+import os
 import subprocess
+import sys
 
 import pytest
 
+from paxos_rsm import Busy
 from paxos_rsm.client import Client
 from paxos_rsm.etcd.maintenance_service import ETCD_VERSION
 from paxos_rsm.lab.local.cluster import server_command
@@ -102,6 +105,46 @@ def test_an_upgrade_server_by_server(new_cluster, release, older):
     for server in cluster:
         asyncio.run(check_written(server.endpoint, {name: load.of(name) for name in writers}))
     eventually(lambda: same_state(cluster), "equal states")
+
+
+OLDER_HOLDER = """
+import sys
+import paxos_rsm
+
+with paxos_rsm.Client(sys.argv[1], timeout_s=60) as kv:
+    print(paxos_rsm.__version__, kv.lock("l").try_acquire(), kv.lock("r").try_acquire(), flush=True)
+    with kv.lock("l"):
+        print("held", flush=True)
+        sys.stdin.read()
+"""
+
+
+def test_locks_exclude_a_client_of_the_release_at_a_server_of_the_release(new_cluster, older):
+    cluster = new_cluster(1)
+    (server,) = cluster
+    run_from(server, older)
+    cluster.start()
+    command = [sys.executable, "-P", "-c", OLDER_HOLDER, server.endpoint]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with Client(server.endpoint, timeout_s=DEADLINE_S) as kv, kv.read_write_lock("r").read() as reader:
+        ours = kv.lock("l")
+        ours.acquire()
+        with subprocess.Popen(command, env=os.environ | {"PYTHONPATH": str(older)}, **pipes) as theirs:
+            try:
+                assert theirs.stdout.readline() == f"{RELEASE_VERSION} False False\n"
+                eventually(lambda: len(kv.range(prefix="l/")) == 2, "waiter of the release")
+            finally:
+                ours.release()
+            assert theirs.stdout.readline() == "held\n"
+            for other in (ours, kv.read_write_lock("l").read(), kv.semaphore("l", 1)):
+                with pytest.raises(Busy):
+                    other.acquire(timeout_s=0)
+            with kv.semaphore("l", 2):
+                pass
+        assert theirs.returncode == 0
+        assert ours.try_acquire()
+        kv.delete(reader.key)
+        assert reader.lost.wait(DEADLINE_S)
 
 
 @pytest.mark.parametrize("release", ["5a6b26f5"])

@@ -33,6 +33,7 @@ from tests.mutants.catalogue.commands import COMMANDS
 from tests.mutants.catalogue.copies import COPIES
 from tests.mutants.catalogue.disk import DISK
 from tests.mutants.catalogue.forms import FORMS
+from tests.mutants.catalogue.holds import HOLDS
 from tests.mutants.catalogue.learning import LEARNING
 from tests.mutants.catalogue.leases import LEASES
 from tests.mutants.catalogue.lost_files import LOST_FILES
@@ -59,6 +60,7 @@ MUTANTS = (
     *SESSIONS,
     *STORE,
     *LEASES,
+    *HOLDS,
     *DISK,
     *COPIES,
     *LOST_FILES,

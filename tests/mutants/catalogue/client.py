@@ -56,7 +56,9 @@ CLIENT = (
         new="pass",
         rule="a lock can be acquired again after a release",
         why="a shared lease can acquire each lock only once",
-        tests=("tests/unit/client/test_locks.py::test_a_lease_that_is_given_serves_many_and_stays",),
+        tests=(
+            "tests/unit/client/coordination/test_locks.py::test_a_lease_that_is_given_serves_many_and_stays",
+        ),
         fast=True,
     ),
     Mutant(

@@ -1,0 +1,91 @@
+"""Whom semaphores and read-write locks admit, and whom a release wakes."""
+
+import asyncio
+
+import pytest
+
+from paxos_rsm import Busy, InvalidArgument
+from paxos_rsm.util.locking import admission, lock_queue
+from tests.stage import settle, simulated
+from tests.unit.util.locking.contenders import begin, keys
+
+pytestmark = simulated
+
+
+@pytest.fixture
+async def kv(stage):
+    async with stage.client() as client:
+        yield client.namespace("app/")
+
+
+async def queued(locks):
+    for lock in locks:
+        (await begin(lock.acquire())).add_done_callback(lambda task: task.cancelled() or task.exception())
+    return locks
+
+
+async def holders(locks):
+    await settle()
+    return [number for number, lock in enumerate(locks) if lock.held]
+
+
+@pytest.mark.parametrize("watches_max", [1, 32])
+async def test_a_semaphore_admits_the_next_whichever_holder_leaves(kv, monkeypatch, watches_max):
+    monkeypatch.setattr(lock_queue, "WATCHES_MAX", watches_max)
+    await kv.put("s/1", "no place")
+    locks = await queued([kv.semaphore("s", 3) for _ in range(7)])
+    assert await holders(locks) == [0, 1, 2]
+    locks[4].abandon()
+    assert await holders(locks) == [0, 1, 2]
+    for leaving, then in [(1, [0, 2, 3]), (3, [0, 2, 5]), (0, [2, 5, 6])]:
+        await locks[leaving].release()
+        assert await holders(locks) == then
+
+
+async def test_each_caller_applies_its_own_limit(kv):
+    locks = await queued([kv.semaphore("s", limit) for limit in (1, 1, 3, 3)])
+    assert await holders(locks) == [0, 2]
+
+
+@pytest.mark.parametrize("page", [1, 64])
+async def test_readers_and_writers_are_served_in_order(kv, monkeypatch, page):
+    monkeypatch.setattr(admission, "READERS_PAGE", page)
+    whole = kv.read_write_lock("l")
+    locks = await queued([whole.read() if kind == "r" else whole.write() for kind in "rrwrrrwr"])
+    assert await holders(locks) == [0, 1]
+    for leaving, then in [(1, [0]), (0, [2]), (2, [3, 4, 5]), (6, [3, 4, 5, 7])]:
+        locks[leaving].abandon()
+        assert await holders(locks) == then
+
+
+async def test_a_plain_lock_is_a_writer(kv):
+    async with kv.lock("l"):
+        assert not await kv.read_write_lock("l").read().try_acquire()
+
+
+async def test_a_caller_never_waits_for_itself_without_a_limit(kv, stage):
+    whole = kv.read_write_lock("l")
+    async with whole.read(), whole.read():
+        with pytest.raises(InvalidArgument, match="wait for itself"):
+            await whole.write().acquire()
+        with pytest.raises(Busy):
+            await whole.write(timeout_s=0.1).acquire()
+    token = await whole.write().acquire()
+    assert whole.write().fencing_token == token
+    await whole.write().release()
+    assert not keys(stage)
+
+
+@pytest.mark.parametrize(("kind", "woken"), [("lock", 1), ("semaphore", 3), ("readers", 1)])
+async def test_a_release_wakes_only_the_next_waiters(kv, monkeypatch, kind, woken):
+    def make(number):
+        if kind == "readers":
+            return kv.read_write_lock("l").read() if number % 2 else kv.lock("l")
+        return kv.lock("l") if kind == "lock" else kv.semaphore("l", 3)
+
+    locks, looks = await queued([make(number) for number in range(12)]), []
+    look = lock_queue.LockQueue.obstacles
+    monkeypatch.setattr(lock_queue.LockQueue, "obstacles", lambda *both: looks.append(both) or look(*both))
+    await locks[0].release()
+    await asyncio.sleep(1)
+    assert 1 <= len(looks) <= woken

@@ -1,0 +1,331 @@
+"""Every way in which a hold can end sets ``lost`` and frees the lock. Errors say what has happened."""
+
+import asyncio
+import pickle
+from contextlib import asynccontextmanager
+
+import pytest
+
+from paxos_rsm import Busy, DeadlineExceeded, InvalidArgument, LeaseLost, ResourceExhausted, UnknownOutcome
+from paxos_rsm.client.coordination.hold import WATCH_DELAY_S
+from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.lab.local.in_process import maker
+from paxos_rsm.machines.kv.types import Compact
+from tests.stage import settle, simulated, staged, until
+from tests.unit.client.coordination.test_locks import waiters
+from tests.unit.client.interrupted import Desks
+from tests.unit.util.locking.contenders import begin, expire, keys, watched
+
+pytestmark = simulated
+
+TTL_S = 300
+"""So long that no keep-alive brings the news."""
+
+
+@pytest.fixture
+async def kv(stage, monkeypatch):
+    for module in ("client.leases", "util.locking.kept_alive"):
+        monkeypatch.setattr(f"paxos_rsm.{module}.steady_s", asyncio.get_running_loop().time)
+    async with stage.client(timeout_s=5) as client:
+        yield client
+
+
+async def soon(awaitable):
+    async with asyncio.timeout(5):
+        return await awaitable
+
+
+async def holding(kv, kind, **options):
+    options = {"ttl_s": TTL_S} | options
+    if kind == "election":
+        await (election := kv.election("l", **options)).campaign("me")
+        return election
+    lock = {
+        "lock": lambda: kv.lock("l", **options),
+        "semaphore": lambda: kv.semaphore("l", 2, **options),
+        "reader": lambda: kv.read_write_lock("l", **options).read(),
+    }[kind]()
+    await lock.acquire()
+    return lock
+
+
+async def move_to_another_lease(kv, stage, holder):
+    await kv.put(holder.key, "x", lease=await kv.grant(TTL_S))
+
+
+async def delete_and_compact(kv, stage, holder):
+    await kv.delete(holder.key)
+    stage.put(b"other")
+    stage.execute(Compact(stage.put(b"other")))
+
+
+async def delete_and_create_again(kv, stage, holder):
+    key, lease = holder.key, holder.lease.id
+    await asyncio.gather(kv.delete(key), kv.put(key, "x", lease=lease))
+    await soon(holder.lost.wait())
+    await kv.delete(key)
+
+
+ENDS = {
+    "deleted": lambda kv, stage, holder: kv.delete(holder.key),
+    "detached": lambda kv, stage, holder: kv.put(holder.key, "x"),
+    "moved": move_to_another_lease,
+    "compacted": delete_and_compact,
+    "created again": delete_and_create_again,
+    "revoked": lambda kv, stage, holder: kv.revoke(holder.lease.id),
+    "revoked by its holder": lambda kv, stage, holder: holder.lease.revoke(),
+    "expired": lambda kv, stage, holder: expire(stage, holder.lease.id),
+}
+
+
+@pytest.mark.parametrize("end", ENDS)
+async def test_each_end_sets_lost_and_frees_the_lock(kv, stage, end):
+    for kind, is_shared, age_s in [
+        ("lock", False, 0),
+        ("lock", True, 2 * WATCH_DELAY_S),
+        ("election", False, 2 * WATCH_DELAY_S),
+        ("election", True, 0),
+        ("semaphore", False, 0),
+        ("reader", True, 0),
+    ]:
+        holder = await holding(kv, kind, lease=await kv.lease(TTL_S).grant() if is_shared else None)
+        lease, key = holder.lease, holder.key
+        working = asyncio.create_task(holder.guard(asyncio.Event().wait()))
+        await asyncio.sleep(age_s)
+        await ENDS[end](kv, stage, holder)
+        await soon(holder.lost.wait())
+        with pytest.raises(LeaseLost):
+            holder.check()
+        with pytest.raises(LeaseLost):
+            await working
+        await settle()
+        assert key not in keys(stage)
+        assert is_shared or not (lease.alive or lease.id in await kv.leases())
+
+
+async def test_other_changes_leave_it_held(kv, stage):
+    lock = await holding(kv, "lock")
+    await kv.put(lock.key, "another owner", lease=lock.lease)
+    stage.execute(Compact(stage.put(b"l/other")))
+    await asyncio.sleep(1)
+    assert lock.held
+    await kv.delete(lock.key)
+    await soon(lock.lost.wait())
+
+
+async def test_a_key_that_cannot_be_watched_is_read(kv, monkeypatch):
+    async def refuse(*_):
+        raise ResourceExhausted("too many watches")
+
+    monkeypatch.setattr(RemoteKv, "until_deleted", refuse)
+    lock = await holding(kv, "lock")
+    await asyncio.sleep(2)
+    assert lock.held
+    await kv.delete(lock.key)
+    await soon(lock.lost.wait())
+
+
+async def test_a_short_hold_needs_no_watch_and_a_long_one_leaves_none(kv, stage):
+    async with kv.lock("l"):
+        pass
+    await asyncio.sleep(2 * WATCH_DELAY_S)
+    assert "watches" not in vars(kv._core)
+    async with kv.lock("l") as lock:
+        await until(lambda: watched(stage) == [lock.key])
+    await until(lambda: not watched(stage))
+
+
+async def test_a_lost_key_leaves_the_other_locks_of_its_lease(kv):
+    async with kv.lease(TTL_S) as lease, kv.lock("a", lease=lease) as one, kv.lock("b", lease=lease) as other:
+        token = one.fencing_token
+        await kv.delete(one.key)
+        await soon(one.lost.wait())
+        assert other.held
+        assert await one.acquire() > token
+        await asyncio.sleep(1)
+        assert one.held
+    assert not await kv.range(prefix="")
+
+
+@pytest.mark.parametrize("end", ["deleted", "detached", "revoked"])
+async def test_a_waiter_that_loses_its_place_queues_again_at_once(kv, stage, end):
+    holder, waiter = await holding(kv, "lock"), kv.lock("l", ttl_s=TTL_S)
+    waiting = await begin(waiter.acquire())
+    first = waiter.key
+    await ENDS[end](kv, stage, waiter)
+    await soon(until(lambda: waiter.key not in (b"", first) and set(keys(stage)) == {holder.key, waiter.key}))
+    assert not waiter.lost.is_set()
+    await holder.release()
+    assert await soon(waiting) == waiter.fencing_token
+
+
+async def test_a_waiter_passes_the_detached_key_of_a_dead_holder(kv):
+    holder = await holding(kv, "lock")
+    waiting = await begin(kv.lock("l").acquire())
+    holder.lease.forget()
+    await kv.put(holder.key, "x")
+    await soon(waiting)
+
+
+async def test_a_lost_lock_or_leadership_can_be_acquired_again(kv, stage):
+    for kind in ("lock", "election"):
+        holder = await holding(kv, kind, ttl_s=2)
+        lost, token = holder.lost, holder.fencing_token
+        holder.lease._lose("its keep-alives were not answered")
+        assert await soon(holder.acquire() if kind == "lock" else holder.campaign("me")) > token
+        assert lost.is_set()
+        assert not holder.lost.is_set()
+        holder.abandon()
+
+
+@pytest.mark.slow
+async def test_a_queued_waiter_outlasts_an_outage(kv, stage):
+    holder = await holding(kv, "lock")
+    waiting = await begin(kv.lock("l", ttl_s=2).acquire())
+    await stage.set_leader(False)
+    await asyncio.sleep(30)
+    assert not waiting.done()
+    await stage.set_leader(True)
+    await holder.release(timeout_s=30)
+    await waiting
+
+
+async def test_resigning_ends_a_campaign(kv, stage):
+    holder, candidate = await holding(kv, "election"), kv.election("l")
+    waiting = await begin(candidate.campaign("me"))
+    await candidate.resign()
+    with pytest.raises(LeaseLost, match="given up"):
+        await soon(waiting)
+    assert keys(stage) == [holder.key]
+
+
+async def test_closing_the_client_ends_holds_and_all_kinds_of_leases():
+    async with staged(maker(None, {"desks": Desks})()) as stage:
+        kv = stage.client()
+        desk = await kv.object(Desks, "desks").lease(Desks.sit_down, "anna").grant()
+        lease, election = await kv.lease(TTL_S).grant(), await holding(kv, "election")
+        waiting = await begin(kv.lock("l").acquire())
+        await kv.close()
+        assert all(each.lost.is_set() for each in (desk, lease, election))
+        with pytest.raises(ConnectionError, match="closed"):
+            await waiting
+        async with stage.client() as other:
+            assert await other.leases() == [lease.id]
+
+
+# ---- access control --------------------------------------------------------------------------------------
+
+
+@asynccontextmanager
+async def ann(stage):
+    """Yields a client that may only use keys below ``l/``, and a function that runs a command as root."""
+    for line in (
+        "UserAdd name: 'root' password: 'p'",
+        "UserGrantRole user: 'root' role: 'root'",
+        "UserAdd name: 'ann' password: 'p'",
+        "RoleAdd name: 'r'",
+        "RoleGrantPermission name: 'r' perm { permType: READWRITE key: 'l/' range_end: 'l0' }",
+        "UserGrantRole user: 'ann' role: 'r'",
+        "AuthEnable",
+    ):
+        await stage.call(f"Auth/{line}")
+    token = (await stage.call("Auth/Authenticate name: 'root' password: 'p'")).token
+    async with stage.client(user="ann", password="p") as kv:
+        yield kv, lambda line: stage.call(f"Auth/{line}", token=token)
+
+
+async def test_permissions_below_the_name_suffice(stage):
+    async with ann(stage) as (kv, _):
+        holders = [await holding(kv, kind) for kind in ("reader", "semaphore")]
+        with pytest.raises(Busy):
+            await kv.lock("l").acquire(timeout_s=0.3)
+        waiting = await begin(kv.semaphore("l", 2).acquire())
+        await holders[0].release()
+        await soon(waiting)
+        assert holders[1].held
+
+
+@pytest.mark.parametrize("line", ["UserDelete name: 'ann'", "UserRevokeRole name: 'ann' role: 'r'"])
+@pytest.mark.usefixtures("kv")
+async def test_a_holder_that_loses_its_rights_stops_and_lets_the_lock_expire(stage, line):
+    async with ann(stage) as (kv, as_root):
+        lock = await holding(kv, "lock", ttl_s=8)
+        waiting = await begin(kv.lock("l", ttl_s=8).acquire())
+        await asyncio.sleep(2 * WATCH_DELAY_S)
+        await as_root(line)
+        await soon(lock.lost.wait())
+        with pytest.raises(InvalidArgument):
+            await soon(waiting)
+        await until(lambda: not keys(stage))
+
+
+# ---- errors ----------------------------------------------------------------------------------------------
+
+
+async def test_busy_names_the_holder_and_not_a_waiter(kv, stage):
+    async with kv.namespace("app/").read_write_lock("l", owner="änne").read():
+        lock = kv.namespace("app/").lock("l", owner="bert")
+        waiting = await begin(lock.acquire())
+        for timeout_s in (0, 1e-6, 0.5):
+            with pytest.raises(Busy, match="änne") as raised:
+                async with kv.namespace("app/").lock("l", timeout_s=timeout_s):
+                    pass
+            busy = pickle.loads(pickle.dumps(raised.value))  # noqa: S301  as task queues do
+            assert (busy.name, busy.owner) == ("l", "änne")
+            assert len(keys(stage)) == 2
+    await waiting
+    assert (await kv.get(b"app/" + lock.key)).value == b"bert"
+
+
+async def test_it_is_not_busy_if_no_server_answers(kv, stage):
+    async with kv.lock("l"):
+        waiting = await begin(kv.lock("l").acquire(timeout_s=0.5))
+        stage.hold()
+        with pytest.raises(DeadlineExceeded, match="no server answers") as raised:
+            await waiting
+        assert not isinstance(raised.value, Busy)
+        stage.release()
+
+
+async def test_a_failed_release_does_not_fail_the_work(kv, stage, caplog):
+    async with kv.lock("l", ttl_s=TTL_S):
+        stage.hold()
+    assert "could not release" in caplog.text
+    stage.release()
+    lock = await holding(kv, "lock")
+    stage.hold()
+    with pytest.raises(UnknownOutcome, match="could not release"):
+        await lock.release()
+    stage.release()
+    await until(lambda: not keys(stage))
+
+
+async def test_wrong_arguments_are_refused_at_once(kv):
+    for options in (
+        {"ttl_s": 0},
+        {"lease": 7},
+        {"timeout_s": "1"},
+        {"timeout_s": float("nan")},
+        {"owner": 7},
+    ):
+        with pytest.raises(InvalidArgument):
+            kv.lock("l", **options)
+    with pytest.raises(InvalidArgument, match="marks readers"):
+        kv.lock("l", owner="me (reading)")
+    for limit in (0, -1, 1.5, True, None):
+        with pytest.raises(InvalidArgument, match="limit"):
+            kv.semaphore("l", limit)
+    with pytest.raises(InvalidArgument, match="coroutine function"):
+        kv.lock("l")(print)
+
+
+async def test_a_holder_without_keep_alives_keeps_its_place_until_it_releases(kv, stage):
+    """Its work may need the rest of the lease's time to stop."""
+    lock = await holding(kv, "lock")
+    waiting = await begin(kv.lock("l").acquire())
+    lock.lease._lose("its keep-alives were not answered")
+    await asyncio.sleep(1)
+    await waiters(kv, "l", 2)
+    assert not waiting.done()
+    await lock.release()
+    await soon(waiting)
