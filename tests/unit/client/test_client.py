@@ -49,7 +49,7 @@ TWINS = {
 ASYNC_ONLY = {
     AsyncLock: {"guard", "abandon"},
     AsyncElection: {"guard", "abandon"},
-    AsyncLease: {"guard", "forget", "abandon", "closed", "when_lost", "loss"},
+    AsyncLease: {"guard", "forget", "abandon", "closed", "when_lost", "when_renewed", "loss"},
 }
 """Methods for cancellation, which threads do not have, and for internal use."""
 
