@@ -211,6 +211,7 @@ class StatusResponse(_message.Message):
     VOTERS_FIELD_NUMBER: _builtins.int
     CONNECTED_VOTERS_FIELD_NUMBER: _builtins.int
     ALERTS_FIELD_NUMBER: _builtins.int
+    AT_MS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     name: _builtins.str
     member_id: _builtins.int
@@ -243,6 +244,8 @@ class StatusResponse(_message.Message):
     """
     connected_voters: _builtins.int
     """voters that it has heard within an election timeout, itself included"""
+    at_ms: _builtins.int
+    """its clock, in milliseconds since 1970; 0: the server runs an earlier release"""
     @_builtins.property
     def ballot(self) -> _paxos_pb2.Ballot:
         """led or followed"""
@@ -282,10 +285,11 @@ class StatusResponse(_message.Message):
         voters: _builtins.int = ...,
         connected_voters: _builtins.int = ...,
         alerts: _abc.Iterable[_builtins.str] | None = ...,
+        at_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ballot", b"ballot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alerts", b"alerts", "applied_slot", b"applied_slot", "ballot", b"ballot", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "compacted_slot", b"compacted_slot", "connected_voters", b"connected_voters", "decided_slot", b"decided_slot", "digest", b"digest", "incarnation", b"incarnation", "leader", b"leader", "leader_age_ms", b"leader_age_ms", "learner", b"learner", "log_bytes", b"log_bytes", "member_id", b"member_id", "members", b"members", "memory_bytes", b"memory_bytes", "name", b"name", "revision", b"revision", "role", b"role", "sessions", b"sessions", "snapshot_slot", b"snapshot_slot", "version", b"version", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alerts", b"alerts", "applied_slot", b"applied_slot", "at_ms", b"at_ms", "ballot", b"ballot", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "compacted_slot", b"compacted_slot", "connected_voters", b"connected_voters", "decided_slot", b"decided_slot", "digest", b"digest", "incarnation", b"incarnation", "leader", b"leader", "leader_age_ms", b"leader_age_ms", "learner", b"learner", "log_bytes", b"log_bytes", "member_id", b"member_id", "members", b"members", "memory_bytes", b"memory_bytes", "name", b"name", "revision", b"revision", "role", b"role", "sessions", b"sessions", "snapshot_slot", b"snapshot_slot", "version", b"version", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

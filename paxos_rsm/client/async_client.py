@@ -15,6 +15,7 @@ import ssl
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from copy import copy
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, Self, TypeVar, overload
 
 from paxos_rsm._proto import kv_pb2
@@ -59,6 +60,7 @@ if TYPE_CHECKING:  # methods import these when they need them
 
     from paxos_rsm.client.coordination.elections import AsyncElection
     from paxos_rsm.client.coordination.group import AsyncGroup
+    from paxos_rsm.client.coordination.hold import AsyncHold
     from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
     from paxos_rsm.client.members import Change, Member, MemberRef, MemberStatus
@@ -71,6 +73,7 @@ if TYPE_CHECKING:  # methods import these when they need them
     from paxos_rsm.util.tls.tls import Tls
 
 T = TypeVar("T")
+PartitionT = TypeVar("PartitionT", bound=int | str | bytes)
 
 IN_FLIGHT_MAX = 32_768
 """Must stay below the number of results that a server keeps for a session (SESSION_RESULTS_MAX)."""
@@ -630,6 +633,89 @@ class AsyncClient:
         from paxos_rsm.client.coordination.group import AsyncGroup
 
         return AsyncGroup(self, name, member, value, ttl_s)
+
+    # ---- work that moves between processes ----------------------------------------------------------------
+
+    async def run_as_leader(
+        self,
+        name: StrOrBytes,
+        work: Callable[[AsyncHold], Awaitable[Any]],
+        *,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        """Calls ``work(lock)`` while this process leads, and campaigns again after any loss or outage.
+
+        ::
+
+            await kv.run_as_leader("beat", work)
+
+        When ``work`` must stop, ``lock.lost`` is set, and AsyncClient cancels it. The call returns when the client is
+        closed, or when ``work`` returns while it leads. LeaseLost, Unavailable, DeadlineExceeded and UnknownOutcome
+        from ``work`` are logged. Any other exception ends the call and frees the lock.
+
+        ``ttl_s``: seconds until a dead leader is replaced. ``grace_s``: seconds that ``work`` has to return when the
+        client is closed or the call is interrupted. Until then the lock stays valid. ``owner``: see :meth:`lock`.
+        """
+        from paxos_rsm.client.coordination.leader import lead
+        from paxos_rsm.client.coordination.runner import Runner, TaskWork
+
+        await Runner(self, name, TaskWork(work, "lock"), ttl_s, grace_s, owner).run(lead)
+
+    async def run_partitions(
+        self,
+        name: StrOrBytes,
+        partitions: Iterable[PartitionT],
+        work: Callable[[PartitionT, AsyncHold], Awaitable[Any]],
+        *,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        """Calls ``work(partition, lock)`` for each partition that this process owns, until the client is closed.
+
+        ::
+
+            await kv.run_partitions("billing", range(12), work)
+
+        A partition is an int, a str or bytes. The processes that use ``name`` share the partitions evenly. When one
+        moves, its next owner starts after ``work`` has returned here. If ``work`` returns without being told to stop,
+        it is called again after a second. See :meth:`run_as_leader` for errors and the other arguments.
+        """
+        from paxos_rsm.client.coordination.partitions import by_name, share
+        from paxos_rsm.client.coordination.runner import Runner, TaskWork
+
+        runner = Runner(self, name, TaskWork(work, "partition", "lock"), ttl_s, grace_s, owner)
+        await runner.run(partial(share, by_name(partitions)))
+
+    async def run_every(
+        self,
+        name: StrOrBytes,
+        interval_s: float,
+        work: Callable[[float, AsyncHold], Awaitable[Any]],
+        *,
+        repeat: bool = True,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        """Calls ``work(scheduled_at, lock)`` once in each interval, in one of the processes that use ``name``.
+
+        ::
+
+            await kv.run_every("report", 3600, work)
+
+        ``scheduled_at`` is the start of the interval in seconds since 1970, by a server's clock. Runs never overlap,
+        and missed intervals are not made up. An exception in ``work`` is logged, and the run counts as done. With
+        ``repeat``, another process repeats a run whose process died or lost the lock. The call returns when the
+        client is closed. See :meth:`run_as_leader` for the other arguments.
+        """
+        from paxos_rsm.client.coordination.intervals import Timetable, follow
+        from paxos_rsm.client.coordination.runner import Runner, TaskWork
+
+        runner = Runner(self, name, TaskWork(work, "scheduled_at", "lock"), ttl_s, grace_s, owner)
+        await runner.run(partial(follow, Timetable(self, name, interval_s, repeat=repeat)))
 
     # ---- any state machine -------------------------------------------------------------------------------
 

@@ -97,6 +97,8 @@ class Background:
 
     def _begin(self) -> None:
         """Sets the state that belongs to one process."""
+        self.may_stop: Callable[[], bool] = lambda: True
+        """Called before the client is closed, while it still works. False: another thread will close it."""
         self._lock = threading.RLock()  # a signal handler may run while this thread holds it
         self._loops: list[asyncio.AbstractEventLoop] = []
         """The first one is used. A signal handler may add a second one; see :meth:`_start`."""
@@ -246,6 +248,8 @@ class Background:
     def stop(self) -> None:
         """Closes the client and ends the thread. Called by ``close``, the garbage collector or at interpreter exit."""
         this_process()
+        if not self.may_stop():
+            return
         with self._lock:
             if self.stopped:
                 return

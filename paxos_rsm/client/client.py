@@ -9,16 +9,17 @@ from __future__ import annotations
 
 import ssl
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from copy import copy
-from typing import TYPE_CHECKING, Self, TypeVar, overload
+from functools import partial
+from typing import TYPE_CHECKING, Any, Self, TypeVar, overload
 
-from paxos_rsm.client.async_client import AsyncClient
+from paxos_rsm.client.async_client import AsyncClient, PartitionT
 from paxos_rsm.client.background import Background, blocking, described_by, twin_of
 from paxos_rsm.client.types import StrOrBytes
 
 if TYPE_CHECKING:  # methods import these when they need them
-    from paxos_rsm.client.blocking import Election, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
+    from paxos_rsm.client.blocking import Election, Hold, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
     from paxos_rsm.client.coordination.group import AsyncGroup, Group
     from paxos_rsm.client.leases import AsyncLease
     from paxos_rsm.client.remote_object import Object
@@ -198,6 +199,63 @@ class Client:
 
         twin = self._twin.object(cls, name, serializable=serializable, timeout_s=timeout_s)
         return Object(self._background, twin)
+
+    @described_by(AsyncClient.run_as_leader)
+    def run_as_leader(
+        self,
+        name: StrOrBytes,
+        work: Callable[[Hold], Any],
+        *,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        from paxos_rsm.client.coordination.leader import lead
+        from paxos_rsm.client.coordination.runner import Runner
+        from paxos_rsm.client.work_threads import ThreadWork
+
+        threads = ThreadWork(self._background, work, "lock")
+        threads.run(Runner(self._twin, name, threads, ttl_s, grace_s, owner), lead)
+
+    @described_by(AsyncClient.run_partitions)
+    def run_partitions(
+        self,
+        name: StrOrBytes,
+        partitions: Iterable[PartitionT],
+        work: Callable[[PartitionT, Hold], Any],
+        *,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        from paxos_rsm.client.coordination.partitions import by_name, share
+        from paxos_rsm.client.coordination.runner import Runner
+        from paxos_rsm.client.work_threads import ThreadWork
+
+        threads = ThreadWork(self._background, work, "partition", "lock")
+        threads.run(
+            Runner(self._twin, name, threads, ttl_s, grace_s, owner), partial(share, by_name(partitions))
+        )
+
+    @described_by(AsyncClient.run_every)
+    def run_every(
+        self,
+        name: StrOrBytes,
+        interval_s: float,
+        work: Callable[[float, Hold], Any],
+        *,
+        repeat: bool = True,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        from paxos_rsm.client.coordination.intervals import Timetable, follow
+        from paxos_rsm.client.coordination.runner import Runner
+        from paxos_rsm.client.work_threads import ThreadWork
+
+        threads = ThreadWork(self._background, work, "scheduled_at", "lock")
+        timetable = Timetable(self._twin, name, interval_s, repeat=repeat)
+        threads.run(Runner(self._twin, name, threads, ttl_s, grace_s, owner), partial(follow, timetable))
 
     def lock(
         self,

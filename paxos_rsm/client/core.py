@@ -46,6 +46,16 @@ class RenewedLease(Protocol):
         """The client is being closed."""
 
 
+class RunningCall(Protocol):
+    """A call that runs the program's work under a lock."""
+
+    def stop(self) -> None:
+        """Tells the work to stop."""
+
+    async def end(self) -> None:
+        """Waits until the work has stopped and its locks are released."""
+
+
 class ClientCore:
     def __init__(
         self, endpoints: Sequence[str], session: SessionStream, refresh_endpoints_s: float | None = None
@@ -65,6 +75,9 @@ class ClientCore:
             session.when_connected = self._connected
         self._end: AsyncGenerator[None, None] | None = None
         self.leases: set[RenewedLease] = set()
+        self.runners: list[RunningCall] = []
+        """The running calls of ``run_as_leader``, ``run_partitions`` and ``run_every``."""
+        self.takes_runners = True
         self._closing: asyncio.Task[None] | None = None
         self._refreshed_at = float("-inf")
         self._refresher: asyncio.Task[None] | None = None
@@ -234,7 +247,21 @@ class ClientCore:
             if not self.closed:
                 await self._finish()
 
+    def stop_runners(self) -> None:
+        self.takes_runners = False
+        for runner in self.runners:
+            runner.stop()
+
+    async def end_runners(self) -> None:
+        """Waits until their ``work`` has returned. It may still need the client and its locks."""
+        while self.runners:
+            self.stop_runners()
+            await self.runners[0].end()
+
     async def _close(self) -> None:
+        while self.runners:
+            with suppress(asyncio.CancelledError):  # asyncio.run cancels every task at its end
+                await self.end_runners()
         self.closed = True
         for call in list(self.closers):
             call()

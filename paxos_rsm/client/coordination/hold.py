@@ -121,13 +121,20 @@ class AsyncHold:
 
     @property
     def held(self) -> bool:
-        """Whether it holds the lock, according to the local clock and the last news of its key."""
+        """Whether it holds the lock, according to the local clock and the last news of its key.
+
+        False as soon as ``lost`` is set. In a planned hand-over, :meth:`check` and the token stay valid after that.
+        """
+        return self._is_valid and not self.lost.is_set()
+
+    @property
+    def _is_valid(self) -> bool:
         is_admitted = self.was_admitted and not self.is_released and self.loss is None
         return is_admitted and self.lease is not None and self.lease.alive
 
     def check(self) -> None:
         """Raises LeaseLost if it is not held."""
-        if not self.held:
+        if not self._is_valid:
             is_lost = self.loss is not None and (self._is_inherited or not self.is_released)
             raise LeaseLost(str(self.loss) if is_lost else f"{self._claim.name!r} is not held")
 
@@ -385,7 +392,7 @@ class AsyncHold:
     async def _end_block(self, error: object, raise_if_lost: bool) -> None:
         """Releases it at the end of a block. A failed release is only logged, because the work is done."""
         this_process()
-        is_lost = self.was_admitted and not self.is_released and not self.held
+        is_lost = self.was_admitted and not self.is_released and not self._is_valid
         try:
             await self._release()
         except ClientError as failed:

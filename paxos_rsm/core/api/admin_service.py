@@ -4,6 +4,7 @@
 """
 
 import math
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import field
 
@@ -57,6 +58,7 @@ class AdminService:
         # With access control, the list of members is for users, as in etcd.
         is_user = self._identities.refusal(self._identities.caller(call)) is None
         answer = self.status(with_members=is_user)
+        answer.at_ms = time.time_ns() // 1_000_000
         if request.alerts:
             answer.alerts.extend(self.critical_alerts())
         if request.digest:

@@ -16,6 +16,7 @@ from paxos_rsm.config import Tuning
 from paxos_rsm.testing import InProcessCluster
 from tests.stage import TUNING, staged, until
 from tests.unit.client.calls import LONG_S, Caller
+from tests.unit.client.runs import Fleet
 from tests.unit.client.taps import Tap
 
 HERE = f"{Path(__file__).parent}{os.sep}"
@@ -106,6 +107,15 @@ async def kv(server):
     """A client of that server."""
     async with AsyncClient(server.endpoint, timeout_s=30) as kv:
         yield kv
+
+
+@pytest_asyncio.fixture
+async def fleet(server):
+    """Processes that share work. None of their calls may fail."""
+    async with AsyncExitStack() as stack:
+        fleet = Fleet(server.endpoint, stack)
+        yield fleet
+    await asyncio.gather(*(call for call in fleet.calls.values() if not call.cancelled()))
 
 
 @pytest_asyncio.fixture

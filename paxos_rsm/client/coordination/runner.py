@@ -1,0 +1,287 @@
+"""What ``run_as_leader``, ``run_partitions`` and ``run_every`` share: they call ``work`` while they hold a lock.
+
+Each of them is a loop for asyncio, which a :class:`Runner` runs in a task. Cancelling a part of the loop is a *planned
+hand-over*: the runner tells ``work`` to stop and waits until it has returned. Only then does the cancellation reach the
+block that releases the lock. ``work`` runs in a task here, and in a thread in ``client/work_threads``.
+"""
+
+import asyncio
+import inspect
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Sequence
+from contextlib import asynccontextmanager, suppress
+from dataclasses import replace
+from enum import Enum, auto
+from functools import partial
+from typing import Any, Protocol, TypeAlias
+
+from paxos_rsm.client.commands import to_bytes
+from paxos_rsm.client.coordination.hold import AsyncHold, Claim, owner_value
+from paxos_rsm.client.follower import PAUSE_S_MAX, back_off
+from paxos_rsm.client.leases import AsyncLease
+from paxos_rsm.client.remote_kv import QueueClient
+from paxos_rsm.client.txn import Compare, Op, TxnResult
+from paxos_rsm.client.types import GetResult, RangeResult, StrOrBytes
+from paxos_rsm.errors import (
+    DeadlineExceeded,
+    InvalidArgument,
+    LeaseLost,
+    ResourceExhausted,
+    Unavailable,
+    UnknownOutcome,
+)
+from paxos_rsm.util.arguments import is_seconds
+
+TRANSIENT = (LeaseLost, Unavailable, DeadlineExceeded, UnknownOutcome)
+"""Errors of ``work`` after which the call campaigns again."""
+SLOW_STOP_S = 10.0
+"""Seconds after which the log warns that ``work`` has not stopped."""
+GRACE_S_MAX = 1e8
+"""Stands for an infinite ``grace_s``, which not every event loop accepts."""
+
+Ended: TypeAlias = Callable[[BaseException | None], None]
+"""Is called on the event loop when ``work`` has ended, with its exception."""
+Loop: TypeAlias = Callable[["Runner"], Coroutine[Any, Any, None]]
+
+log = logging.getLogger(__name__)
+
+
+class RunnerClient(QueueClient, Protocol):
+    """What the loops need from an AsyncClient."""
+
+    async def get(self, key: StrOrBytes) -> GetResult: ...
+
+    async def range(self, *, prefix: StrOrBytes, timeout_s: float | None) -> RangeResult: ...
+
+    async def _txn(
+        self,
+        compares: Sequence[Compare],
+        success: Sequence[Op],
+        failure: Sequence[Op],
+        timeout_s: float | None,
+    ) -> TxnResult: ...
+
+
+class WrongKindOfWork(InvalidArgument):
+    """``work`` was written for the other client. This ends every call, even ``run_every``."""
+
+
+class WorkEnding(Enum):
+    RETURNED = auto()
+    """It has returned while the lock was valid."""
+    FAILED = auto()
+    """It has raised an exception while the lock was valid, without being told to stop."""
+    INTERRUPTED = auto()
+
+
+class TaskWork:
+    """Runs ``work`` in a task, and cancels it when it must stop."""
+
+    def __init__(self, work: Callable[..., Any], *parameters: str) -> None:
+        """``parameters`` name the arguments that ``work`` must accept."""
+        try:
+            with suppress(ValueError):  # some built-in functions have no signature
+                inspect.signature(work, follow_wrapped=False).bind(*parameters)
+        except TypeError as error:
+            raise InvalidArgument(f"cannot call work({', '.join(parameters)}): {error}") from None
+        self._work = work
+        function = work.func if isinstance(work, partial) else work
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise InvalidArgument("work is a generator function, so a call would not run it")
+        self._check(function)
+
+    def _check(self, function: Callable[..., Any]) -> None:
+        is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(
+            inspect.unwrap(function)
+        )
+        # A lambda or a callable object may return a coroutine. Its first result shows that.
+        if not is_async and inspect.isroutine(function) and function.__name__ != "<lambda>":
+            raise self._wrong_kind()
+
+    def _wrong_kind(self) -> WrongKindOfWork:
+        return WrongKindOfWork(
+            "AsyncClient needs a coroutine function as work; define it with async def, or use Client"
+        )
+
+    def start(self, arguments: tuple[object, ...], lock: AsyncHold, ended: Ended) -> Callable[[], object]:
+        """Starts ``work``. Returns a function that tells it to stop."""
+
+        async def call() -> None:
+            result = self._work(*arguments, lock)
+            if not inspect.isawaitable(result):
+                raise self._wrong_kind()
+            await result
+
+        task = asyncio.create_task(call(), name="paxos_rsm work")
+        task.add_done_callback(
+            lambda _: ended(asyncio.CancelledError() if task.cancelled() else task.exception())
+        )
+        return task.cancel
+
+
+def is_transient(error: BaseException) -> bool:
+    """Whether the call campaigns again after ``error``. A task group of ``work`` raises its errors as a group."""
+    if isinstance(error, BaseExceptionGroup):
+        return all(map(is_transient, error.exceptions))
+    return isinstance(error, TRANSIENT)
+
+
+def is_cancelled() -> bool:
+    """Whether the current task was told to end."""
+    task = asyncio.current_task()
+    return task is not None and task.cancelling() > 0
+
+
+async def outlast(running: "Collection[asyncio.Future[Any]]") -> None:
+    """Waits until all have ended, even if the current task is cancelled."""
+    while not all(each.done() for each in running):
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait(running)
+
+
+class Runner:
+    """One call of ``run_as_leader``, ``run_partitions`` or ``run_every``."""
+
+    def __init__(
+        self,
+        client: RunnerClient,
+        name: StrOrBytes,
+        work: TaskWork,
+        ttl_s: int,
+        grace_s: float,
+        owner: StrOrBytes | None,
+    ) -> None:
+        self.name = to_bytes(name, "a name")
+        self._claim = Claim(client, self.name, ttl_s)
+        self._owner = owner_value(owner)
+        if not is_seconds(grace_s) or grace_s < 0:
+            raise InvalidArgument(f"grace_s={grace_s!r} is not a time in seconds; for no limit give math.inf")
+        self.client = client
+        self.ttl_s = ttl_s
+        self._label = repr(self.name.decode(errors="replace"))
+        self._work = work
+        self._grace_s = grace_s
+        self._task: asyncio.Task[None] | None = None
+        self._grace: asyncio.TimerHandle | None = None
+        """Set once the call is ending."""
+        self._running: dict[asyncio.Future[BaseException | None], AsyncHold] = {}
+        """The outcome of each running call of ``work``, and its lock."""
+        self._error: BaseException | None = None
+
+    # ---- the call ----------------------------------------------------------------------------------------
+
+    async def run(self, loop: Loop) -> None:
+        """Runs ``loop`` until it ends, the client is closed, or the caller is cancelled."""
+        if (error := await self.outcome_of(loop)) is not None:
+            raise error
+
+    async def outcome_of(self, loop: Loop) -> BaseException | None:
+        """Like :meth:`run`, but returns the error. A SystemExit would end the event loop of a Client."""
+        core = self.client._core
+        if core.closed or not core.takes_runners:
+            raise Unavailable("this client is closed; make a new one")
+        # In its own task, so that repeated cancellations of the caller cannot interrupt a hand-over.
+        task = self._task = asyncio.create_task(loop(self), name=f"paxos_rsm runner {self._label}")
+        core.runners.append(self)
+        task.add_done_callback(self._ended)
+        try:
+            await asyncio.wait([task])
+        except asyncio.CancelledError:
+            await self.end()
+            raise
+        return self._error
+
+    def _ended(self, task: "asyncio.Task[None]") -> None:
+        self.client._core.runners.remove(self)
+        if self._grace is not None:
+            self._grace.cancel()
+        if not task.cancelled():
+            self._error = self._error or task.exception()
+
+    def stop(self, error: BaseException | None = None) -> None:
+        """Begins to end the call, which then raises ``error``. From now on ``work`` has ``grace_s`` to return."""
+        self._error = self._error or error
+        if self._task is not None and self._grace is None and self._task.cancel():
+            self._grace = self._task.get_loop().call_later(min(self._grace_s, GRACE_S_MAX), self.give_up)
+
+    async def end(self) -> None:
+        """Ends the call, and waits until it has released its locks."""
+        self.stop()
+        if self._task is not None:
+            await asyncio.wait([self._task])
+
+    def give_up(self) -> None:
+        """Stops waiting for ``work``. Its locks expire, because a release would start the next holder at once."""
+        for outcome, lock in self._running.items():
+            if not outcome.done():
+                log.warning("the work of %s has not stopped in time, so it loses its lock", self._label)
+                outcome.set_result(asyncio.CancelledError())
+                if lock.lease is not None:
+                    lock.lease.forget()
+
+    # ---- for the loops -----------------------------------------------------------------------------------
+
+    @asynccontextmanager
+    async def lock(self, name: bytes, lease: AsyncLease | None = None) -> AsyncIterator[AsyncHold]:
+        lock = AsyncHold(replace(self._claim, name=name, lease=lease), self._owner)
+        await lock._acquire()
+        try:
+            yield lock
+        finally:
+            await lock._end_block(None, raise_if_lost=False)
+
+    async def retry(self, attempt: Callable[[], Awaitable[bool]]) -> None:
+        """Repeats ``attempt`` until it returns True, with exponential back-off and jitter. Raises permanent errors."""
+        loop, pauses_s = asyncio.get_running_loop(), back_off()
+        while True:
+            began = loop.time()
+            try:
+                if await attempt():
+                    return
+            except (*TRANSIENT, ResourceExhausted) as error:
+                log.info("%s tries again after %r", self._label, error)
+            if is_cancelled():
+                raise asyncio.CancelledError
+            if loop.time() - began > PAUSE_S_MAX:  # it does not spin, so it need not slow down
+                pauses_s = back_off()
+            await asyncio.sleep(next(pauses_s))
+
+    async def work(
+        self, lock: AsyncHold, *arguments: object, survives: Callable[[BaseException], bool] = is_transient
+    ) -> WorkEnding:
+        """Calls ``work`` and waits for its end. Logs the errors that the call ``survives``; others end the call.
+
+        A cancellation tells ``work`` to stop, and is not raised. The caller checks :func:`is_cancelled`.
+        """
+        lock.check()
+        loop = asyncio.get_running_loop()
+        outcome: asyncio.Future[BaseException | None] = loop.create_future()
+        tell_to_stop = self._work.start(
+            arguments, lock, lambda error: None if outcome.done() else outcome.set_result(error)
+        )
+        self._running[outcome] = lock
+        lost: asyncio.Future[Any] = asyncio.ensure_future(lock.lost.wait())
+        with suppress(asyncio.CancelledError):
+            await asyncio.wait([outcome, lost], return_when=asyncio.FIRST_COMPLETED)
+        lost.cancel()
+        if not outcome.done():
+            lock._dismiss()
+            tell_to_stop()
+            text = "the work of %s was told to stop %g s ago, and is still running"
+            warning = loop.call_later(SLOW_STOP_S, log.warning, text, self._label, SLOW_STOP_S)
+            await outlast([outcome])
+            warning.cancel()
+        del self._running[outcome]
+
+        error = outcome.result()
+        if error is None:
+            return WorkEnding.RETURNED if lock._is_valid else WorkEnding.INTERRUPTED
+        if survives(error):
+            trace = None if is_transient(error) else error
+            log.warning("the work of %s failed: %r", self._label, error, exc_info=trace)
+            return WorkEnding.FAILED if lock.held else WorkEnding.INTERRUPTED
+        if not (isinstance(error, asyncio.CancelledError) and lock.lost.is_set()):
+            self.stop(error)
+            with suppress(asyncio.CancelledError):  # takes the cancellation here, not in the release
+                await asyncio.sleep(0)
+        return WorkEnding.INTERRUPTED

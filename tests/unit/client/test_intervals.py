@@ -1,0 +1,202 @@
+"""``run_every``, and the timetable that it shares with the command line."""
+
+import asyncio
+import math
+import time
+from contextlib import suppress
+from datetime import timedelta
+
+import pytest
+
+from paxos_rsm import InvalidArgument
+from paxos_rsm.client.coordination.intervals import Timetable
+from paxos_rsm.core.api.admin_service import AdminService
+from paxos_rsm.lab.engine.loop import here
+from tests.stage import simulated, staged_cluster, until
+
+pytestmark = simulated
+
+MIDNIGHT = 20_000 * 86_400
+HOUR = 3600
+
+
+@pytest.fixture(autouse=True)
+def server_clocks(monkeypatch, simulated_loop):
+    """Returns a function that sets the clocks of the named servers, or of all, to seconds after midnight."""
+    offsets = {}
+
+    def now_ns():
+        offset = offsets.get(here().machine.name, offsets["n1"])
+        return int((MIDNIGHT + offset + simulated_loop.time()) * 1e9)
+
+    def set_to(seconds, *names):
+        offsets.update(dict.fromkeys(names or ("n1", "n2", "n3"), seconds - simulated_loop.time()))
+
+    monkeypatch.setattr(time, "time_ns", now_ns)
+    set_to(0)
+    return set_to
+
+
+def times(fleet):
+    return [run.subject - MIDNIGHT for run in fleet.runs]
+
+
+async def by_cron(kv, interval_s=HOUR, *, finishes=True):
+    """Returns the scheduled time of the run, in hours; None if it is skipped."""
+    timetable = Timetable(kv, "job", interval_s, by_cron=True)
+    async with kv.lock("job") as lock:
+        if (run := await timetable.begin(lock)) is None:
+            return None
+        if finishes:
+            await timetable.finish(run)
+        return (run.scheduled_at - MIDNIGHT) / HOUR
+
+
+async def test_one_process_runs_each_interval_and_one_key_remains(fleet, kv, server_clocks):
+    fleet.work_s = 1
+    server_clocks(2)
+    for name in "abc":
+        fleet.start(name, "run_every", 5)
+    await asyncio.sleep(17)
+    assert times(fleet) == [0, 5, 10, 15]
+    assert fleet.runs[1].began - fleet.runs[0].began == pytest.approx(3, abs=0.2)
+    assert [(each.key, each.value) for each in await kv.range(prefix="")] == [
+        (b"job/last", b"%d" % (MIDNIGHT + 15))
+    ]
+    assert not await kv.leases()
+
+
+async def test_long_runs_do_not_overlap_and_missed_intervals_are_not_made_up(fleet, server_clocks):
+    fleet.work_s = 5.5
+    server_clocks(0)
+    for name in "ab":
+        fleet.start(name, "run_every", 2)
+    await until(lambda: len(fleet.runs) == 3)
+    assert times(fleet) == [0, 4, 10]
+    assert len(fleet.running) == 1
+
+
+async def test_an_exception_is_logged_and_the_run_is_done(kv, caplog):
+    seen = []
+
+    async def work(scheduled_at, _lock):
+        seen.append(scheduled_at - MIDNIGHT)
+        raise KeyError("a bug")
+
+    calling = asyncio.create_task(kv.run_every("job", 10, work))
+    await until(lambda: len(seen) == 2)
+    await kv.close()
+    await calling
+    assert seen == [0, 10]
+    assert "Traceback" in caplog.text
+
+
+@pytest.mark.parametrize(("repeat", "expected"), [(True, [0, 0, 10]), (False, [0, 10])])
+async def test_an_interrupted_run_is_repeated_if_asked(fleet, repeat, expected):
+    fleet.start("a", "run_every", 10, repeat=repeat)
+    await until(lambda: fleet.runs)
+    fleet.work_s = 0
+    fleet.start("b", "run_every", 10, repeat=repeat)
+    await asyncio.sleep(1)
+    await fleet.clients["a"].close()
+    await asyncio.sleep(12)
+    assert times(fleet) == expected
+
+
+@pytest.mark.parametrize(("state", "expected"), [("running", [-HOUR, 0]), ("repeating", [0])])
+async def test_a_run_of_an_earlier_interval_is_repeated_only_once(fleet, kv, state, expected):
+    await kv.put("job/last", f"{MIDNIGHT - HOUR} {state}")
+    fleet.work_s = 0
+    fleet.start("a", "run_every", HOUR)
+    await asyncio.sleep(1)
+    assert times(fleet) == expected
+
+
+async def test_a_run_that_returns_while_the_client_closes_is_done(kv, fleet):
+    async def work(_scheduled_at, _lock):
+        with suppress(asyncio.CancelledError):
+            await kv.close()
+
+    await kv.run_every("job", HOUR, work)
+    fleet.start("b", "run_every", HOUR)
+    await asyncio.sleep(1)
+    assert not fleet.runs
+
+
+async def test_a_changed_interval_takes_effect(kv, server_clocks):
+    for hour, interval_h, expected in [
+        (5.5, 24, 0),
+        (5.6, 1, 5),
+        (6.1, 1, 6),
+        (7.1, 24, None),
+        (24.1, 24, 24),
+    ]:
+        server_clocks(hour * HOUR)
+        assert await by_cron(kv, interval_h * HOUR) == expected
+
+
+async def test_crontab_lines_may_be_a_few_seconds_early_or_late(kv, server_clocks):
+    for hour, error_s, expected in [
+        (1, -3, 1),
+        (1, 3, None),
+        (2, 1, 2),
+        (3, -20, 3),
+        (3, 0, None),
+        (4, -60, None),
+    ]:
+        server_clocks(hour * HOUR + error_s)
+        assert await by_cron(kv) == expected
+
+
+async def test_cron_repeats_a_run_only_within_its_interval(kv, server_clocks):
+    assert await by_cron(kv, finishes=False) == 0
+    server_clocks(HOUR)
+    assert await by_cron(kv, finishes=False) == 1
+    assert await by_cron(kv) == 1
+    assert await by_cron(kv) is None
+
+
+async def test_a_late_finish_does_not_overwrite_the_next_run(kv, server_clocks):
+    timetable = Timetable(kv, "job", HOUR)
+    async with kv.lock("job") as lock:
+        late = await timetable.begin(lock)
+    server_clocks(HOUR)
+    assert await by_cron(kv) == 1
+    await timetable.finish(late)
+    assert await by_cron(kv) is None
+
+
+async def test_a_clock_that_was_far_ahead_does_not_stop_the_job(kv, server_clocks, caplog):
+    for hour, expected in [(9000, 9000), (2, 2), (1.5, None), (3, 3)]:
+        server_clocks(hour * HOUR)
+        assert await by_cron(kv) == expected
+    assert caplog.text.count("future") == 1
+
+
+@pytest.mark.parametrize("error_h", [-9000, 9000])
+async def test_one_server_with_a_very_wrong_clock_is_outvoted(server_clocks, error_h):
+    async with staged_cluster() as (right, wrong, _), right.client() as first, wrong.client() as second:
+        assert await by_cron(first) == 0
+        server_clocks(error_h * HOUR, "n2")
+        assert await by_cron(second) is None
+
+
+async def test_an_earlier_release_tells_its_time_in_the_overview(monkeypatch):
+    async def status_without_time(self, _request, _call):
+        return self.status()
+
+    monkeypatch.setattr(AdminService, "Status", status_without_time)
+    async with staged_cluster(1) as (stage,), stage.client() as kv:
+        assert await by_cron(kv) == 0
+
+
+async def test_a_foreign_value_is_not_overwritten(kv):
+    await kv.put("job/last", "mine")
+    with pytest.raises(InvalidArgument, match="job/last"):
+        await by_cron(kv)
+
+
+@pytest.mark.parametrize("interval_s", [0, -1, math.inf, math.nan, "1h", None, True, timedelta(hours=1)])
+async def test_the_interval_is_a_number_of_seconds(kv, interval_s):
+    with pytest.raises(InvalidArgument, match="interval_s"):
+        Timetable(kv, "job", interval_s)

@@ -1,0 +1,155 @@
+"""``run_partitions``: the plan, and processes that follow it."""
+
+import asyncio
+import itertools
+from collections import Counter
+from random import Random
+
+import pytest
+
+from paxos_rsm import InvalidArgument
+from paxos_rsm.client.coordination.partitions import by_name, spread
+from tests.stage import simulated, until
+
+pytestmark = simulated
+
+
+def owners(plan):
+    return {name: member for member, names in plan.items() for name in names}
+
+
+@pytest.mark.parametrize("count", [1, 2, 12, 97])
+def test_plans_are_even_and_only_the_share_of_a_joining_or_leaving_member_moves(count):
+    chance, names = Random(count), [str(number) for number in range(count)]
+    members, plan = ["first"], {"first": names}
+    for step in range(60):
+        if len(members) > 1 and chance.random() < 0.45:
+            changed = members.pop(chance.randrange(len(members)))
+        else:
+            members.append(changed := f"m{step}")
+        before, plan = plan, spread(dict.fromkeys(members, names), plan)
+        assert sorted(itertools.chain(*plan.values())) == sorted(names)
+        assert max(map(len, plan.values())) - min(map(len, plan.values())) <= 1
+        moved = {name for name, _ in owners(plan).items() - owners(before).items()}
+        assert moved == {*before.get(changed, ()), *plan.get(changed, ())}
+        assert spread(dict.fromkeys(members, names), plan) == plan
+
+
+@pytest.mark.parametrize("partitions", ["abc", b"abc", 12, None, [], [1, "1"], [1.5], [(1, 2)]])
+def test_wrong_partitions_are_refused(partitions):
+    with pytest.raises(InvalidArgument, match="partition"):
+        by_name(partitions)
+
+
+def test_partitions_may_come_from_a_generator():
+    assert by_name(each for each in (1, "eu/west", b"\xff")) == {
+        "1": 1,
+        "eu/west": "eu/west",
+        "\\xff": b"\xff",
+    }
+
+
+async def shares(fleet, **counts):
+    await until(lambda: Counter(run.process for run in fleet.running if run.lock.held) == counts)
+    for _, runs in itertools.groupby(
+        sorted(fleet.runs, key=lambda run: run.subject), lambda run: run.subject
+    ):
+        for before, after in itertools.pairwise(runs):
+            assert before.ended <= after.began
+            assert before.token < after.token
+
+
+async def test_few_partitions_move_when_processes_join_and_leave(fleet, kv):
+    fleet.start("a", "run_partitions", range(12))
+    await shares(fleet, a=12)
+    fleet.start("b", "run_partitions", range(12))
+    await shares(fleet, a=6, b=6)
+    fleet.start("c", "run_partitions", reversed(range(12)))
+    await shares(fleet, a=4, b=4, c=4)
+    await fleet.clients["a"].close()  # it has written the plan
+    await shares(fleet, b=6, c=6)
+    assert len(fleet.runs) == 12 + 6 + 4 + 4
+    for client in fleet.clients.values():
+        await client.close()
+    assert not await kv.range(prefix="")
+    assert not await kv.leases()
+
+
+async def test_a_hand_over_waits_for_work_without_a_limit(fleet):
+    fleet.stop_s = 15
+    fleet.start("a", "run_partitions", range(2), grace_s=1)
+    await shares(fleet, a=2)
+    fleet.start("b", "run_partitions", range(2))
+    await asyncio.sleep(14)
+    (moving,) = (run for run in fleet.runs if run.lock.lost.is_set())
+    assert moving.lock.fencing_token == moving.token
+    await shares(fleet, a=1, b=1)
+    fleet.stop_s = 0
+
+
+async def test_a_partition_comes_back_during_its_hand_over(fleet):
+    fleet.stop_s = 3
+    fleet.start("a", "run_partitions", range(2))
+    await shares(fleet, a=2)
+    fleet.start("b", "run_partitions", range(2))
+    await shares(fleet, a=1)
+    await fleet.clients["b"].close()
+    await shares(fleet, a=2)
+    fleet.stop_s = 0
+
+
+async def test_a_process_gets_only_partitions_of_its_own_list(fleet):
+    fleet.start("old", "run_partitions", range(4))
+    await shares(fleet, old=4)
+    fleet.start("new", "run_partitions", range(1, 9))
+    await shares(fleet, old=4, new=5)
+    await fleet.clients["old"].close()
+    await shares(fleet, new=8)
+    assert sorted(run.subject for run in fleet.running) == list(range(1, 9))
+
+
+@pytest.mark.parametrize("prefix", ["job/members/plan", "job/members/", "job/partitions/1/", "job/"])
+async def test_deleted_keys_come_back(fleet, kv, prefix):
+    for name in "ab":
+        fleet.start(name, "run_partitions", range(4))
+    await shares(fleet, a=2, b=2)
+    keys = len(await kv.range(prefix="job/"))
+    assert await kv.delete(prefix=prefix)
+    await asyncio.sleep(5)
+    assert Counter(run.process for run in fleet.running) == {"a": 2, "b": 2}
+    assert len(await kv.range(prefix="job/")) == keys
+    for run in fleet.running:
+        assert (await kv.get(run.lock.key)).create_revision == run.token
+
+
+async def test_work_that_returns_is_called_again_under_the_same_lock(fleet):
+    fleet.work_s = 0
+    fleet.start("a", "run_partitions", ["eu"])
+    await asyncio.sleep(2.5)
+    assert [(run.subject, run.token) for run in fleet.runs] == 3 * [("eu", fleet.runs[0].token)]
+
+
+async def test_an_error_in_one_partition_stops_the_others(kv):
+    running = set()
+
+    async def work(partition, _lock):
+        running.add(partition)
+        try:
+            await asyncio.sleep(1 if partition == 0 else 100)
+        finally:
+            running.remove(partition)
+        raise KeyError(partition)
+
+    with pytest.raises(KeyError, match="0"):
+        await kv.run_partitions("job", range(3), work)
+    assert not running
+    assert not await kv.range(prefix="")
+
+
+@pytest.mark.slow
+async def test_a_thousand_partitions_need_one_lease_for_each_process(fleet, kv):
+    fleet.start("a", "run_partitions", range(1000))
+    await shares(fleet, a=1000)
+    fleet.start("b", "run_partitions", range(1000))
+    await shares(fleet, a=500, b=500)
+    assert len(await kv.leases()) == 2

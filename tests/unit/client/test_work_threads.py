@@ -1,0 +1,149 @@
+"""The three calls of Client: work in threads, and all ways to end a call that blocks."""
+
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from queue import SimpleQueue
+
+import pytest
+
+from paxos_rsm import InvalidArgument, LeaseLost
+from tests.unit.client.calls import LONG_S
+from tests.unit.client.test_blocking import run
+from tests.unit.client.test_client import in_thread
+from tests.unit.client.test_runner import each_call, forever
+
+
+def wind_down(kv, lock):
+    """Waits until it must stop, and then uses the lock and the client."""
+    assert lock.lost.wait(LONG_S)
+    assert not lock.held
+    lock.check()
+    kv.put("result", str(lock.fencing_token))
+
+
+@each_call
+async def test_close_in_another_thread_waits_for_work(server, kv, call):
+    def program(client):
+        locks = SimpleQueue()
+
+        def work(*given):
+            assert given[-1].held
+            locks.put(given[-1])
+            wind_down(client, given[-1])
+
+        with ThreadPoolExecutor() as pool:
+            calling = pool.submit(call, client, work)
+            lock = locks.get(timeout=LONG_S)
+            client.close()
+            assert calling.result() is None
+        with pytest.raises(LeaseLost):
+            lock.check()
+
+    await run(server, program)
+    assert await kv.get("result")
+    assert not await kv.leases()
+
+
+@each_call
+async def test_work_may_close_its_client(server, kv, call):
+    def program(client):
+        def work(*given):
+            client.close()
+            wind_down(client, given[-1])
+
+        call(client, work, grace_s=LONG_S)
+        assert client._background.stopped
+
+    await run(server, program)
+    assert await kv.get("result")
+    assert not await kv.leases()
+
+
+@each_call
+async def test_sys_exit_in_work_ends_the_call_and_not_the_client(server, call):
+    def program(client):
+        with pytest.raises(SystemExit):
+            call(client, lambda *_: sys.exit(3))
+        assert not client.leases()
+
+    await run(server, program)
+
+
+@each_call
+@pytest.mark.parametrize("work", [forever, lambda *given: forever(*given)])
+async def test_a_coroutine_function_is_refused(server, call, work):
+    def program(client):
+        with pytest.raises(InvalidArgument, match="AsyncClient"):
+            call(client, work)
+
+    await run(server, program)
+
+
+async def test_close_gives_up_on_work_that_ignores_lost(server):
+    def program(client):
+        locks, may_return = SimpleQueue(), threading.Event()
+
+        def work(lock):
+            locks.put((lock, threading.current_thread()))
+            may_return.wait()
+
+        with ThreadPoolExecutor() as pool:
+            calling = pool.submit(client.run_as_leader, "job", work, grace_s=0)
+            lock, thread = locks.get(timeout=LONG_S)
+            client.close()
+            calling.result()
+        with pytest.raises(LeaseLost):
+            lock.check()
+        may_return.set()
+        thread.join()
+
+    await run(server, program)
+
+
+PROGRAM = """
+import os, signal, sys, threading
+from paxos_rsm import Client
+
+kv, how = Client(sys.argv[1], timeout_s=60), sys.argv[2]
+signal.signal(signal.SIGINT, signal.default_int_handler)
+signal.signal(signal.SIGTERM, lambda *_: kv.close())
+working = threading.Event()
+
+def work(lock):
+    working.set()
+    if how != "exit":
+        os.kill(os.getpid(), signal.SIGTERM if how == "close" else signal.SIGINT)
+    lock.lost.wait()
+    if how == "ctrl-c twice":
+        os.kill(os.getpid(), signal.SIGINT)
+        threading.Event().wait()
+    kv.put("result", str(lock.fencing_token))
+
+def lead():
+    kv.run_as_leader("job", work, grace_s=3600)
+
+try:
+    if how == "exit":
+        threading.Thread(target=lead, daemon=True).start()
+        working.wait()
+    else:
+        lead()
+except KeyboardInterrupt:
+    print("interrupted")
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["close", "ctrl-c", "ctrl-c twice", "exit"])
+async def test_signals_and_the_end_of_the_process(server, kv, how):
+    command = [sys.executable, "-c", PROGRAM, server.endpoint, how]
+    ended = await in_thread(
+        lambda: subprocess.run(command, capture_output=True, text=True, timeout=LONG_S, check=True)
+    )
+    assert ("interrupted" in ended.stdout) == how.startswith("ctrl-c")
+    assert "Traceback" not in ended.stderr
+    if how != "ctrl-c twice":
+        assert await kv.get("result")
+        assert not await kv.leases()
