@@ -7,13 +7,14 @@ import re
 import textwrap
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from examples import counter as counter_module
+from examples import discovery as service
 from examples import jobs as job_system
 from examples.counter import Counter
-from examples.discovery import Copies, register
 from examples.inventory import Inventory
 from examples.locks import Locks
 from examples.scheduler import Scheduler
@@ -217,34 +218,36 @@ async def worker(world, work_s):
 
 
 async def discovery(world, work_s):
-    """Callers know the copies that run, and no others, soon after the faults have ended."""
+    """Callers know the copies that run, and no others, soon after the faults have ended. Each copy answers them."""
     cluster = await world.cluster(3)
-    known = {}
+    serve_locally(world, cluster)
+    known, answers, greet = {}, set(), service.greet
 
-    async def copy(address):
-        async with cluster.client() as kv:
-            await register(kv, "hello", address)
+    async def observed(addresses):
+        known[here().machine] = sorted(addresses)
+        answers.add(answer := await greet(addresses))
+        return answer
 
-    async def caller(name):
-        known[name] = Copies("hello")
-        async with cluster.client() as kv:
-            await known[name].follow(kv)
-
-    addresses = [f"127.0.0.1:{port}" for port in (8001, 8002, 8003)]
-    *_, last = [world.process(copy, address) for address in addresses]
-    for name in ("anna", "bert"):
-        world.process(caller, name)
-    await world.sleep(work_s)
-    await world.heal()
+    async def copy():
+        await service.serve(f"{here().machine.address}:8001")
 
     async def all_know(*copies):
+        addresses = sorted(f"{each.machine.address}:8001" for each in copies)
+        expected = {f"hello anna, from {address}" for address in addresses}
+        known.clear()
+        answers.clear()
         async with asyncio.timeout(60):
-            while any(sorted(each.addresses) != sorted(copies) for each in known.values()):
+            while list(known.values()) != [addresses] * len(callers) or not expected <= answers:
                 await world.sleep(PAUSE_S)
 
-    await all_know(*addresses)
-    last.kill()
-    await all_know(*addresses[:-1])
+    with patch.object(service, "greet", observed):
+        copies = [world.process(copy) for _ in range(3)]
+        callers = [world.process(service.call) for _ in range(2)]
+        await world.sleep(work_s)
+        await world.heal()
+        await all_know(*copies)
+        copies.pop().kill()
+        await all_know(*copies)
 
 
 async def jobs(world, work_s):

@@ -5,6 +5,7 @@ from contextlib import closing
 
 import pytest
 
+from paxos_rsm import Client
 from paxos_rsm.testing import PortHolder
 from tests.integration.conftest import ROOT
 from tests.integration.terminal import Terminal, typed
@@ -29,7 +30,8 @@ def test_callers_use_the_copies_that_run(tmp_path):
         example = (ROOT / "examples" / "discovery.py").read_text(encoding="utf-8")
         (tmp_path / "examples" / "discovery.py").write_text(here(example))
         cluster, *programs = typed(here(commands))
-        terminal.start(f"exec {cluster} --base-port {first}")
+        _, servers = terminal.start(f"exec {cluster} --base-port {first}")
+        eventually(lambda: "leader: n" in servers.read_text(), "leader")
         (copy_one, _), (copy_two, _), (_, answers) = (terminal.start(f"exec {line}") for line in programs)
 
         def answered_by(address):
@@ -38,10 +40,8 @@ def test_callers_use_the_copies_that_run(tmp_path):
             eventually(lambda: f"from {address}\n" in answers.read_text()[seen:], f"answer from {address}")
 
         def registered():
-            keys = terminal.run(
-                f"paxos-rsm get services/ --prefix --keys-only --endpoints 127.0.0.1:{first}"
-            )[1]
-            return {address for address in (one, two) if f"services/hello/{address}" in keys}
+            with Client(f"127.0.0.1:{first}", timeout_s=60) as kv, kv.group("services/hello") as group:
+                return set(group.members)
 
         answered_by(one)
         answered_by(two)
