@@ -15,6 +15,7 @@ PACKAGE = "paxos_rsm"
 # Names of several classes. Users import each of these classes, or the protocol has the same noun as the client.
 SHARED_NAMES = {
     "Ballot": 2,  # client, paxos
+    "Barrier": 2,  # client, recipes
     "Counter": 2,  # checker, recipes
     "Lock": 2,  # checker, client
     "Member": 2,  # client, paxos

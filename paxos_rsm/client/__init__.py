@@ -13,10 +13,12 @@ if TYPE_CHECKING:
     from paxos_rsm.client.async_client import AsyncClient
     from paxos_rsm.client.blocking import Election, Hold, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
     from paxos_rsm.client.client import Client
+    from paxos_rsm.client.coordination.barrier import AsyncBarrier, Barrier
     from paxos_rsm.client.coordination.elections import AsyncElection, Leader
     from paxos_rsm.client.coordination.group import AsyncGroup, Group
     from paxos_rsm.client.coordination.hold import AsyncHold
     from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
+    from paxos_rsm.client.coordination.view import AsyncLiveView, LiveView, ViewChange, ViewSnapshot
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
     from paxos_rsm.client.members import Ballot, Member, MemberStatus
     from paxos_rsm.client.overview import Overview, Problem, ServerOverview
@@ -28,17 +30,20 @@ if TYPE_CHECKING:
     from paxos_rsm.util.tls.tls import Tls
 
 __all__ = [
+    "AsyncBarrier",
     "AsyncClient",
     "AsyncElection",
     "AsyncGroup",
     "AsyncHold",
     "AsyncLease",
+    "AsyncLiveView",
     "AsyncLock",
     "AsyncReadWriteLock",
     "AsyncScan",
     "AsyncSemaphore",
     "AsyncWatch",
     "Ballot",
+    "Barrier",
     "Client",
     "Compare",
     "DeleteResult",
@@ -50,6 +55,7 @@ __all__ = [
     "KeyValue",
     "Leader",
     "Lease",
+    "LiveView",
     "Lock",
     "Member",
     "MemberStatus",
@@ -66,6 +72,8 @@ __all__ = [
     "Tls",
     "TxnBuilder",
     "TxnResult",
+    "ViewChange",
+    "ViewSnapshot",
     "Watch",
     "WatchEvent",
 ]
@@ -76,6 +84,8 @@ _MODULES = {  # relative to this package
     "client": ("Client",),
     "coordination.elections": ("AsyncElection", "Leader"),
     "coordination.group": ("AsyncGroup", "Group"),
+    "coordination.barrier": ("AsyncBarrier", "Barrier"),
+    "coordination.view": ("AsyncLiveView", "LiveView", "ViewChange", "ViewSnapshot"),
     "leases": ("AsyncLease", "GrantResult", "TimeToLive"),
     "coordination.hold": ("AsyncHold",),
     "coordination.locks": ("AsyncLock", "AsyncReadWriteLock", "AsyncSemaphore"),

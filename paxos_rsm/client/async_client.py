@@ -58,10 +58,12 @@ from paxos_rsm.util.arguments import checked_flag, checked_number, checked_timeo
 if TYPE_CHECKING:  # methods import these when they need them
     import asyncio
 
+    from paxos_rsm.client.coordination.barrier import AsyncBarrier
     from paxos_rsm.client.coordination.elections import AsyncElection
     from paxos_rsm.client.coordination.group import AsyncGroup
     from paxos_rsm.client.coordination.hold import AsyncHold
     from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
+    from paxos_rsm.client.coordination.view import AsyncLiveView
     from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
     from paxos_rsm.client.members import Change, Member, MemberRef, MemberStatus
     from paxos_rsm.client.overview import Overview
@@ -633,6 +635,71 @@ class AsyncClient:
         from paxos_rsm.client.coordination.group import AsyncGroup
 
         return AsyncGroup(self, name, member, value, ttl_s)
+
+    def barrier(self, name: StrOrBytes, parties: int, *, ttl_s: int = 10) -> AsyncBarrier:
+        """Returns a reusable barrier, which lets ``parties`` callers of ``wait`` pass together.
+
+        ::
+
+            index = await kv.barrier("epoch", 4).wait(timeout_s=60)
+
+        A party that gave up does not count. ``ttl_s``: seconds until a party that died no longer counts.
+        """
+        from paxos_rsm.client.coordination.barrier import AsyncBarrier
+
+        return AsyncBarrier(self, name, parties, ttl_s)
+
+    async def update(
+        self,
+        key: StrOrBytes,
+        change: Callable[[bytes | None], StrOrBytes | Awaitable[StrOrBytes]],
+        *,
+        timeout_s: float | None = None,
+    ) -> bytes:
+        """Replaces a value by ``change(value)``, atomically, and returns the new value. Keeps the key's lease.
+
+        ::
+
+            await kv.update("orders", lambda old: str(int(old or 0) + 1))
+
+        ``change`` gets None if the key does not exist. It is called again if another client has written meanwhile, so
+        it must have no side effects. It is not called again after UnknownOutcome. ``timeout_s`` applies to each
+        request; if it is given, no attempt begins after that time.
+        """
+        from paxos_rsm.client.coordination.update import Update
+
+        return await Update(self, key, change, timeout_s).run()
+
+    @overload
+    async def view(self, prefix: StrOrBytes, *, timeout_s: float | None = None) -> AsyncLiveView[bytes]: ...
+
+    @overload
+    async def view(
+        self, prefix: StrOrBytes, *, type: type[T], timeout_s: float | None = None
+    ) -> AsyncLiveView[T]: ...
+
+    @overload
+    async def view(
+        self, prefix: StrOrBytes, *, type: Any, timeout_s: float | None = None
+    ) -> AsyncLiveView[Any]: ...
+
+    async def view(
+        self, prefix: StrOrBytes, *, type: Any = bytes, timeout_s: float | None = None
+    ) -> AsyncLiveView[Any]:
+        """Reads the keys that start with ``prefix``, and returns a read-only mapping that follows their changes.
+
+        ::
+
+            flags = await kv.view("flags/", type=Flag)
+            await flags.put("beta", Flag(enabled=True))
+            print(flags["beta"].enabled)
+
+        ``type`` is a dataclass, a pydantic model or a JSON type such as ``dict[str, int]``; values are then stored as
+        JSON. Reading the mapping makes no network call. ``timeout_s`` applies to each page of the first read.
+        """
+        from paxos_rsm.client.coordination.view import AsyncLiveView
+
+        return await AsyncLiveView[Any](self, prefix, type)._start(timeout_s)
 
     # ---- work that moves between processes ----------------------------------------------------------------
 

@@ -20,7 +20,9 @@ from paxos_rsm.client.types import StrOrBytes
 
 if TYPE_CHECKING:  # methods import these when they need them
     from paxos_rsm.client.blocking import Election, Hold, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
+    from paxos_rsm.client.coordination.barrier import AsyncBarrier, Barrier
     from paxos_rsm.client.coordination.group import AsyncGroup, Group
+    from paxos_rsm.client.coordination.view import LiveView
     from paxos_rsm.client.leases import AsyncLease
     from paxos_rsm.client.remote_object import Object
     from paxos_rsm.client.scan import AsyncScan
@@ -53,6 +55,12 @@ def _group(client: Client, make: Callable[[], AsyncGroup]) -> Group:
     from paxos_rsm.client.coordination.group import Group
 
     return Group(client._background, make())
+
+
+def _barrier(client: Client, make: Callable[[], AsyncBarrier]) -> Barrier:
+    from paxos_rsm.client.coordination.barrier import Barrier
+
+    return Barrier(client._background, make())
 
 
 class Client:
@@ -147,6 +155,7 @@ class Client:
     leases = blocking(AsyncClient.leases)
 
     group = twin_of(AsyncClient.group, _group, "Group")
+    barrier = twin_of(AsyncClient.barrier, _barrier, "Barrier")
 
     submit = blocking(AsyncClient.submit)
     query = blocking(AsyncClient.query)
@@ -190,6 +199,30 @@ class Client:
         return self._txn(compares, success, failure, timeout_s)
 
     _txn = blocking(AsyncClient._txn)
+
+    @described_by(AsyncClient.update)
+    def update(
+        self, key: StrOrBytes, change: Callable[[bytes | None], StrOrBytes], *, timeout_s: float | None = None
+    ) -> bytes:
+        from paxos_rsm.client.coordination.update import Update
+
+        return Update(self._twin, key, change, timeout_s).run_in_thread(self._background)
+
+    @overload
+    def view(self, prefix: StrOrBytes, *, timeout_s: float | None = None) -> LiveView[bytes]: ...
+
+    @overload
+    def view(self, prefix: StrOrBytes, *, type: type[T], timeout_s: float | None = None) -> LiveView[T]: ...
+
+    @overload
+    def view(self, prefix: StrOrBytes, *, type: Any, timeout_s: float | None = None) -> LiveView[Any]: ...
+
+    @described_by(AsyncClient.view)
+    def view(self, prefix: StrOrBytes, *, type: Any = bytes, timeout_s: float | None = None) -> LiveView[Any]:
+        from paxos_rsm.client.coordination.view import LiveView
+
+        twin = self._background.run(lambda: self._twin.view(prefix, type=type, timeout_s=timeout_s))
+        return LiveView(self._background, twin)
 
     @described_by(AsyncClient.object)
     def object(

@@ -18,7 +18,7 @@ from urllib.parse import quote, unquote
 
 from paxos_rsm.client.background import Background, blocking, gaining
 from paxos_rsm.client.commands import checked_ttl, to_bytes
-from paxos_rsm.client.follower import Follower, back_off
+from paxos_rsm.client.coordination.follower import Follower, back_off
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
 from paxos_rsm.client.types import KeyValue, StrOrBytes
@@ -39,6 +39,11 @@ class _Registration(NamedTuple):
     lease: int
     member: str
     value: bytes
+
+
+def _members(follower: Follower[_Registration]) -> dict[str, bytes]:
+    newest = {each.member: each for each in sorted(follower.entries.values())}
+    return {each.member: each.value for each in sorted(newest.values())}
 
 
 class AsyncGroup:
@@ -78,12 +83,13 @@ class AsyncGroup:
     @property
     def members(self) -> dict[str, bytes]:
         """The members and their values, in the order of joining, from local memory. An outage keeps the last ones."""
-        newest = {each.member: each for each in sorted(self._followed.entries.values())}
-        return {each.member: each.value for each in sorted(newest.values())}
+        self._followed.resume()
+        return _members(self._followed)
 
     @property
     def age_s(self) -> float:
         """Seconds since a server last confirmed :attr:`members`. Below two, unless there is an outage."""
+        self._followed.resume()
         return self._followed.age_s
 
     async def wait(
@@ -93,6 +99,8 @@ class AsyncGroup:
 
         Without ``known`` it waits for the next change. Raises DeadlineExceeded, or Unavailable after :meth:`leave`.
         """
+        if not isinstance(known, Mapping | None):
+            raise InvalidArgument(f"wait takes the known members, not {known!r}; name timeout_s")
         before = list((self.members if known is None else known).items())
         await self._followed.until(lambda: list(self.members.items()) != before, timeout_s)
         return self.members
@@ -223,14 +231,20 @@ class Group:
     @property
     def members(self) -> dict[str, bytes]:
         """See :attr:`AsyncGroup.members`."""
-        return self._twin.members
+        return _members(self._followed())
 
     @property
     def age_s(self) -> float:
         """See :attr:`AsyncGroup.age_s`."""
-        return self._twin.age_s
+        return self._followed().age_s
 
     def leave(self) -> None:
         """See :meth:`AsyncGroup.leave`."""
         if not self._background.stopped:
             self._background.run(self._twin.leave)
+
+    def _followed(self) -> Follower[_Registration]:
+        follower = self._twin._followed
+        if follower.is_inherited and not self._background.stopped:
+            self._background.run(follower.refresh)
+        return follower

@@ -16,8 +16,8 @@ from functools import partial
 from typing import Any, Protocol, TypeAlias
 
 from paxos_rsm.client.commands import to_bytes
+from paxos_rsm.client.coordination.follower import PAUSE_S_MAX, back_off
 from paxos_rsm.client.coordination.hold import AsyncHold, Claim, owner_value
-from paxos_rsm.client.follower import PAUSE_S_MAX, back_off
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.txn import Compare, Op, TxnResult

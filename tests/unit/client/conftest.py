@@ -44,7 +44,12 @@ async def start_cluster(request, make_machine, monkeypatch):
     monkeypatch.setattr(core, "CLOSE_S", LONG_S)  # a busy machine may need more than a second
     loop, is_simulated = asyncio.get_running_loop(), "simulated_loop" in request.fixturenames
     if is_simulated:
-        for module in ("client.follower", "client.leases", "client.watch_stream", "util.locking.kept_alive"):
+        for module in (
+            "client.coordination.follower",
+            "client.leases",
+            "client.watch_stream",
+            "util.locking.kept_alive",
+        ):
             monkeypatch.setattr(f"paxos_rsm.{module}.steady_s", loop.time)
     unread = []
     loop.set_exception_handler(lambda _, context: unread.append(context))

@@ -13,17 +13,23 @@ from unittest.mock import Mock, call
 import pytest
 
 from paxos_rsm import (
+    AsyncBarrier,
     AsyncClient,
     AsyncElection,
+    AsyncGroup,
     AsyncLease,
+    AsyncLiveView,
     AsyncLock,
     AsyncScan,
     AsyncWatch,
+    Barrier,
     Client,
     ClientError,
     Compare,
     Election,
+    Group,
     Lease,
+    LiveView,
     Lock,
     Op,
     Scan,
@@ -45,8 +51,12 @@ TWINS = {
     AsyncLock: Lock,
     AsyncElection: Election,
     AsyncScan: Scan,
+    AsyncBarrier: Barrier,
+    AsyncGroup: Group,
+    AsyncLiveView: LiveView,
 }
 ASYNC_ONLY = {
+    AsyncGroup: {"abandon"},
     AsyncLock: {"guard", "abandon"},
     AsyncElection: {"guard", "abandon"},
     AsyncLease: {"guard", "forget", "abandon", "closed", "when_lost", "when_renewed", "loss"},

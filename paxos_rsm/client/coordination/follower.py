@@ -6,6 +6,8 @@
 
 Each change makes a new dict, which is never changed afterwards. So any thread may read the copy without a lock, and
 sees only whole transactions.
+
+A child process inherits the copy, and begins at step 1 when it first uses it.
 """
 
 import asyncio
@@ -13,13 +15,16 @@ import logging
 import random
 import sys
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
 from typing import Generic, NamedTuple, NoReturn, TypeVar
 
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.subscription import WatchEvent
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.client.watch import AsyncWatch
-from paxos_rsm.errors import ClientError, Compacted, DeadlineExceeded, InvalidArgument, Unavailable
+from paxos_rsm.errors import ClientError, Compacted, DeadlineExceeded, Unavailable
+from paxos_rsm.util.arguments import checked_wait
+from paxos_rsm.util.forks import after_fork, this_process
 from paxos_rsm.util.steady_clock import steady_s
 
 E = TypeVar("E")
@@ -27,6 +32,8 @@ E = TypeVar("E")
 PAUSE_S_MIN = 0.05
 PAUSE_S_MAX = 2.0
 """Limits of the seconds between two attempts after an error."""
+REFRESH_S = 1.0
+"""Maximum seconds that the first use in a child process waits for current values."""
 
 log = logging.getLogger(__name__)
 
@@ -44,13 +51,6 @@ def back_off() -> Iterator[float]:
     while True:
         yield random.uniform(pause_s / 2, pause_s)
         pause_s = min(2 * pause_s, PAUSE_S_MAX)
-
-
-def checked_wait(timeout_s: object) -> float | None:
-    """Checks the limit of a wait. 0 does not wait, and None waits without a limit."""
-    if timeout_s is None or (isinstance(timeout_s, int | float) and timeout_s >= 0):
-        return timeout_s
-    raise InvalidArgument(f"timeout_s={timeout_s!r} is not a time in seconds; for no limit give None")
 
 
 class Follower(Generic[E]):
@@ -73,6 +73,10 @@ class Follower(Generic[E]):
         self._watch: AsyncWatch | None = None
         self._task: asyncio.Task[None] | None = None
         self._moved = asyncio.Event()
+        self._is_inherited = False
+        self._inherited: list[object] = []
+        """The parent's tasks, which must not be garbage-collected in a child."""
+        after_fork(self, Follower._forked)
 
     @property
     def entries(self) -> Mapping[str, E]:
@@ -88,16 +92,27 @@ class Follower(Generic[E]):
         """Reads the keys, or raises. Then follows them until :meth:`stop`, or until the client is closed."""
         await self._read(timeout_s)
         if not self.is_stopped:
-            self._client._core.on_close(self.stop)
-            self._task = asyncio.create_task(self._follow(), name="paxos_rsm client follower")
-            self._task.add_done_callback(lambda _: self.stop())
+            self._run(is_read=True)
+
+    def _run(self, is_read: bool) -> None:
+        self._client._core.on_close(self.stop)
+        self._task = asyncio.create_task(self._follow(is_read), name="paxos_rsm client follower")
+        self._task.add_done_callback(lambda done: self.stop() if done is self._task else None)
 
     def stop(self) -> None:
-        self.is_stopped = True
+        this_process()
+        self.is_stopped, self._is_inherited = True, False
         self._client._core.closers.pop(self.stop, None)
         if self._task is not None:
             self._task.cancel()
         self._announce()
+
+    def stop_soon(self) -> None:
+        """Like :meth:`stop`, for any thread."""
+        this_process()
+        if self._task is not None:
+            with suppress(RuntimeError):  # the loop is closed
+                self._task.get_loop().call_soon_threadsafe(self.stop)
 
     async def until(self, condition: Callable[[], object], timeout_s: float | None = None) -> None:
         """Waits until the copy meets ``condition``. Raises DeadlineExceeded, or Unavailable if it is stopped."""
@@ -126,8 +141,39 @@ class Follower(Generic[E]):
             self._cluster_id == self._client._core.session.cluster_id
         )  # a restore has replaced that history
 
-    async def _follow(self) -> None:
-        pauses, is_read, reported = back_off(), True, ""
+    # ---- forks ---------------------------------------------------------------------------------------------
+
+    def _forked(self) -> None:
+        self._inherited.append(self._task)
+        self._is_inherited = self._is_inherited or (self._task is not None and not self.is_stopped)
+        self._read_at, self._watch = steady_s() - self.age_s, None
+        self._task, self._moved = None, asyncio.Event()
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the copy is still that of the parent process."""
+        this_process()
+        return self._is_inherited
+
+    def resume(self) -> bool:
+        """Starts to follow in a child process, if an event loop runs. Returns whether this call has started it."""
+        is_due = self.is_inherited and self._task is None and not self._client._core.closed
+        if not is_due or asyncio._get_running_loop() is None:
+            return False
+        self._run(is_read=False)
+        return True
+
+    async def refresh(self) -> None:
+        """Resumes, and waits briefly for current values."""
+        self.resume()
+        with suppress(DeadlineExceeded):
+            await self.until(lambda: not self._is_inherited, REFRESH_S)
+        self._is_inherited = False
+
+    # ---- following -----------------------------------------------------------------------------------------
+
+    async def _follow(self, is_read: bool) -> None:
+        pauses, reported = back_off(), ""
         while True:
             try:
                 if not is_read:
@@ -154,7 +200,7 @@ class Follower(Generic[E]):
                 entries[name] = entry
         if cluster_id not in (0, session.cluster_id):
             return await self._read(timeout_s)  # some pages may be from before a restore
-        self._cluster_id, self._read_at = session.cluster_id, asked_at
+        self._cluster_id, self._read_at, self._is_inherited = session.cluster_id, asked_at, False
         return self._publish(entries, scan.revision)
 
     async def _apply_changes(self) -> NoReturn:

@@ -1,0 +1,250 @@
+"""Barriers: each party is a place in the queue of the barrier's name, and its value says whether it has passed::
+
+    epoch/694d8f0c1a2b3c04    2 passed 1 (member)    a slow party of the last round
+    epoch/694d8f0c1a2b3c31    2 (member)             waits until there are 2 parties
+
+1. A party enters, and reads the queue in the same transaction.
+2. While it sees enough waiting parties, it *opens* the barrier: one transaction writes an index into each of the oldest
+   places. It fails if one of them is gone or has passed, so a round has exactly the right number of parties.
+3. It watches its own key. The first change decides: an index lets it pass, and a deletion makes it enter again.
+4. To give up, it deletes its key. If the index came first, it has counted, and it passes.
+
+The outcome is in the party's own key. So it survives the death of the opener, and rounds need no shared counter.
+"""
+
+import asyncio
+import math
+import re
+from contextlib import suppress
+from operator import attrgetter
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.client.background import Background, blocking
+from paxos_rsm.client.commands import checked_ttl, to_bytes
+from paxos_rsm.client.coordination.follower import back_off
+from paxos_rsm.client.coordination.hold import NO_LEASE
+from paxos_rsm.client.leases import AsyncLease
+from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
+from paxos_rsm.client.types import StrOrBytes
+from paxos_rsm.errors import (
+    Compacted,
+    DeadlineExceeded,
+    InvalidArgument,
+    ResourceExhausted,
+    Unavailable,
+    UnknownOutcome,
+)
+from paxos_rsm.util.arguments import checked_wait
+from paxos_rsm.util.locking.admission import MEMBER
+from paxos_rsm.util.locking.places import is_place, keys_below, place_key, query, release
+
+PARTIES_MAX = 1_024
+PUTS_MAX = 32
+"""Maximum number of puts in one nested transaction. Servers limit the operations of each level, to 128 by default."""
+BRIEF_S = 1.0
+"""Minimum seconds to reach a server, and maximum seconds that a party waits for the removal of its key."""
+KEY_NOT_FOUND = "etcdserver: key not found"
+
+
+class AsyncBarrier:
+    """A barrier of the cluster; see :meth:`AsyncClient.barrier`. Each call of :meth:`wait` is one party."""
+
+    def __init__(self, client: QueueClient, name: StrOrBytes, parties: int, ttl_s: int) -> None:
+        self._name = to_bytes(name, "a name")
+        if not self._name:
+            raise InvalidArgument("a barrier has a name; this one is empty")
+        if type(parties) is not int or not 1 <= parties <= PARTIES_MAX:
+            raise InvalidArgument(f"parties={parties!r} is not a number within 1..{PARTIES_MAX}")
+        self._client = client
+        self._parties = parties
+        self._ttl_s = checked_ttl(ttl_s)
+        self._store = RemoteKv(client, math.inf)
+        self._queue = query(*keys_below(self._name))
+
+    @property
+    def parties(self) -> int:
+        """Number of parties that pass together."""
+        return self._parties
+
+    async def wait(self, timeout_s: float | None = None) -> int:
+        """Waits until all parties are there. Returns this one's index, from 0, in the order of arrival.
+
+        After DeadlineExceeded and Unavailable this party has not counted. After UnknownOutcome it may have: it could
+        not reach a server when its time was over. Raises InvalidArgument if earlier parties wait for another number.
+        """
+        loop = asyncio.get_running_loop()
+        timeout_s = checked_wait(timeout_s)
+        deadline = math.inf if timeout_s is None else loop.time() + timeout_s
+        reach_by = deadline if timeout_s and timeout_s > 0 else loop.time() + self._client._timeout(None)
+        while True:
+            lease = await self._new_lease(reach_by)
+            try:
+                self._client._core.on_close(lease.abandon)
+                index = await self._attend(lease.id, deadline)
+            finally:
+                self._client._core.closers.pop(lease.abandon, None)
+                removed = lease.abandon()
+            if removed is not None:
+                await asyncio.wait([removed], timeout=BRIEF_S)
+            if index is not None:
+                return index
+            if loop.time() >= deadline:
+                raise DeadlineExceeded(
+                    f"fewer than {self._parties} parties came to {self._name!r} within {timeout_s:g} s"
+                )
+            reach_by = deadline
+
+    async def _new_lease(self, reach_by: float) -> AsyncLease:
+        loop, pauses = asyncio.get_running_loop(), back_off()
+        while True:
+            self._client._core._check_open()
+            left_s = max(reach_by - loop.time(), BRIEF_S)
+            try:
+                return await self._client.lease(self._ttl_s).grant(timeout_s=min(left_s, self._ttl_s))
+            except (DeadlineExceeded, Unavailable, UnknownOutcome) as error:
+                if loop.time() >= reach_by:
+                    raise Unavailable(f"could not enter the barrier {self._name!r}: {error}") from None
+            await asyncio.sleep(next(pauses))
+
+    async def _attend(self, lease: int, deadline: float) -> int | None:
+        """Takes a place. Returns its index, or None if the place has ended without one."""
+        loop, key = asyncio.get_running_loop(), place_key(self._name, lease)
+        settle_s = self._client._timeout(None)
+        put = pb.RequestOp(
+            request_put=pb.PutRequest(key=key, value=b"%d" % self._parties + MEMBER, lease=lease)
+        )
+        try:
+            entering = RemoteKv(self._client, max(deadline - loop.time(), settle_s))
+            seen = await entering.write(pb.TxnRequest(success=[put, self._queue]))
+        except InvalidArgument as error:
+            if NO_LEASE not in str(error):
+                raise
+            return None
+        expected = _awaited(self._waiting(seen)[0].value)
+        if expected != self._parties:
+            deadline = -math.inf
+        else:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(max(deadline - loop.time(), settle_s)):
+                    await self._open(key, seen)
+        outcome = asyncio.create_task(
+            self._outcome(key, seen.header.revision), name="paxos_rsm client barrier"
+        )
+        outcome.add_done_callback(lambda done: done.cancelled() or done.exception())  # or asyncio warns
+        try:
+            await asyncio.wait([outcome], timeout=None if deadline == math.inf else deadline - loop.time())
+            index = outcome.result() if outcome.done() else await self._give_up(key, outcome, settle_s)
+        finally:
+            outcome.cancel()
+        if index is None and expected != self._parties:
+            raise InvalidArgument(
+                f"the parties at {self._name!r} wait for {expected} parties, not {self._parties}; "
+                "the number can change only while no party waits"
+            )
+        return index
+
+    async def _open(self, key: bytes, seen: pb.TxnResponse) -> None:
+        """Opens the barrier until the party of ``key`` has passed, or too few wait."""
+        pauses = back_off()
+        while True:
+            waiting = [each for each in self._waiting(seen) if _awaited(each.value) == self._parties]
+            if len(waiting) < self._parties or all(each.key != key for each in waiting):
+                return
+            try:
+                await self._store.write(_opening(waiting[: self._parties]))
+            except InvalidArgument as error:
+                if str(error) != KEY_NOT_FOUND:
+                    raise
+            except (ResourceExhausted, UnknownOutcome):
+                await asyncio.sleep(next(pauses))
+            seen = await self._store.read(pb.TxnRequest(success=[self._queue]))
+
+    async def _outcome(self, key: bytes, revision: int) -> int | None:
+        """Waits for the first change of a place that was waiting at ``revision``."""
+        cluster_id = self._client._core.session.cluster_id
+        while True:
+            with suppress(Compacted):
+                async with self._client.watch(key, start_revision=revision + 1, timeout_s=math.inf) as watch:
+                    return _index((await anext(watch)).value)
+            seen = await self._store.read(pb.TxnRequest(success=[query(key), self._queue]))
+            own = seen.responses[0].response_range.kvs
+            if not own and cluster_id != self._client._core.session.cluster_id:
+                return None  # the cluster was restored from a backup without this place
+            if not own:
+                raise UnknownOutcome(
+                    f"this party's place at {self._name!r} has ended while it had no contact, and the history is "
+                    "compacted: it may or may not have counted"
+                )
+            if not _awaited(own[0].value):
+                return _index(own[0].value)
+            revision = seen.header.revision
+            await self._open(key, seen)  # a restore may have undone an opening
+
+    async def _give_up(
+        self, key: bytes, outcome: "asyncio.Future[int | None]", timeout_s: float
+    ) -> int | None:
+        self._client._core.undo(self._store.encode(release(key, None)), timeout_s)
+        await asyncio.wait([outcome], timeout=timeout_s)
+        if not outcome.done():
+            raise UnknownOutcome(
+                f"no server answered when this party gave up at {self._name!r}: it may or may not have counted"
+            )
+        return outcome.result()
+
+    def _waiting(self, seen: pb.TxnResponse) -> list[pb.KeyValue]:
+        """Returns the places that have not passed, oldest first."""
+        places = (
+            kv for kv in seen.responses[-1].response_range.kvs if is_place(self._name, kv.key, kv.lease)
+        )
+        return sorted((kv for kv in places if _awaited(kv.value)), key=attrgetter("create_revision"))
+
+
+def _opening(places: list[pb.KeyValue]) -> pb.TxnRequest:
+    """Returns the transaction that lets the oldest waiting places pass.
+
+    A put with ``ignore_lease`` fails the whole transaction if its key is gone. One condition suffices: every opening
+    takes the oldest places, so another one that took any of these has also taken the first, or the first was gone.
+    """
+    puts = [
+        pb.RequestOp(
+            request_put=pb.PutRequest(
+                key=kv.key, value=b"%d passed %d" % (len(places), index) + MEMBER, ignore_lease=True
+            )
+        )
+        for index, kv in enumerate(places)
+    ]
+    first = places[0]
+    return pb.TxnRequest(
+        compare=[pb.Compare(key=first.key, target=pb.Compare.MOD, mod_revision=first.mod_revision)],
+        success=[
+            pb.RequestOp(request_txn=pb.TxnRequest(success=puts[at : at + PUTS_MAX]))
+            for at in range(0, len(puts), PUTS_MAX)
+        ],
+    )
+
+
+def _awaited(value: bytes) -> int:
+    """Returns the number of parties for which a place waits; 0 if it does not wait."""
+    number = value.removesuffix(MEMBER)
+    return int(number) if value.endswith(MEMBER) and re.fullmatch(rb"\d{1,4}", number) else 0
+
+
+def _index(value: bytes) -> int | None:
+    passed = re.match(rb"\d+ passed (\d+)", value)
+    return None if passed is None else int(passed[1])
+
+
+class Barrier:
+    """A barrier of the cluster, for threads; see :meth:`Client.barrier`. Each call of :meth:`wait` is one party."""
+
+    def __init__(self, background: Background, barrier: AsyncBarrier) -> None:
+        self._background = background
+        self._client = background.owner()
+        self._twin = barrier
+
+    wait = blocking(AsyncBarrier.wait)
+
+    @property
+    def parties(self) -> int:
+        """See :attr:`AsyncBarrier.parties`."""
+        return self._twin.parties

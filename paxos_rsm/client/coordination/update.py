@@ -1,0 +1,97 @@
+"""Read, change, and write if the key is unchanged. After a conflict, back off and begin again.
+
+A write is never repeated after UnknownOutcome: the change could be applied twice.
+"""
+
+import asyncio
+import inspect
+import random
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.client.background import Background
+from paxos_rsm.client.commands import to_bytes
+from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
+from paxos_rsm.client.types import StrOrBytes
+from paxos_rsm.errors import DeadlineExceeded, InvalidArgument
+from paxos_rsm.util.locking.places import query
+
+PAUSE_S_MAX = 0.5
+"""Maximum seconds between two attempts."""
+
+
+class Update:
+    """One call of ``update``. ``change`` runs in the caller's task or thread, so it may use the client."""
+
+    def __init__(
+        self,
+        client: QueueClient,
+        key: StrOrBytes,
+        change: Callable[[bytes | None], Any],
+        timeout_s: float | None,
+    ) -> None:
+        self._key = to_bytes(key)
+        if not callable(change):
+            raise InvalidArgument(f"update needs a function of the old value, not {change!r}")
+        self._change = change
+        self._store = RemoteKv(client, client._timeout(timeout_s))
+        self._timeout_s = timeout_s
+        self._revision = 0
+        """Revision that wrote the value that was read; 0 if the key did not exist."""
+        self._began = self._attempt_began = 0.0
+        self._conflicts = 0
+
+    async def run(self) -> bytes:
+        while True:
+            changed = self._change(await self._read())
+            new = _checked(await changed if inspect.isawaitable(changed) else changed)
+            if await self._write(new):
+                return new
+
+    def run_in_thread(self, background: Background) -> bytes:
+        if inspect.iscoroutinefunction(self._change):
+            raise InvalidArgument(
+                "Client.update needs a plain function; AsyncClient takes coroutine functions"
+            )
+        while True:
+            new = _checked(self._change(background.run(self._read)))
+            if background.run(partial(self._write, new)):
+                return new
+
+    async def _read(self) -> bytes | None:
+        self._attempt_began = asyncio.get_running_loop().time()
+        if not self._conflicts:
+            self._began = self._attempt_began
+        found = (
+            (await self._store.read(pb.TxnRequest(success=[query(self._key)])))
+            .responses[0]
+            .response_range.kvs
+        )
+        self._revision = found[0].mod_revision if found else 0
+        return found[0].value if found else None
+
+    async def _write(self, new: bytes) -> bool:
+        """Returns whether it has written. After a conflict it first backs off, in multiples of an attempt's time."""
+        is_unchanged = pb.Compare(key=self._key, target=pb.Compare.MOD, mod_revision=self._revision)
+        put = pb.RequestOp(
+            request_put=pb.PutRequest(key=self._key, value=new, ignore_lease=self._revision > 0)
+        )
+        if (await self._store.write(pb.TxnRequest(compare=[is_unchanged], success=[put]))).succeeded:
+            return True
+        now = asyncio.get_running_loop().time()
+        self._conflicts += 1
+        pause_s = random.uniform(
+            0, min((now - self._attempt_began) * 2 ** min(self._conflicts, 16), PAUSE_S_MAX)
+        )
+        if self._timeout_s is not None and now + pause_s >= self._began + self._timeout_s:
+            raise DeadlineExceeded(
+                f"not executed: other clients changed {self._key!r} during each of {self._conflicts} attempts"
+            )
+        await asyncio.sleep(pause_s)
+        return False
+
+
+def _checked(new: Any) -> bytes:
+    return to_bytes(new, "the result of update's function")

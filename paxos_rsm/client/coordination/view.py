@@ -1,0 +1,364 @@
+"""Live views: the keys below a prefix as a read-only mapping in local memory. ``follower`` keeps them current.
+
+A value is decoded when it arrives. Readers share it only if it is immutable. Otherwise each read decodes it again, so
+a reader that changes its value affects no other reader.
+"""
+
+import asyncio
+import inspect
+import logging
+import threading
+from abc import abstractmethod
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, Generic, Self, TypeVar
+
+from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.client.background import Background, described_by
+from paxos_rsm.client.commands import to_bytes
+from paxos_rsm.client.coordination.follower import Follower
+from paxos_rsm.client.coordination.json_values import JsonCodec, is_immutable
+from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
+from paxos_rsm.client.types import KeyValue, StrOrBytes
+from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, Unavailable, UnknownOutcome
+from paxos_rsm.util.forks import this_process
+
+T = TypeVar("T")
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class _ViewEntry:
+    data: bytes
+    read: Callable[[], Any] = field(compare=False)
+
+
+def _view_entry(codec: JsonCodec | None, kv: KeyValue, before: _ViewEntry | None) -> _ViewEntry | None:
+    if before is not None and before.data == kv.value:
+        return before
+    try:
+        value = kv.value if codec is None else codec.decode(kv.value)
+        if codec is None or is_immutable(value):
+            return _ViewEntry(kv.value, lambda: value)
+        return _ViewEntry(kv.value, partial(codec.decode, kv.value))
+    except Exception as error:  # the constructor of the user's class may raise anything
+        result = "leaves the key out" if before is None else "keeps its last good value"
+        log.warning(
+            "cannot decode %r at revision %d, so the view %s: %r", kv.key, kv.mod_revision, result, error
+        )
+        return before
+
+
+class ViewSnapshot(Mapping[str, T]):
+    """The keys of a view at one revision, in sorted order. It never changes."""
+
+    def __init__(self, entries: Mapping[str, _ViewEntry], revision: int) -> None:
+        self._entries = entries
+        self.revision = revision
+        """Revision of the store that it shows."""
+
+    def __getitem__(self, key: str) -> T:
+        value: T = self._entries[key].read()
+        return value
+
+    def __contains__(self, key: object) -> bool:
+        return key in self._entries
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(sorted(self._entries))
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def __repr__(self) -> str:
+        return f"<ViewSnapshot at revision {self.revision}: {dict(self)!r}>"
+
+
+@dataclass(frozen=True)
+class ViewChange(Generic[T]):
+    """The difference between two states of a view. It may combine several transactions."""
+
+    before: ViewSnapshot[T]
+    after: ViewSnapshot[T]
+    keys: frozenset[str]
+    """The keys that were added, deleted or given another value."""
+
+
+class _LiveMapping(Mapping[str, T]):
+    """Each method reads one snapshot, so a concurrent change never disturbs an iteration."""
+
+    def __init__(self) -> None:
+        self._callbacks: dict[object, Callable[[ViewChange[T]], object]] = {}
+
+    @abstractmethod
+    def snapshot(self) -> ViewSnapshot[T]:
+        """Returns all keys at one revision, without copying them."""
+
+    def __getitem__(self, key: str) -> T:
+        return self.snapshot()[key]
+
+    def __contains__(self, key: object) -> bool:
+        return key in self.snapshot()
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.snapshot())
+
+    def __len__(self) -> int:
+        return len(self.snapshot())
+
+    def keys(self) -> KeysView[str]:
+        """Returns the keys of the present snapshot."""
+        return self.snapshot().keys()
+
+    def values(self) -> ValuesView[T]:
+        """Returns the values of the present snapshot."""
+        return self.snapshot().values()
+
+    def items(self) -> ItemsView[str, T]:
+        """Returns the items of the present snapshot."""
+        return self.snapshot().items()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {dict(self.items())!r}>"
+
+    def _add_callback(self, callback: Callable[[ViewChange[T]], object]) -> Callable[[], None]:
+        if not callable(callback):
+            raise InvalidArgument(f"on_change needs a function, not {callback!r}")
+        callbacks, token = self._callbacks, object()
+        callbacks[token] = callback
+
+        def remove() -> None:
+            callbacks.pop(token, None)
+
+        return remove
+
+    def _call_back(self, change: ViewChange[T]) -> Iterator[object]:
+        """Calls the callbacks and yields their results."""
+        for token in self._callbacks.copy():
+            if (callback := self._callbacks.get(token)) is not None:
+                try:
+                    yield callback(change)
+                except Exception:
+                    log.exception("a callback of a view has failed")
+
+
+class AsyncLiveView(_LiveMapping[T]):
+    """A read-only mapping that follows a prefix; see :meth:`AsyncClient.view`. Any thread may read it.
+
+    It follows until it or its client is closed, or until it is garbage-collected. Then it keeps its last values.
+    """
+
+    def __init__(self, client: QueueClient, prefix: StrOrBytes, kind: Any) -> None:
+        super().__init__()
+        self._client = client
+        self._prefix = to_bytes(prefix, "a prefix")
+        self._codec = None if kind is bytes else JsonCodec(kind)
+        self._follower = Follower(client, self._prefix, partial(_view_entry, self._codec))
+        self._dispatcher: asyncio.Task[None] | None = None
+
+    async def _start(self, timeout_s: float | None) -> Self:
+        await self._follower.start(timeout_s)
+        return self
+
+    def __del__(self) -> None:
+        if "_follower" in vars(self):
+            self._follower.stop_soon()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    def snapshot(self) -> ViewSnapshot[T]:
+        """Returns all keys at one revision, without copying them."""
+        if self._follower.is_inherited:
+            self._resume()
+        return ViewSnapshot(*self._follower.copy)
+
+    @property
+    def revision(self) -> int:
+        """Revision of the store that it shows. Only a restore from a backup lowers it."""
+        return self.snapshot().revision
+
+    @property
+    def age_s(self) -> float:
+        """Seconds since a server last confirmed the values. Below two, unless there is an outage."""
+        self.snapshot()
+        return self._follower.age_s
+
+    async def put(self, key: StrOrBytes, value: T, *, timeout_s: float | None = None) -> None:
+        """Writes a key, and returns when this view shows the value or a later one."""
+        data = to_bytes(value, "a value") if self._codec is None else self._codec.encode(value)  # type: ignore[arg-type]
+        await self._write(pb.RequestOp(request_put=pb.PutRequest(key=self._key(key), value=data)), timeout_s)
+
+    async def delete(self, key: StrOrBytes, *, timeout_s: float | None = None) -> bool:
+        """Deletes a key, and returns when this view shows that. Returns whether the key existed."""
+        request = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=self._key(key)))
+        return (await self._write(request, timeout_s)).response_delete_range.deleted > 0
+
+    async def wait(
+        self, known: ViewSnapshot[T] | None = None, *, timeout_s: float | None = None
+    ) -> ViewChange[T]:
+        """Waits until the view differs from the snapshot ``known``, or from its present state.
+
+        To miss nothing, pass ``after`` of the last change. Raises DeadlineExceeded, or Unavailable if it is closed.
+        """
+        present = self.snapshot()
+        before = present if known is None else known
+        if type(before) is not ViewSnapshot:
+            raise InvalidArgument(f"wait takes a snapshot of this view, not {known!r}; name timeout_s")
+        old, follower = before._entries, self._follower
+        await follower.until(lambda: follower.entries is not old and follower.entries != old, timeout_s)
+        after = self.snapshot()
+        new = after._entries
+        differing = (key for key in old.keys() | new.keys() if old.get(key) != new.get(key))
+        return ViewChange(before, after, frozenset(differing))
+
+    def on_change(self, callback: Callable[[ViewChange[T]], object]) -> Callable[[], None]:
+        """Calls ``callback(change)`` after changes, until the view is closed. Returns a function that removes it.
+
+        The callbacks of a view run one after the other, in a task, and may be coroutine functions. Changes that arrive
+        meanwhile are combined. An exception is logged.
+        """
+        remove = self._add_callback(callback)
+        self._start_dispatcher(self.snapshot())
+        return remove
+
+    async def close(self) -> None:
+        """Stops following the prefix. Called at the end of ``async with``."""
+        self._follower.stop()
+
+    def _key(self, key: StrOrBytes) -> bytes:
+        with suppress(UnicodeEncodeError):
+            key = key.encode(errors="surrogateescape") if isinstance(key, str) else key
+        return self._prefix + to_bytes(key)
+
+    async def _write(self, request: pb.RequestOp, timeout_s: float | None) -> pb.ResponseOp:
+        timeout_s = self._client._timeout(timeout_s)
+        self.snapshot()
+        if self._follower.is_stopped:
+            raise Unavailable(f"not executed: the view of {self._prefix!r} or its client is closed")
+        done = await RemoteKv(self._client, timeout_s).write(pb.TxnRequest(success=[request]))
+        response = done.responses[0]
+        try:
+            if request.HasField("request_delete_range") and not response.response_delete_range.deleted:
+                self._follower.ask_for_progress()  # no event will come
+            await self._follower.reach(done.header.revision, timeout_s)
+        except (DeadlineExceeded, Unavailable):
+            # Both errors would tell the caller that nothing was written.
+            raise UnknownOutcome(
+                f"the change was made, but the view of {self._prefix!r} does not show it yet"
+            ) from None
+        return response
+
+    def _resume(self) -> None:
+        """Follows the prefix in a child process, too."""
+        before = ViewSnapshot[T](*self._follower.copy)
+        if self._follower.resume() and self._callbacks:
+            self._start_dispatcher(before)
+
+    def _start_dispatcher(self, known: ViewSnapshot[T]) -> None:
+        if self._dispatcher is None or self._dispatcher.get_loop() is not asyncio.get_running_loop():
+            self._dispatcher = asyncio.create_task(self._dispatch(known), name="paxos_rsm client view")
+
+    async def _dispatch(self, known: ViewSnapshot[T]) -> None:
+        with suppress(Unavailable):
+            while True:
+                change = await self.wait(known)
+                known = change.after
+                for result in filter(inspect.isawaitable, self._call_back(change)):
+                    try:
+                        await result
+                    except Exception:
+                        log.exception("a callback of a view has failed")
+
+
+class LiveView(_LiveMapping[T]):
+    """A read-only mapping that follows a prefix, for threads; see :meth:`Client.view` and :class:`AsyncLiveView`."""
+
+    def __init__(self, background: Background, view: AsyncLiveView[T]) -> None:
+        super().__init__()
+        self._background = background
+        self._client = background.owner()
+        self._twin = view
+        self._dispatchers: dict[int, threading.Thread] = {}
+        """The thread that runs the callbacks, by process."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    @described_by(AsyncLiveView.snapshot)
+    def snapshot(self) -> ViewSnapshot[T]:
+        follower = self._twin._follower
+        if follower.is_inherited and not self._background.stopped:
+            before = ViewSnapshot[T](*follower.copy)
+            self._background.run(follower.refresh)
+            if self._callbacks:
+                self._start_dispatcher(before)
+        return ViewSnapshot(*follower.copy)
+
+    @property
+    def revision(self) -> int:
+        """See :attr:`AsyncLiveView.revision`."""
+        return self.snapshot().revision
+
+    @property
+    def age_s(self) -> float:
+        """See :attr:`AsyncLiveView.age_s`."""
+        self.snapshot()
+        return self._twin._follower.age_s
+
+    @described_by(AsyncLiveView.put)
+    def put(self, key: StrOrBytes, value: T, *, timeout_s: float | None = None) -> None:
+        self.snapshot()
+        self._background.run(lambda: self._twin.put(key, value, timeout_s=timeout_s))
+
+    @described_by(AsyncLiveView.delete)
+    def delete(self, key: StrOrBytes, *, timeout_s: float | None = None) -> bool:
+        self.snapshot()
+        return self._background.run(lambda: self._twin.delete(key, timeout_s=timeout_s))
+
+    @described_by(AsyncLiveView.wait)
+    def wait(self, known: ViewSnapshot[T] | None = None, *, timeout_s: float | None = None) -> ViewChange[T]:
+        present = self.snapshot()
+        return self._background.run(
+            lambda: self._twin.wait(present if known is None else known, timeout_s=timeout_s)
+        )
+
+    def on_change(self, callback: Callable[[ViewChange[T]], object]) -> Callable[[], None]:
+        """Calls ``callback(change)`` after changes, until the view is closed. Returns a function that removes it.
+
+        The callbacks of a view run one after the other, in a separate thread, and may use the client. Changes that
+        arrive meanwhile are combined. An exception is logged.
+        """
+        if inspect.iscoroutinefunction(callback):
+            raise InvalidArgument(
+                "LiveView.on_change needs a plain function; AsyncLiveView takes coroutine functions"
+            )
+        remove = self._add_callback(callback)
+        self._start_dispatcher(self.snapshot())
+        return remove
+
+    def close(self) -> None:
+        """Stops following the prefix. Called at the end of ``with``."""
+        if not self._background.stopped:
+            self._background.run(self._twin.close)
+
+    def _start_dispatcher(self, known: ViewSnapshot[T]) -> None:
+        thread = threading.Thread(target=self._dispatch, args=(known,), name="paxos_rsm view", daemon=True)
+        if self._dispatchers.setdefault(this_process(), thread) is thread:
+            thread.start()
+
+    def _dispatch(self, known: ViewSnapshot[T]) -> None:
+        with suppress(Unavailable, UnknownOutcome):  # closed, or a greenlet that a fork has copied
+            while True:
+                change = self.wait(known)
+                known = change.after
+                list(self._call_back(change))

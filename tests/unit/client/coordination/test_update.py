@@ -1,0 +1,88 @@
+"""update: contention, leases, and outcomes that are not known."""
+
+import asyncio
+
+import pytest
+
+from paxos_rsm import DeadlineExceeded, InvalidArgument, UnknownOutcome
+from tests.stage import simulated
+
+pytestmark = simulated
+
+
+def increment(old):
+    return str(int(old or 0) + 1)
+
+
+async def test_concurrent_updates_of_a_missing_key_each_count_once(kv):
+    app = kv.namespace("app/")
+    results = await asyncio.gather(*(app.update("n", increment) for _ in range(20)))
+    assert sorted(results) == sorted(b"%d" % number for number in range(1, 21))
+    assert (await kv.get("app/n")).value == b"20"
+
+
+async def test_a_missing_key_differs_from_an_empty_value(kv):
+    assert await kv.update("k", lambda old: "" if old is None else "wrong") == b""
+    assert await kv.update("k", repr) == b"b''"
+
+
+async def test_the_key_keeps_its_lease(kv):
+    async with kv.lease(10) as lease:
+        await kv.put("k", "1", lease=lease)
+        await kv.update("k", increment)
+        assert (await kv.get("k")).lease == lease.id
+    assert not await kv.get("k")
+
+
+async def test_a_key_that_expires_meanwhile_is_missing_in_the_next_attempt(kv):
+    lease, seen = await kv.grant(10), []
+    await kv.put("k", "7", lease=lease)
+
+    async def change(old):
+        seen.append(old)
+        if old:
+            await kv.revoke(lease)
+        return increment(old)
+
+    assert await kv.update("k", change) == b"1"
+    assert seen == [b"7", None]
+
+
+async def test_a_lost_answer_is_not_applied_twice(kv, server):
+    server.instead_of_a_result()
+    assert await kv.update("n", increment) == b"1"
+    assert (await kv.get("n")).version == 1
+
+
+async def test_an_unknown_outcome_is_raised_and_not_repeated(kv, server):
+    calls = []
+
+    def change(old):
+        calls.append(old)
+        server.hold()
+        return "new"
+
+    await kv.put("k", "old")
+    with pytest.raises(UnknownOutcome):
+        await kv.update("k", change, timeout_s=1)
+    server.release()
+    assert calls == [b"old"]
+
+
+async def test_a_timeout_ends_endless_conflicts(kv):
+    async def conflict(_old):
+        await kv.put("k", "theirs")
+        return "mine"
+
+    with pytest.raises(DeadlineExceeded, match="other clients changed"):
+        await kv.update("k", conflict, timeout_s=1)
+    assert (await kv.get("k")).value == b"theirs"
+
+
+async def test_a_function_that_fails_or_returns_no_value_writes_nothing(kv):
+    with pytest.raises(ZeroDivisionError):
+        await kv.update("k", lambda old: 1 / 0)
+    for wrong in (lambda old: None, lambda old: 1, "text"):
+        with pytest.raises(InvalidArgument, match="function"):
+            await kv.update("k", wrong)
+    assert not await kv.get("k")
