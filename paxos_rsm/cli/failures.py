@@ -12,6 +12,8 @@ EXIT_BAD_CONNECTION = 2
 EXIT_BAD_INPUT = 3
 EXIT_INTERRUPTED = 5
 EXIT_WARNINGS = 6
+EXIT_HELD = 75
+"""EX_TEMPFAIL of sysexits.h. `lock` also returns the codes of commands, which seldom use this one."""
 EXIT_BAD_USAGE = 128
 
 NO_USER = "etcdserver: user name is empty"
@@ -35,6 +37,12 @@ class BadInput(Failure):
     """Standard input is not a valid transaction or watch request."""
 
     exit_code = EXIT_BAD_INPUT
+
+
+class LockHeld(Failure):
+    """Another client held a lock for as long as the caller would wait."""
+
+    exit_code = EXIT_HELD
 
 
 def describe(error: BaseException) -> str:

@@ -137,14 +137,18 @@ def parse_endpoints(text: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(found))
 
 
-def parse_duration_s(text: str) -> float:
-    """Parses ``5``, ``1.5s``, ``500ms`` or ``2m`` and returns seconds. Raises ValueError if it is invalid."""
-    from paxos_rsm.util.units import parse_duration_ms  # imports fractions, which few commands need
+def parse_wait_s(text: str) -> float:
+    """Parses ``0``, ``5``, ``500ms``, ``1h30m`` or ``2 days`` and returns seconds. Raises ValueError."""
+    from paxos_rsm.util import units  # imports fractions, which few commands need
 
-    value = parse_duration_ms(text, bare="s") / 1_000
-    if value <= 0:
-        raise ValueError(f"{text!r}: a duration must be greater than zero")
-    return float(value)
+    return float(units.parse_duration_ms(text, "s", units.SPOKEN_DURATION_MS) / 1_000)
+
+
+def parse_duration_s(text: str) -> float:
+    """Like :func:`parse_wait_s`, but refuses zero."""
+    if value := parse_wait_s(text):
+        return value
+    raise ValueError(f"{text!r}: a duration must be greater than zero")
 
 
 def parse_lease_id(text: str) -> int:
@@ -169,6 +173,7 @@ def parse_lease_id(text: str) -> int:
 
 
 DURATION = Parsed("duration", parse_duration_s)
+WAIT = Parsed("duration", parse_wait_s)
 LEASE_ID = Parsed("lease", parse_lease_id)
 
 

@@ -6,6 +6,19 @@ from fractions import Fraction
 from paxos_rsm.util.text_files import unquoted
 
 DURATION_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000}
+"""Milliseconds of each unit that etcd knows."""
+SPOKEN_DURATION_MS = DURATION_MS | {
+    word: ms
+    for words, ms in (
+        ("sec secs second seconds", 1_000),
+        ("min mins minute minutes", 60_000),
+        ("hr hrs hour hours", 3_600_000),
+        ("d day days", 86_400_000),
+        ("w week weeks", 604_800_000),
+    )
+    for word in words.split()
+}
+"""The same, with the other units and words that people type in commands."""
 SIZE_BYTES: dict[str, int] = {
     "": 1,
     "b": 1,
@@ -20,14 +33,14 @@ UNITS = {"ms": "milliseconds", "s": "seconds", "bytes": "bytes"}
 """Units in which whole numbers are stored."""
 
 NUMBER = r"(\d+(?:\.\d*)?|\.\d+)"
-DURATION_PART = re.compile(NUMBER + r"\s*(ms|s|m|h)", re.ASCII)
+DURATION_PART = re.compile(NUMBER + r"\s*([a-z]+)", re.ASCII)
 DURATION = re.compile(rf"(?:{DURATION_PART.pattern}\s*)+", re.ASCII)
 SIZE = re.compile(NUMBER + r"\s*([a-z]*)", re.ASCII)
 DIGITS_MAX = 40
 """Maximum length of a number. Parsing a longer one would take time."""
 
 
-def parse_duration_ms(text: str, bare: str) -> Fraction:
+def parse_duration_ms(text: str, bare: str, units: dict[str, int] = DURATION_MS) -> Fraction:
     """Returns the milliseconds of ``500ms``, ``1.5s`` or ``1m30s``. ``bare`` is the unit of a number without one.
 
     Raises ValueError with a message for the user.
@@ -35,10 +48,11 @@ def parse_duration_ms(text: str, bare: str) -> Fraction:
     clean = unquoted(text).strip().lower()
     if re.fullmatch(NUMBER, clean, re.ASCII):
         clean += bare
-    if len(clean) > DIGITS_MAX or not DURATION.fullmatch(clean):
+    is_shaped = len(clean) <= DIGITS_MAX and DURATION.fullmatch(clean)
+    parts: list[tuple[str, str]] = DURATION_PART.findall(clean) if is_shaped else []
+    if not parts or any(unit not in units for _, unit in parts):
         raise ValueError(f"{text!r} is not a duration: write 500ms, 5s, 2m or 1h30m")
-    parts: list[tuple[str, str]] = DURATION_PART.findall(clean)
-    return sum((Fraction(number) * DURATION_MS[unit] for number, unit in parts), Fraction())
+    return sum((Fraction(number) * units[unit] for number, unit in parts), Fraction())
 
 
 def parse_size(text: str) -> Fraction:

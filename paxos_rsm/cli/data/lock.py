@@ -19,10 +19,15 @@ from paxos_rsm.cli.data.user_programs import (
     terminated_as_interrupted,
 )
 from paxos_rsm.cli.direct import complete_header
-from paxos_rsm.cli.options import GlobalOptions, WholeRange, option, subcommand
+from paxos_rsm.cli.failures import LockHeld
+from paxos_rsm.cli.options import DURATION, WAIT, GlobalOptions, WholeRange, option, subcommand
+from paxos_rsm.errors import Busy, ClientError
 
 if TYPE_CHECKING:
-    from paxos_rsm.client import AsyncClient
+    from paxos_rsm.client import AsyncClient, AsyncLock
+
+CRON_STEP_S = 60.0
+"""Minimum seconds between two starts of a crontab line."""
 
 
 @subcommand("lock", cls=ExecCommand)
@@ -34,35 +39,90 @@ if TYPE_CHECKING:
     WholeRange(1, unit="s"),
     default=10,
 )
+@option("--timeout DURATION", "Give up if the lock is still held after this time. 0 does not wait.", WAIT)
+@option("--every DURATION", "Run COMMAND only if no machine has run it in this interval.", DURATION)
+@option("--owner TEXT", "Name of the holder that others see. Default: host name and process id.", str)
 @click.pass_context
-def lock(ctx: click.Context, settings: GlobalOptions, name: str, command: tuple[str, ...], ttl: int) -> None:
+def lock(
+    ctx: click.Context,
+    settings: GlobalOptions,
+    name: str,
+    command: tuple[str, ...],
+    ttl: int,
+    timeout: float | None,
+    every: float | None,
+    owner: str | None,
+) -> None:
     """Hold the lock NAME while COMMAND runs, or until Ctrl-C.
 
-    Waits until the lock is free, so every caller runs COMMAND in turn. For only one run in each interval, see
-    `Schedule` in README.md.
+    Waits until the lock is free, so every caller runs COMMAND in turn. COMMAND and its child processes end when the
+    lock is lost, and when this program is ended or killed. Details: docs/SCRIPTS.md.
 
     Examples:
       paxos-rsm lock nightly-report ./report.sh       exits with the exit code of report.sh
+      paxos-rsm lock --timeout 0 report ./report.sh   skips it if the lock is held
+      paxos-rsm lock --every 1h report ./report.sh    in the crontab of many machines: one of them runs it
       paxos-rsm lock --ttl 30 nightly-report -- sh -c 'echo "token $PAXOS_RSM_LOCK_REV"'
       paxos-rsm lock nightly-report                   prints the key of the lock, holds it until Ctrl-C
 
     COMMAND gets two environment variables. PAXOS_RSM_LOCK_KEY (also ETCD_LOCK_KEY) is the key that exists while the
     lock is held. PAXOS_RSM_LOCK_REV (also ETCD_LOCK_REV) is the fencing token, which is higher for each new holder.
 
-    Exit codes: that of COMMAND; 1 also if the lock was lost, which ends COMMAND; 5 interrupted, lock released.
+    Exit codes: that of COMMAND; 0 also if --every skipped it; 1 also if the lock was lost, which ends COMMAND;
+    2 no server could be reached; 5 interrupted, lock released; 75 the lock was still held after --timeout.
     """
-    ctx.exit(asyncio.run(_lock(settings, os.fsencode(name), command, ttl)))
-
-
-async def _lock(settings: GlobalOptions, name: bytes, command: tuple[str, ...], ttl_s: int) -> int:
-    ended = terminated_as_interrupted()
-    async with ended, connected(settings) as client, client.lock(name, ttl_s=ttl_s) as held:
+    if every is not None:
         if not command:
-            await _show_key(settings, client, held.key)
-            await held.guard(asyncio.Event().wait())
+            raise click.UsageError("--every needs a COMMAND")
+        if timeout is None:
+            timeout = max(every, CRON_STEP_S)  # otherwise callers would pile up behind a run that hangs
+
+    async def main() -> int:
+        async with terminated_as_interrupted(), connected(settings) as client:
+            key = os.fsencode(name)
+            shown = None if owner is None else os.fsencode(owner)
+            wanted = client.lock(key, ttl_s=ttl, timeout_s=timeout, owner=shown)
+            try:
+                if every is not None:
+                    return await _run_if_due(client, key, wanted, every, command)
+                async with wanted as held:
+                    if not command:
+                        await _show_key(settings, client, held.key)
+                        await held.guard(asyncio.Event().wait())
+                    return await _run_holding(held, command)
+            except Busy as busy:
+                raise LockHeld(
+                    f"the lock {name} is held by {busy.owner or 'a client without a name'}"
+                ) from None
+
+    ctx.exit(asyncio.run(main()))
+
+
+async def _run_holding(held: "AsyncLock", command: tuple[str, ...]) -> int:
+    environment = child_environment("LOCK", {"KEY": held.key, "REV": held.fencing_token})
+    return await held.guard(run_command(command, environment, held.lease))
+
+
+async def _run_if_due(
+    client: "AsyncClient", name: bytes, wanted: "AsyncLock", interval_s: float, command: tuple[str, ...]
+) -> int:
+    """Runs the command unless this interval's run is done. Waits for a run in progress, whose machine may die."""
+    from paxos_rsm.client.coordination.intervals import Timetable
+
+    timetable = Timetable(client, name, interval_s, by_cron=True)
+    if await timetable.until_due_s():
+        return 0
+    async with wanted as held:
+        if (run := await timetable.begin(held)) is None:
             return 0
-        environment = child_environment("LOCK", {"KEY": held.key, "REV": held.fencing_token})
-        return await held.guard(run_command(command, environment, held.lease))
+        status = await _run_holding(held, command)
+        try:
+            await timetable.finish(run)
+        except ClientError:
+            click.echo(
+                "Warning: the finished run could not be recorded; another machine may repeat it", err=True
+            )
+        return status
 
 
 @subcommand("elect")

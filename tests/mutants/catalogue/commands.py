@@ -27,7 +27,7 @@ COMMANDS = (
     ),
     Mutant(
         name="command-outlives-its-lock",
-        at="cli.data.lock:_lock",
+        at="cli.data.lock:_run_holding",
         old="held.guard(run_command(command, environment, held.lease))",
         new="run_command(command, environment, held.lease)",
         rule="a lock has one holder",

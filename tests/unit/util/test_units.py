@@ -1,6 +1,6 @@
 """Parsing durations, sizes and switches."""
 
-from paxos_rsm.util.units import human_bytes, parse_duration_ms, parse_size, parse_switch
+from paxos_rsm.util.units import SPOKEN_DURATION_MS, human_bytes, parse_duration_ms, parse_size, parse_switch
 from tests.raised import raised
 
 
@@ -33,3 +33,14 @@ def test_switches():
 def test_sizes_for_people():
     sizes = (None, 1023, 1536, 5 << 30, 5 << 40)
     assert list(map(human_bytes, sizes)) == ["", "1023 B", "1.5 KiB", "5.0 GiB", "5120.0 GiB"]
+
+
+def test_spoken_durations():
+    for text, seconds in {
+        "5min": 300,
+        "1 Hour 30 mins": 5_400,
+        "1.5d": 129_600,
+        "2 weeks": 1_209_600,
+    }.items():
+        assert parse_duration_ms(text, "s", SPOKEN_DURATION_MS) == seconds * 1_000, text
+        raised(ValueError, parse_duration_ms, text, "s")

@@ -5,7 +5,7 @@ import socket
 
 import pytest
 
-from tests.unit.cli.helpers import interrupted, refused, run, stored, submitted
+from tests.unit.cli.helpers import check_refused, interrupted, refused, run, stored, submitted
 
 
 def granted(server):
@@ -50,6 +50,86 @@ def test_a_lost_lock_ends_the_command(server, monkeypatch):
     monkeypatch.setattr("paxos_rsm.cli.data.lock.run_command", run_command)
     sentence = refused("lock", "l", "sleep", "600", code=1)
     assert sentence.startswith(f"Error: lease {granted(server).ID:x} is lost: ")
+
+
+def hold(server, owner="", ttl_s=100):
+    """Lets another client hold the lock ``l``, without renewing its lease."""
+    asyncio.run(server.call(f"Lease/LeaseGrant ID: 1 TTL: {ttl_s}"))
+    asyncio.run(server.call(f"KV/Put key: 'l/1' value: '{owner}' lease: 1"))
+
+
+@pytest.fixture
+def runs(monkeypatch):
+    """The commands that were run. A command is its exit code."""
+    started = []
+
+    async def run_command(command, environment, lease):
+        started.append(command[0])
+        if command[0] == "missing":
+            raise FileNotFoundError(2, "No such file or directory")
+        return int(command[0])
+
+    monkeypatch.setattr("paxos_rsm.cli.data.lock.run_command", run_command)
+    return started
+
+
+@pytest.mark.parametrize(
+    ("timeout", "owner", "named"), [("0", r"web1\033:7", r"web1\x1b:7"), ("3 sec", "", "without a name")]
+)
+def test_a_held_lock_has_its_own_exit_code_and_names_the_owner(server, runs, timeout, owner, named):
+    hold(server, owner)
+    assert named in refused("lock", "--timeout", timeout, "l", "0", code=75)
+    assert (runs, list(stored(server))) == ([], [b"l/1"])
+
+
+def test_a_timeout_limits_only_the_wait(server, runs):
+    hold(server, ttl_s=3)
+    assert run("lock", "--timeout", "1min", "l", "7").exit_code == 7
+    assert run("lock", "--timeout", "0", "l", "8").exit_code == 8
+
+
+@pytest.mark.parametrize("option", ["--timeout=0", "--timeout=2", "--every=1h"])
+def test_a_missing_quorum_or_server_is_not_a_held_lock(start, runs, option):
+    server, *others = start(3)
+    hold(server)
+    for other in others:
+        asyncio.run(other.server.stop())
+    assert "quorum" in refused("lock", option, "l", "0", code=1)
+    asyncio.run(server.server.stop())
+    refused("lock", option, "l", "0", code=2)
+
+
+def test_the_owner_is_the_value_of_the_key(server):
+    assert interrupted("lock", "--owner", "nightly export", "l").stdout.endswith("\nnightly export\n")
+
+
+def test_one_caller_runs_in_each_interval_even_if_the_command_fails(server, runs):
+    results = [run("lock", "--every", "1000 weeks", "l", code) for code in ("missing", "3", "4")]
+    assert [(each.exit_code, bool(each.output)) for each in results] == [(1, True), (3, False), (0, False)]
+    assert (runs, list(stored(server))) == (["missing", "3"], [b"l/last"])
+
+
+def test_a_caller_waits_for_a_run_and_repeats_it_if_its_machine_dies(server, runs):
+    run("lock", "--every", "1000w", "l", "missing")
+    hold(server, ttl_s=5)
+    refused("lock", "--every", "1000w", "--timeout", "0", "l", "0", code=75)
+    assert run("lock", "--every", "1000w", "l", "7").exit_code == 7
+
+
+def test_callers_do_not_pile_up_behind_a_run_that_hangs(server, runs):
+    hold(server, ttl_s=100)
+    refused("lock", "--every", "1s", "l", "0", code=75)
+
+
+def test_invalid_times_are_refused():
+    check_refused(
+        {
+            "lock --timeout -1 l true": "not a duration",
+            "lock --every 1month l true": "not a duration",
+            "lock --every 0 l true": "greater than zero",
+            "lock --every 1h l": "needs a COMMAND",
+        }
+    )
 
 
 @pytest.mark.parametrize(("line", "value", "ttl_s"), [("lock l", "", 10), ("elect --ttl 3 l me", "me", 3)])
