@@ -24,6 +24,7 @@ from paxos_rsm.client.coordination.runner import Runner, WorkEnding, is_cancelle
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.txn import Compare, Op
 from paxos_rsm.errors import Compacted, InvalidArgument, LeaseLost
+from paxos_rsm.util.locking.admission import MEMBER
 from paxos_rsm.util.locking.places import is_place, place_key
 
 AGAIN_S = 1.0
@@ -138,7 +139,7 @@ class PartitionMember:
     # ---- the plan ----------------------------------------------------------------------------------------
 
     async def _follow_plans(self) -> None:
-        offer = Op.put(self._key, json.dumps(list(self._partitions)), lease=self._lease)
+        offer = Op.put(self._key, json.dumps(list(self._partitions)).encode() + MEMBER, lease=self._lease)
         await self._client._txn([], [offer], [], None)
         while True:
             revision = await self._read_plan()
@@ -159,7 +160,8 @@ class PartitionMember:
         written = next((json.loads(each.value) for each in found if each.key == self._plan_key), None)
         self._plan = written or self._plan
         if members[0].key == self._key:
-            self._plan = spread({f"{each.lease:x}": json.loads(each.value) for each in members}, self._plan)
+            offers = {f"{each.lease:x}": json.loads(each.value.removesuffix(MEMBER)) for each in members}
+            self._plan = spread(offers, self._plan)
             if self._plan != written:
                 write = Op.put(self._plan_key, json.dumps(self._plan), lease=self._lease)
                 await self._client._txn([Compare.exists(self._key)], [write], [], math.inf)

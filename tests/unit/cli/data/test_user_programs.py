@@ -71,7 +71,9 @@ async def test_runs_a_command_to_its_end():
 
 
 @pytest.mark.parametrize("stubborn", [False, True])
-async def test_a_command_does_not_outlive_who_runs_it(stubborn, monkeypatch, capfd):
+@pytest.mark.parametrize("has_guardian", [True, False])
+async def test_a_command_does_not_outlive_who_runs_it(stubborn, has_guardian, monkeypatch, capfd):
+    monkeypatch.setattr("paxos_rsm.cli.data.user_programs.can_list_processes", lambda: has_guardian)
     monkeypatch.setattr("paxos_rsm.cli.data.user_programs.GRACE_S", 0.2 if stubborn else 60.0)
     ignore = "signal.signal(signal.SIGTERM, signal.SIG_IGN);" if stubborn else ""
     code = f"import os, signal, time; {ignore} print(os.getpid(), flush=True); time.sleep(600)"
