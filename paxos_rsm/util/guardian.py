@@ -60,6 +60,9 @@ class Guardian:
             self._report("failed", error.errno)
             return
         self._report("started", job.pid, job.guardian, job.session)
+        self._guard(job, grace_s)
+
+    def _guard(self, job: ShellJob, grace_s: float) -> None:
         while not self._last_order and steady_s() < self._term_at:
             self._wait(self._term_at - steady_s())
             self._reap(job)
