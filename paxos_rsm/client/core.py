@@ -19,6 +19,7 @@ from paxos_rsm.errors import ClientError, Unavailable
 from paxos_rsm.util.forks import after_fork
 
 if TYPE_CHECKING:
+    from paxos_rsm._proto.kv_pb2 import RangeResponse
     from paxos_rsm.client.members import Member
     from paxos_rsm.client.transport.calls import Calls
     from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
@@ -116,17 +117,17 @@ class ClientCore:
         from paxos_rsm.client.watch_stream import WatchStream
 
         self._check_open()
-        watches = WatchStream(self.endpoints, self.session.of_another_cluster, self._present_revision)
+        watches = WatchStream(self.endpoints, self.session.of_another_cluster, self._read_key)
         watches.in_child = lambda: self.watches
         return self._sharing(watches)
 
-    async def _present_revision(self, key: bytes) -> int:
-        """Returns the revision of the store. The client must have the right to read ``key``."""
+    async def _read_key(self, key: bytes) -> "RangeResponse":
+        """Returns the revisions of a key, and that of the store."""
         from paxos_rsm.client.commands import open_result, range_query, range_request
 
-        query = range_query(range_request((key, b""), count_only=True))
+        query = range_query(range_request((key, b""), keys_only=True))
         answer = await self.session.query(query, False, REFRESH_TIMEOUT_S)
-        return open_result(answer.result, "range").range.header.revision
+        return open_result(answer.result, "range").range
 
     @cached_property
     def keep_alives(self) -> "KeepAliveStream":

@@ -5,7 +5,7 @@ revision arrives (a response may come in fragments), or when the server reports 
 always created again from this position, and events below it are dropped. So no event is lost or repeated when the watch
 moves to another server.
 
-If the consumer is slow and the buffer is full, the watch *pauses*: it is cancelled at the server, and created again
+If events arrive while the buffer is full, the watch *pauses*: it is cancelled at the server, and created again
 when half of the buffer is free. So a slow consumer delays no other watch.
 """
 
@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Literal
 
+from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import watch_pb2 as pb
 from paxos_rsm.client.commands import key_value
 from paxos_rsm.client.types import KeyValue
@@ -83,6 +84,14 @@ class Subscription:
     def key(self) -> bytes:
         """The first key that it watches."""
         return self._request.key or b"\0"
+
+    @property
+    def is_single_key(self) -> bool:
+        return not self._request.range_end
+
+    def last_event_revision(self, kv: kv_pb2.KeyValue) -> int:
+        """Returns the revision after which an existing key had no event for this watch."""
+        return kv.create_revision if pb.WatchCreateRequest.NOPUT in self._request.filters else kv.mod_revision
 
     def create_request(self, watch_id: int) -> bytes:
         """Encodes the request that creates this watch, with the number ``watch_id``, at its current position."""

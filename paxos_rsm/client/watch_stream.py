@@ -4,7 +4,9 @@ After a loss each watch is created again at the next server, from its own positi
 if a server cancels a watch, for example because its reader was too slow.
 
 The server gets a progress request once per second, however busy the stream is. The answer advances watches without
-events, so that a compaction does not overtake them.
+events, so that a compaction does not overtake them. If one does, as during an outage, a watch of a single key reads
+that key. It continues if the key's revisions prove that it has missed nothing. A range or a missing key has no such
+proof, because a key may have been created and deleted meanwhile.
 
 If a server names an earlier revision than the last one did, it may lag behind, or another cluster may have been founded
 at the same addresses. A linearizable read decides that. In another cluster, a watch would miss all changes up to its
@@ -17,12 +19,20 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 
 from paxos_rsm._proto import watch_pb2 as pb
+from paxos_rsm._proto.kv_pb2 import RangeResponse
 from paxos_rsm.client.subscription import Subscription
 from paxos_rsm.client.transport.endpoints import may_repeat
 from paxos_rsm.client.transport.failures import COMPACTED
 from paxos_rsm.client.transport.patience import Patience
 from paxos_rsm.client.transport.stream import WRONG_FOR_EVER, LostError, ServerStream
-from paxos_rsm.errors import ClientError, Compacted, InvalidArgument, ResourceExhausted, Unavailable
+from paxos_rsm.errors import (
+    ClientError,
+    Compacted,
+    DeadlineExceeded,
+    InvalidArgument,
+    ResourceExhausted,
+    Unavailable,
+)
 from paxos_rsm.util.steady_clock import steady_s
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
@@ -53,11 +63,12 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         self,
         endpoints: Sequence[str],
         of_another_cluster: Callable[[int], str],
-        present_revision: Callable[[bytes], Awaitable[int]],
+        read_key: Callable[[bytes], Awaitable[RangeResponse]],
     ) -> None:
         super().__init__(endpoints, PATIENCE)
         self._of_another_cluster = of_another_cluster
-        self._present_revision = present_revision
+        self._read_key = read_key
+        self._proofs: set[asyncio.Task[None]] = set()
         self._check: asyncio.Task[None] | None = None
         self._watches: dict[Subscription, None] = {}
         # State of the present stream.
@@ -207,11 +218,11 @@ class WatchStream(ServerStream[pb.WatchResponse]):
                 self._take_cancelled(watch, answer)
         elif answer.events or answer.fragment:
             watch = self._by_id.get(answer.watch_id)
-            if watch is not None:
+            if watch is not None and watch.is_full:
+                self._cancel(watch)  # only now, because a paused watch gets no progress
+                watch.paused = True
+            elif watch is not None:
                 watch.took(answer.events, answer.fragment)
-                if watch.is_full:
-                    self._cancel(watch)
-                    watch.paused = True
         else:
             self._take_progress(answer)
 
@@ -246,7 +257,7 @@ class WatchStream(ServerStream[pb.WatchResponse]):
     async def _check_revision(self, key: bytes) -> None:
         """Ends the watches that have seen later revisions than the store has."""
         try:
-            revision = await self._present_revision(key)
+            revision = (await self._read_key(key)).header.revision
         except ClientError:
             return  # the next server is checked again
         finally:
@@ -269,15 +280,18 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         if may_repeat(self.ring.current, reason):
             raise LostError(reason)
         if answer.compact_revision > 0 or reason == COMPACTED:
-            self._fail(
-                watch,
-                Compacted(
-                    f"the events from revision {watch.next_revision} on, which the watch has not delivered, are "
-                    "compacted; read the current state and start a new watch from its revision. Oldest available "
-                    f"revision: {answer.compact_revision}",
-                    answer.compact_revision,
-                ),
+            error = Compacted(
+                f"the events from revision {watch.next_revision} on, which the watch has not delivered, are "
+                "compacted; read the current state and start a new watch from its revision. Oldest available "
+                f"revision: {answer.compact_revision}",
+                answer.compact_revision,
             )
+            if watch.is_single_key:
+                proof = asyncio.get_running_loop().create_task(self._skip_compacted(watch, error))
+                self._proofs.add(proof)
+                proof.add_done_callback(self._proofs.discard)
+            else:
+                self._fail(watch, error)
             return
         watch.cancelled_in_a_row += 1
         if refused or not was_live or watch.cancelled_in_a_row > CANCELLED_MAX:
@@ -293,3 +307,22 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         pause_s = AGAIN_S * 2.0 ** (watch.cancelled_in_a_row - 1)
         timer = asyncio.get_running_loop().call_later(pause_s, again)
         self._timers.add(timer)
+
+    async def _skip_compacted(self, watch: Subscription, error: Compacted) -> None:
+        """Continues a watch of one key behind the compacted revisions if they had no event for it, or ends it."""
+        position = watch.next_revision
+        try:
+            found = await self._read_key(watch.key)
+        except (DeadlineExceeded, Unavailable):
+            may_continue = True  # a server cancels it again, and the read is repeated
+        except ClientError:
+            may_continue = False
+        else:
+            may_continue = bool(found.kvs) and watch.last_event_revision(found.kvs[0]) < position
+            if may_continue and not watch.ended:
+                watch.looked_through(found.header.revision)
+        if not may_continue:
+            self.remove(watch)
+            watch.end(error)
+        elif watch in self._watches:
+            self._create(watch)

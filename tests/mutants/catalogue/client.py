@@ -39,7 +39,7 @@ CLIENT = (
     ),
     Mutant(
         name="progress-advances-an-uncreated-watch",
-        at="client.watch_stream:WatchStream._take",
+        at="client.watch_stream:WatchStream._take_progress",
         old="if watch.live:",
         new="if True:",
         rule="a watch misses no event",

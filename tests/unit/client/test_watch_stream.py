@@ -147,6 +147,59 @@ async def test_progress_moves_the_place_so_that_compaction_does_not_overtake_it(
         assert await take(watch, 1) == [("put", b"quiet", b"x", 7)]
 
 
+@pytest.mark.parametrize("neighbour", ["busy", "short", "future", "none"])
+async def test_a_quiet_range_advances_whatever_else_is_on_the_stream(server, client_of, neighbour):
+    kv = client_of(server, patience=watch_stream.PATIENCE)
+    start_revision = 1_000 if neighbour == "future" else 0
+    async with kv.watch(prefix="quiet/") as quiet, kv.watch("busy", start_revision=start_revision) as busy:
+        quiet._subscription.events_max = 1  # full, but it has missed nothing
+        await kv.put("quiet/full")
+        revisions = []
+        for _ in range(10):
+            revisions.append((await kv.put("other" if neighbour in ("short", "none") else "busy")).revision)
+            if neighbour == "short":
+                async with kv.watch("short"):
+                    pass
+            await asyncio.sleep(0.4)
+        await kv.compact(revisions[4])
+        server.end_streams("Watch")
+        await kv.put("quiet/k")
+        assert [event[1] for event in await take(quiet, 2)] == [b"quiet/full", b"quiet/k"]
+        assert not busy._subscription.ended
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "leave_out", "continues"),
+    [
+        ([], (), True),
+        (["put"], (), False),
+        (["put"], "put", True),
+        (["delete"], "put", False),
+        (["delete", "put"], "put", False),
+    ],
+)
+async def test_a_watch_of_a_key_outlives_a_compaction_if_it_has_missed_nothing(
+    start_server, client_of, meanwhile, leave_out, continues
+):
+    one, two = await start_server(), await start_server()
+    kv, writer = client_of(one), client_of(two)
+    await kv.put("k")
+    async with kv.watch("k", leave_out=leave_out) as watch:
+        await one.stop()
+        for change in meanwhile:
+            await getattr(writer, change)("k")
+        await writer.put("other")
+        await writer.compact((await writer.put("other")).revision)
+        await one.start()
+        if continues:
+            await asyncio.sleep(5)
+            deleted = await writer.delete("k")
+            assert await take(watch, 1) == [("delete", b"k", b"", deleted.revision)]
+        else:
+            with pytest.raises(Compacted):
+                await take(watch, 1)
+
+
 async def test_progress_does_not_move_a_watch_that_the_server_has_not_created_yet(server, client_of):
     kv = client_of(server)
     async with kv.watch("other") as other:
