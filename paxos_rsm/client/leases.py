@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol, Self
@@ -101,6 +102,8 @@ class AsyncLease(KeptAlive):
         self._core = core
         self._timeout_s = timeout_s
         self._requested = False
+        self._behind_grant: Callable[[int], None] | None = None
+        """Called with the id when a grant is queued, to queue a command in the same batch."""
 
     # ---- grant and revoke --------------------------------------------------------------------------------
 
@@ -122,6 +125,8 @@ class AsyncLease(KeptAlive):
         command = kv_command("lease_grant", ID=number, TTL=self.ttl_s)
         granting = self._core.session.submit(command, self._timeout(timeout_s))
         self.id, self._requested, self._over = number, True, False
+        if self._behind_grant is not None:
+            self._behind_grant(number)
         try:
             raw = await (granting if is_own else result_of(granting))
         except BaseException as error:

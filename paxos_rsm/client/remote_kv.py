@@ -55,14 +55,14 @@ class RemoteKv:
 
     async def write(self, txn: pb.TxnRequest) -> pb.TxnResponse:
         timeout_s = self._client._timeout(self._timeout_s)
-        return self._response(await self._client._core.session.submit(self.encode(txn), timeout_s))
+        return self.decode(await self._client._core.session.submit(self.encode(txn), timeout_s))
 
     async def read(self, txn: pb.TxnRequest) -> pb.TxnResponse:
         timeout_s = self._client._timeout(self._timeout_s)
         answer = await self._client._core.session.query(self.encode(txn), False, timeout_s)
-        return self._response(answer.result)
+        return self.decode(answer.result)
 
-    def _response(self, raw: bytes) -> pb.TxnResponse:
+    def decode(self, raw: bytes) -> pb.TxnResponse:
         response = open_result(raw, "txn").txn
         for each in response.responses:
             for kv in each.response_range.kvs:

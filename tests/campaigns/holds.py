@@ -43,6 +43,8 @@ class Record:
     limit: int
     periods: dict[int, Period] = field(default_factory=dict)
     stopping: bool = False
+    failures: list[Exception] = field(default_factory=list)
+    """Errors of the processes. A restart would hide them."""
 
     def allows(self, reading):
         """Whether these holders may work together. For each of them, ``reading`` tells whether it is a reader."""
@@ -96,7 +98,10 @@ async def take_turns(kv, record, shared):
 async def contend(cluster, record, recipe):
     async with cluster.client(timeout_s=TTL_S) as kv:
         shared = recipe(kv)
-        await asyncio.gather(*(take_turns(kv, record, shared) for _ in range(TASKS)))
+        try:
+            await asyncio.gather(*(take_turns(kv, record, shared) for _ in range(TASKS)))
+        except Exception as error:
+            record.failures.append(error)
 
 
 async def play(world, work_s, recipe, limit=1):
@@ -109,9 +114,11 @@ async def play(world, work_s, recipe, limit=1):
     await world.heal()
     enough = len(record.periods) + PROCESSES * TASKS
     async with asyncio.timeout(END_S), cluster.client() as kv:
-        await until(world, lambda: len(record.periods) >= enough)
+        await until(world, lambda: record.failures or len(record.periods) >= enough)
         record.stopping = True
         await asyncio.gather(*processes)
+        if record.failures:
+            raise record.failures[0]
         while await kv.range(prefix=f"{NAME}/") or await kv.leases():  # noqa: ASYNC110
             await asyncio.sleep(0.5)
     record.check_overlaps(disruptions.deleted)

@@ -7,11 +7,12 @@ from typing import Self
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.commands import to_bytes
-from paxos_rsm.client.coordination.hold import AsyncHold, Claim, checked_wait
+from paxos_rsm.client.coordination.hold import AsyncHold, Claim
 from paxos_rsm.client.coordination.locks import Contender
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import LeaseLost
+from paxos_rsm.util.arguments import checked_wait
 from paxos_rsm.util.locking.lock_queue import LockQueue
 from paxos_rsm.util.locking.places import proclamation
 

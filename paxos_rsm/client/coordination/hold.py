@@ -13,11 +13,11 @@ import threading
 from collections.abc import Awaitable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from numbers import Real
 from typing import TypeVar
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.commands import checked_ttl, open_result, to_bytes
+from paxos_rsm.client.coordination.early_entry import EarlyEntry
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
 from paxos_rsm.client.types import StrOrBytes
@@ -73,17 +73,6 @@ def owner_value(owner: StrOrBytes | None) -> bytes:
             f"owner={owner!r} ends with {READING.decode()!r}, which marks readers; rename it"
         )
     return value
-
-
-def checked_wait(timeout_s: float | None) -> float | None:
-    """Returns ``timeout_s`` if it is None or a number. Zero or less means not to wait."""
-    if timeout_s is None or (_is_number(timeout_s)):
-        return timeout_s
-    raise InvalidArgument(f"timeout_s={timeout_s!r} is not a number of seconds; use None for no limit")
-
-
-def _is_number(given: object) -> bool:
-    return isinstance(given, Real) and not math.isnan(given)
 
 
 class AsyncHold:
@@ -207,13 +196,18 @@ class AsyncHold:
         client, name = self._claim.client, self._claim.name
         if self._claim.lease is not None and not await self._until_unused(self._claim.lease, waits):
             return False
-        lease = self._claim.lease or await client.lease(self._claim.ttl_s).grant(
-            timeout_s=min(reach_s, self._claim.ttl_s)
+        lease, early = (
+            self._claim.lease,
+            EarlyEntry(client, name, self._value, min(reach_s, self._claim.ttl_s)),
         )
+        if lease is None:
+            lease = await early.grant(client.lease(self._claim.ttl_s))
         self._occupy(lease)
         try:
             self._check_place(lease)
-            response = await RemoteKv(client, reach_s).write(entry(name, lease.id, self._value))
+            response = await early.response() or await RemoteKv(client, reach_s).write(
+                entry(name, lease.id, self._value)
+            )
         except InvalidArgument as error:
             if NO_LEASE in str(error):
                 raise LeaseLost(f"lease {lease.id:x} is lost: it was revoked or has expired") from None
@@ -374,6 +368,7 @@ class AsyncHold:
 
     async def _release(self, timeout_s: float | None = None) -> None:
         """Leaves the queue, also if the caller is cancelled meanwhile. Does nothing the second time."""
+        timeout_s = self._claim.client._timeout(timeout_s)
         this_process()
         self.is_released = True
         lease, deletion = self.lease, self._deletion()
@@ -382,7 +377,7 @@ class AsyncHold:
             if lease is not None and self._claim.lease is None:
                 await lease.revoke(timeout_s=timeout_s)
             elif lease is not None and deletion is not None and lease.alive:
-                open_result(await self._core.finish(deletion, self._claim.client._timeout(timeout_s)), "txn")
+                open_result(await self._core.finish(deletion, timeout_s), "txn")
         except ClientError as error:
             error.args = (
                 f"could not release {self._claim.name!r}, which is free when its lease ends: {error}",

@@ -10,10 +10,11 @@ from functools import wraps
 from typing import Any, ParamSpec, Self, TypeVar
 
 from paxos_rsm.client.coordination.callers import Caller, HoldsByCaller, this_caller
-from paxos_rsm.client.coordination.hold import AsyncHold, Claim, checked_wait, owner_value
+from paxos_rsm.client.coordination.hold import AsyncHold, Claim, owner_value
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument, LeaseLost
+from paxos_rsm.util.arguments import checked_wait
 from paxos_rsm.util.locking.admission import Admission
 
 P = ParamSpec("P")

@@ -51,8 +51,8 @@ CLIENT = (
     ),
     Mutant(
         name="released-lock-keeps-its-lease-busy",
-        at="client.coordination.hold:AsyncHold._leave_lease",
-        old="del self.lease.uses[self._full_name]",
+        at="client.coordination.hold:AsyncHold._forget",
+        old="self._leave_lease() self._vacated.set()",
         new="pass",
         rule="a lock can be acquired again after a release",
         why="a shared lease can acquire each lock only once",

@@ -317,6 +317,10 @@ async def test_wrong_arguments_are_refused_at_once(kv):
             kv.semaphore("l", limit)
     with pytest.raises(InvalidArgument, match="coroutine function"):
         kv.lock("l")(print)
+    async with kv.lock("l") as lock:
+        with pytest.raises(InvalidArgument, match="timeout_s"):
+            await lock.release(timeout_s="1")
+        assert lock.held
 
 
 async def test_a_holder_without_keep_alives_keeps_its_place_until_it_releases(kv, stage):

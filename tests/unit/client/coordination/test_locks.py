@@ -4,11 +4,13 @@ import asyncio
 import os
 import socket
 from contextlib import nullcontext
+from unittest.mock import Mock
 
 import pytest
 
 from paxos_rsm import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.core.codec.frames import expire_frame
+from paxos_rsm.util.locking import lease_ids
 from tests.stage import settle, simulated
 from tests.unit.util.locking.contenders import expire
 
@@ -50,12 +52,25 @@ async def test_the_key_is_etcds_and_the_token_is_its_create_revision(kv):
         _ = lock.lost
 
 
-async def test_a_free_lock_takes_three_commands_and_no_read(kv, stage):
+async def test_a_free_lock_takes_two_commits_and_no_read(kv, stage):
     await kv.put("opens", "the session")
     before, stage.node.read = stage.replica.status().applied_slot, None
     async with kv.lock("l", ttl_s=60):
         pass
-    assert stage.replica.status().applied_slot == before + 3
+    assert stage.replica.status().applied_slot == before + 2
+
+
+@pytest.mark.parametrize("taken_by", ["l", "another lock"])
+async def test_a_drawn_id_that_is_taken_leaves_its_lease_and_keys_alone(kv, monkeypatch, taken_by):
+    monkeypatch.setattr(lease_ids._RANDOM, "randint", Mock(side_effect=[7, 7, 8]))
+    async with kv.lock(taken_by, owner="first") as first:
+        before = await kv.get(first.key)
+        waiting = asyncio.create_task((second := kv.lock("l")).acquire())
+        await settle()
+        assert set(await keys(kv)) == {first.key, b"l/8"}
+        assert (await kv.get(first.key)).mod_revision == before.mod_revision
+        assert second.held == (taken_by != "l")
+    assert await waiting
 
 
 async def test_a_time_out_leaves_no_key(kv, stage):
