@@ -176,6 +176,7 @@ def test_the_lock_is_held_while_the_command_cleans_up_whatever_signals_follow(ma
 @pytest.mark.parametrize(
     ("send", "number", "terminal"),
     [
+        (os.kill, signal.SIGTERM, False),
         (os.kill, signal.SIGKILL, False),
         (os.killpg, signal.SIGKILL, False),
         (os.killpg, signal.SIGKILL, True),
@@ -190,7 +191,7 @@ def test_stubborn_processes_end_before_a_short_lease_expires(machine, send, numb
     send(wrapper.pid, number)
     assert machine.running_for_next_holder() == []
     wrapper.send_signal(signal.SIGCONT)
-    assert wrapper.wait(TIMEOUT_S) == (1 if number == signal.SIGSTOP else -number)
+    assert wrapper.wait(TIMEOUT_S) == {signal.SIGSTOP: 1, signal.SIGTERM: 5}.get(number, -number)
 
 
 def test_a_command_outlasts_many_renewals(machine):
