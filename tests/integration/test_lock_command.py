@@ -18,8 +18,9 @@ from tests.integration.command_line import ROOT, TIMEOUT_S, command, of
 from tests.integration.waiting import eventually
 from tests.manual import blocks
 
-WORKER = "sh -c 'echo $$ >>pids; exec sleep 600'"
-STUBBORN = """sh -c 'trap "" TERM; echo $$ >>pids; exec sleep 600'"""
+WORKER = """sh -c 'trap "" HUP; echo $$ >>pids; exec sleep 600'"""
+"""Ignores SIGHUP, or the end of a terminal's session would do the guardian's work."""
+STUBBORN = """sh -c 'trap "" HUP TERM; echo $$ >>pids; exec sleep 600'"""
 WORKERS = f"({WORKER} &); timeout 600 {WORKER} & {WORKER}; touch next-line"
 """An orphan, a process in another group, and a child for which the script waits."""
 
