@@ -1067,20 +1067,26 @@ class DescribeResponse(_message.Message):
 
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     CONFIGURATION_FIELD_NUMBER: _builtins.int
+    ANCESTORS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     @_builtins.property
     def configuration(self) -> Global___Configuration:
         """absent until the first servers of a new cluster have found each other"""
+
+    @_builtins.property
+    def ancestors(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """as in Identity of storage.proto"""
 
     def __init__(
         self,
         *,
         cluster_id: _builtins.int = ...,
         configuration: Global___Configuration | None = ...,
+        ancestors: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["configuration", b"configuration"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "configuration", b"configuration"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ancestors", b"ancestors", "cluster_id", b"cluster_id", "configuration", b"configuration"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -285,6 +285,8 @@ class ReadResults(_message.Message):
     LEADER_AGE_MS_FIELD_NUMBER: _builtins.int
     FAILURE_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    ANCESTORS_FIELD_NUMBER: _builtins.int
+    INCARNATIONS_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     applied_slot: _builtins.int
     """the last slot in the state that was read"""
@@ -298,6 +300,16 @@ class ReadResults(_message.Message):
     def failure(self) -> Global___Failure:
         """instead of results"""
 
+    @_builtins.property
+    def ancestors(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """Only in the answer to a Read without requests, and only from a cluster that was restored or forced.
+        Ids of the clusters that its state comes from. The id of a restored one is followed by an incarnation of a member.
+        """
+
+    @_builtins.property
+    def incarnations(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """of all its present and former members. Empty until it has formed"""
+
     def __init__(
         self,
         *,
@@ -307,10 +319,12 @@ class ReadResults(_message.Message):
         leader_age_ms: _builtins.int = ...,
         failure: Global___Failure | None = ...,
         cluster_id: _builtins.int = ...,
+        ancestors: _abc.Iterable[_builtins.int] | None = ...,
+        incarnations: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["failure", b"failure"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied_slot", b"applied_slot", "cluster_id", b"cluster_id", "failure", b"failure", "id", b"id", "leader_age_ms", b"leader_age_ms", "results", b"results"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ancestors", b"ancestors", "applied_slot", b"applied_slot", "cluster_id", b"cluster_id", "failure", b"failure", "id", b"id", "incarnations", b"incarnations", "leader_age_ms", b"leader_age_ms", "results", b"results"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -78,6 +78,7 @@ class Identity(_message.Message):
     HOLD_US_FIELD_NUMBER: _builtins.int
     LIVES_FIELD_NUMBER: _builtins.int
     REFUSAL_FIELD_NUMBER: _builtins.int
+    ANCESTORS_FIELD_NUMBER: _builtins.int
     format_version: _builtins.int
     cluster_id: _builtins.int
     member_id: _builtins.int
@@ -98,6 +99,10 @@ class Identity(_message.Message):
     def lives(self) -> _containers.RepeatedCompositeFieldContainer[_paxos_pb2.Life]:
         """the latest starts, the newest last"""
 
+    @_builtins.property
+    def ancestors(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """ids of the clusters that this one was restored or forced from, the latest first"""
+
     def __init__(
         self,
         *,
@@ -113,10 +118,11 @@ class Identity(_message.Message):
         hold_us: _builtins.int = ...,
         lives: _abc.Iterable[_paxos_pb2.Life] | None = ...,
         refusal: _builtins.str = ...,
+        ancestors: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_count", b"boot_count", "cluster_id", b"cluster_id", "format_version", b"format_version", "founded_alone", b"founded_alone", "hold_us", b"hold_us", "incarnation", b"incarnation", "joined", b"joined", "lives", b"lives", "member_id", b"member_id", "name", b"name", "refusal", b"refusal", "restored_from", b"restored_from"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ancestors", b"ancestors", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "format_version", b"format_version", "founded_alone", b"founded_alone", "hold_us", b"hold_us", "incarnation", b"incarnation", "joined", b"joined", "lives", b"lives", "member_id", b"member_id", "name", b"name", "refusal", b"refusal", "restored_from", b"restored_from"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

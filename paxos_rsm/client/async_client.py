@@ -102,7 +102,8 @@ class AsyncClient:
     :param timeout_s: default time-out of a call, in seconds.
     :param session_timeout_s: seconds without contact after which the cluster forgets this client; None: its default.
     :param in_flight_max: maximum number of commands that are sent and not yet answered. Further calls wait.
-    :param cluster_id: works with this cluster only; 0: with the cluster of the first server that answers.
+    :param cluster_id: works with this cluster only; 0: with the cluster of the first server that answers, and with
+    one that is restored from its backup and replaces it.
     :param refresh_endpoints_s: minimum seconds between updates of the list of servers, which happen when the client
     connects. None: only :meth:`refresh_endpoints` updates it.
     :param tls: files for TLS, or a context that only this client uses. Endpoints with https:// need none if an
@@ -928,6 +929,8 @@ class _ObjectCalls:
         self._submit = client._session.submit
         self._timeout = client._timeout
         self.clean_up = client._core.clean_up
+        self.leases = client._core.object_leases
+        self.restores = lambda: client._core.session.cluster.replacements
         if getattr(client.submit, "__func__", None) is not AsyncClient.submit:
             # The program has replaced the method, for example to count commands.
             self.submit = client.submit  # type: ignore[method-assign]

@@ -10,8 +10,10 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Seque
 from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from weakref import WeakSet
 
-from paxos_rsm.client.transport.endpoints import advertised
+from paxos_rsm.client.transport.endpoints import advertised, credentials_of
+from paxos_rsm.client.transport.own_cluster import REPLACED
 from paxos_rsm.client.transport.patience import Patience
 from paxos_rsm.client.transport.session import SessionStream
 from paxos_rsm.client.transport.stream import ServerStream
@@ -24,6 +26,7 @@ if TYPE_CHECKING:
     from paxos_rsm.client.transport.calls import Calls
     from paxos_rsm.client.transport.keep_alive_stream import KeepAliveStream
     from paxos_rsm.client.watch_stream import WatchStream
+    from paxos_rsm.objects.leasing import AsyncObjectLease
     from paxos_rsm.util.clean_up import CleanUp
 
 CLOSE_S = 1.0
@@ -46,6 +49,9 @@ class RenewedLease(Protocol):
     def closed(self) -> None:
         """The client is being closed."""
 
+    def _lose(self, why: str) -> None:
+        """Reports its loss to its holder."""
+
 
 class RunningCall(Protocol):
     """A call that runs the program's work under a lock."""
@@ -64,6 +70,7 @@ class ClientCore:
         self.given = self.endpoints = tuple(endpoints)
         self.closed = False
         self._refresh_s = refresh_endpoints_s
+        self.object_leases: WeakSet[AsyncObjectLease[Any]] = WeakSet()
         self._begin(session)
         after_fork(self, ClientCore._forked)
 
@@ -71,6 +78,7 @@ class ClientCore:
         """Sets the state that belongs to one process."""
         self.session = session
         session.when_needed = self._needed
+        session.cluster.when_replaced = self._cluster_replaced
         session.in_child = lambda: self.session
         if self._refresh_s is not None:
             session.when_connected = self._connected
@@ -146,11 +154,12 @@ class ClientCore:
     def waiting(self) -> SessionStream:
         """Sends queries that wait for an answer. Their connection may be silent for longer than that of others."""
         self._check_open()
-        waiting = SessionStream(self.endpoints, cluster_id=self.session.cluster_id, patience=WAITING)
+        waiting = SessionStream(self.endpoints, patience=WAITING)
         waiting.in_child = lambda: self.waiting
         return self._sharing(waiting)
 
     def _sharing(self, stream: S) -> S:
+        stream.cluster = self.session.cluster
         stream.ring.outage = self.session.ring.outage
         stream.ring.distances = self.session.ring.distances
         stream.when_needed = self._needed
@@ -159,6 +168,18 @@ class ClientCore:
     def _made(self) -> "list[Calls | WatchStream | KeepAliveStream | SessionStream]":
         names = ("calls", "watches", "keep_alives", "waiting")
         return [vars(self)[name] for name in names if name in vars(self)]
+
+    def _cluster_replaced(self) -> None:
+        """Ends everything that belongs to the old cluster. The new one may have its leases, but has lost writes."""
+        for credentials in filter(None, map(credentials_of, self.endpoints)):
+            credentials.forget_token()
+        for each in (self.session, *self._made()):
+            if isinstance(each, ServerStream):
+                each.cluster_replaced()
+        for lease in list(self.leases):
+            lease._lose(REPLACED)
+        for object_lease in list(self.object_leases):
+            object_lease._cluster_replaced(REPLACED)
 
     def _check_open(self) -> None:
         if self.closed:

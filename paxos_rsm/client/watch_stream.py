@@ -23,6 +23,7 @@ from paxos_rsm._proto.kv_pb2 import RangeResponse
 from paxos_rsm.client.subscription import Subscription
 from paxos_rsm.client.transport.endpoints import may_repeat
 from paxos_rsm.client.transport.failures import COMPACTED
+from paxos_rsm.client.transport.own_cluster import REPLACED
 from paxos_rsm.client.transport.patience import Patience
 from paxos_rsm.client.transport.stream import WRONG_FOR_EVER, LostError, ServerStream
 from paxos_rsm.errors import (
@@ -134,6 +135,14 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         if self._runner is not None:
             await self._end(self._runner)
 
+    def cluster_replaced(self) -> None:
+        super().cluster_replaced()
+        for watch in [each for each in self._watches if each.next_revision]:
+            self._fail(
+                watch,
+                Compacted(f"{REPLACED}; read the current state and start a new watch from its revision"),
+            )
+
     def disown(self) -> None:
         super().disown()
         self._watches = {}
@@ -206,7 +215,7 @@ class WatchStream(ServerStream[pb.WatchResponse]):
 
     def _take(self, answer: pb.WatchResponse) -> None:
         if reason := self._of_another_cluster(answer.header.cluster_id):
-            self._leave_for_good(reason)
+            self._leave_other_cluster(reason)
         self._probe_sent = False
         self._lookout.progressed()
         self.ring.succeeded()
@@ -250,7 +259,9 @@ class WatchStream(ServerStream[pb.WatchResponse]):
             del self._by_id[watch_id]
             self._take_cancelled(watch, answer, refused=True)
         else:
-            if answer.header.revision < watch.seen_revision and self._check is None:
+            # The read also lets the session notice another restore from the same backup.
+            is_suspect = answer.header.revision < watch.seen_revision or self.cluster.is_restored
+            if is_suspect and watch.seen_revision and self._check is None:
                 self._check = asyncio.get_running_loop().create_task(self._check_revision(watch.key))
             watch.created(answer.header.revision)
 

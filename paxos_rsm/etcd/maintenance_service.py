@@ -37,6 +37,7 @@ from paxos_rsm.core.datadir.backup_format import (
     encode_head,
     padding,
 )
+from paxos_rsm.core.datadir.identity import handed_down
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted
 from paxos_rsm.etcd.kv_hash import hash_at, hash_of, revision_error, snapshot_of
@@ -83,7 +84,10 @@ SNAPSHOTS_MAX = 4
 class MaintenanceService:
     """The methods of the service. All but HashKV support any state machine."""
 
-    def __init__(self, replica: ReplicaHandle, machine: StateMachine, calls: EtcdCalls) -> None:
+    def __init__(
+        self, replica: ReplicaHandle, machine: StateMachine, calls: EtcdCalls, ancestors: tuple[int, ...] = ()
+    ) -> None:
+        self._ancestors = ancestors
         self._replica = replica
         self._machine = machine
         self._store = machine if isinstance(machine, KeyValueMachine) else None
@@ -258,6 +262,10 @@ class MaintenanceService:
         finally:
             self._snapshots -= 1
 
+    def _handed_down(self) -> tuple[int, ...]:
+        known = self._replica.status().configuration
+        return handed_down(self._ancestors, 0 if known is None else min(known.everybody))
+
     async def _send_backup(self, call: ServerCall) -> None:
         # Two views of the same state: the size must be known before the first byte is sent, and keeping the encoded
         # data would need the memory of the store a second time.
@@ -278,6 +286,7 @@ class MaintenanceService:
                 header.revision,
                 name_of(machine),
                 keys,
+                ancestors=self._handed_down(),
             )
         )
         end = END + padding(state_bytes)
@@ -289,7 +298,8 @@ class MaintenanceService:
 
         status, header = self._replica.status(), self._headers.make()
         with closing(store.view()) as view:
-            database = DatabaseWriter(store, view, status.applied_slot, status.ballot.round)
+            clusters = self._headers.cluster_id, *self._handed_down()
+            database = DatabaseWriter(store, view, status.applied_slot, status.ballot.round, clusters)
             for _ in database.plan():
                 await asyncio.sleep(0)
             pages = cut(database.pages(), BLOB_BYTES)

@@ -60,7 +60,7 @@ class EtcdServices:
             replica, config.cluster_id, config.member_id, lambda: 0 if store is None else store.revision
         )
         calls = self.calls = EtcdCalls(queries, own, headers, tuning, busiest)
-        self.maintenance = MaintenanceService(replica, machine, calls)
+        self.maintenance = MaintenanceService(replica, machine, calls, config.ancestors)
         check = partial(check_call, calls)
         self.methods = {
             **methods_of(names_of("Auth"), AuthService(replica, store, calls, tuning.bcrypt_cost), check),

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Generic, Protocol, Self
 
-from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.util.clean_up import CleanUp, result_of
 from paxos_rsm.util.locking.kept_alive import KeptAlive
 from paxos_rsm.util.steady_clock import steady_s
@@ -71,6 +71,10 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         self._existed = existed
         self._clean_up = clean_up
         self._requested = False
+        self._ending: Awaitable[bytes] | None = None
+        """The answer to its last END."""
+        self._void = ""
+        """Why it may send nothing more."""
 
     async def grant(self) -> Self:
         """Calls the command, and starts to keep the lease alive. Called by ``async with``."""
@@ -96,7 +100,7 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         """Ends the lease, so that its command runs now. Called at the end of ``async with``."""
         if self.id and not self._over:
             self.forget()
-            self._existed(await self._clean_up.finish(partial(self._send, END, self.id), 0))
+            self._existed(await self._clean_up.finish(partial(self._send_end, self.id), 0))
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
         """Queues the command that ends it. Returns its answer, or None if there is nothing to end."""
@@ -106,7 +110,21 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         return self._end(self.id)
 
     def _end(self, lease: int) -> "asyncio.Future[bytes] | None":
-        return self._clean_up.undo(partial(self._send, END, lease))
+        return self._clean_up.undo(partial(self._send_end, lease))
+
+    def _send_end(self, lease: int, timeout_s: float) -> Awaitable[bytes]:
+        if self._void:
+            raise Unavailable(self._void)
+        self._ending = self._send(END, lease, timeout_s)
+        return self._ending
+
+    def _cluster_replaced(self, why: str) -> None:
+        """A restored object may give its number to another holder. So not even an END that is queued may be sent."""
+        if self.id:
+            self._lose(why)
+            self._over, self._void = True, why
+            if type(self._ending) is asyncio.Future and not self._ending.done():
+                self._ending.set_exception(Unavailable(why))
 
     def _end_unwanted(self, granted: "asyncio.Future[Leased[V]]") -> None:
         """Ends a lease that was granted after its caller had been cancelled."""

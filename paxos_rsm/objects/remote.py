@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, Protocol, TypeVar, cast
 
-from paxos_rsm.errors import DeadlineExceeded, InvalidArgument
+from paxos_rsm.errors import DeadlineExceeded, EventsLost, InvalidArgument
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import END, AsyncObjectLease, Leased, V
 from paxos_rsm.objects.methods import Method
@@ -163,14 +163,26 @@ class AsyncObject(Generic[T]):
             raise InvalidArgument(f"{called.title} is a command, and this works only for queries")
         return called, request
 
-    async def _wait_for(self, query: Method, request: bytes, timeout_s: float | None) -> Any:
-        """Asks until the answer is true. The server should wait no longer than the caller, for ``timeout_s``."""
+    async def _wait_for(
+        self,
+        query: Method,
+        request: bytes,
+        timeout_s: float | None,
+        check: Callable[[], Awaitable[None]] | None = None,
+    ) -> Any:
+        """Asks until the answer is true. The server should wait no longer than the caller, for ``timeout_s``.
+
+        ``check`` is called before the first question and after each answer. It may raise.
+        """
         wait_s = WAIT_S if timeout_s is None else min(max(timeout_s, WAIT_S_MIN), WAIT_S)
         waiting = self._prefix + b"?" + request.removeprefix(self._prefix)
         answer = b""
-        while not answer:
+        while True:
+            if check is not None:
+                await check()
+            if answer:
+                return query.result(answer)
             answer = await self._calls.query(waiting, wait_s=wait_s, timeout_s=math.inf)
-        return query.result(answer)
 
     def watch(self, events: Events[E], *, after: int | None = None) -> AsyncEventWatch[E]:
         """Watches events of the object: those that are sent from now on, or those after a position.
@@ -189,11 +201,30 @@ class AsyncObject(Generic[T]):
             raise InvalidArgument(f"{self._definition.name} has no events {name!r}")
         query.call((after,), {})  # checks the type of `after`
 
-        async def ask(after: int | None, timeout_s: float | None) -> tuple[int, list[E]]:
-            request = self._prefix + query.call((after,), {})
-            if after is not None:
-                return await self._wait_for(query, request, timeout_s)  # type: ignore[no-any-return]
+        restores: Callable[[], int] = getattr(self._calls, "restores", lambda: 0)
+        at_start = 0
+
+        async def present() -> tuple[int, list[E]]:
+            request = self._prefix + query.call((None,), {})
             return query.result(await self._calls.query(request, timeout_s=self._timeout_s))  # type: ignore[no-any-return]
+
+        async def check_cluster() -> None:
+            if restores() != at_start:
+                last, _ = await present()
+                raise EventsLost(
+                    f"{query.title}: the cluster was replaced by a restored one, whose events have other positions. "
+                    f"Go on with after={last}",
+                    last,
+                )
+
+        async def ask(after: int | None, timeout_s: float | None) -> tuple[int, list[E]]:
+            nonlocal at_start
+            if after is not None:
+                request = self._prefix + query.call((after,), {})
+                return await self._wait_for(query, request, timeout_s, check_cluster)  # type: ignore[no-any-return]
+            found = await present()
+            at_start = restores()
+            return found
 
         return AsyncEventWatch(ask, query.title, after)
 
@@ -221,9 +252,11 @@ class AsyncObject(Generic[T]):
             return self._calls.submit(request, timeout_s=timeout_s or self._timeout_s)
 
         clean_up = getattr(self._calls, "clean_up", None) or CleanUp()
-        return AsyncObjectLease(
+        lease = AsyncObjectLease(
             lambda: self.call(method, *arguments, **named), send, commands[END].result, clean_up
         )
+        getattr(self._calls, "leases", set[object]()).add(lease)  # a client tells them of a restore
+        return lease
 
     def encoded(
         self, method: Callable[Concatenate[T, P], R], /, *arguments: P.args, **named: P.kwargs

@@ -258,6 +258,7 @@ class Server:
             alone=not config.initial_cluster,
             repair=True,
             hold_us=config.tuning.read_hold_us,
+            ancestors=config.ancestors,
         )
         keep_etcd_out(self._host.files, directory.path)
         return directory

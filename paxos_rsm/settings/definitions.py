@@ -457,6 +457,8 @@ class ServerConfig:
     peer_client_key_file: str = tls_file(
         "private key of --peer-client-cert-file; default: it is in the same file"
     )
+    ancestors: tuple[int, ...] = field(default=(), repr=False)
+    """Ids of the clusters that this one was restored or forced from, the latest first. The server sets it."""
 
     def validate(self) -> None:
         """Raises ConfigError if a value or a relation is invalid. The message names the flag."""

@@ -325,6 +325,7 @@ def restore(
 
 def restore_to(config: ServerConfig, file: Path, bump: int = 0) -> tuple[int, int, "Backup"]:
     """Creates the data directory. Returns the IDs of cluster and member, and the initial state."""
+    from paxos_rsm.core.datadir.identity import lineage
     from paxos_rsm.core.datadir.owners import check_owners
     from paxos_rsm.core.datadir.restore import restore_directory
     from paxos_rsm.core.wal.files import RealFiles
@@ -333,20 +334,22 @@ def restore_to(config: ServerConfig, file: Path, bump: int = 0) -> tuple[int, in
     # The backup is opened first, because the directory's owner may not be allowed to.
     with opened(file) as source, as_owner(config.directory):
         check_owners(config.directory)
+        fill, clusters = (_from_etcd if is_etcd_backup(source) else _from_ours)(source, str(file), bump)
         identity, initial = restore_directory(
             RealFiles(),
             config.directory,
-            (_from_etcd if is_etcd_backup(source) else _from_ours)(source, str(file), bump),
+            fill,
             name=config.name,
             member_id=config.member_id,
             cluster_id_of=lambda sha256: replace(config, restored_from=sha256).cluster_id,
             draw_bits=secrets.randbits,
+            ancestors=lineage(clusters),
         )
     return identity.cluster_id, identity.member_id, initial
 
 
-def _from_ours(source: "File", path: str, bump: int) -> Callable[["File"], None]:
-    """Reads a backup. Returns a function that writes the initial state."""
+def _from_ours(source: "File", path: str, bump: int) -> tuple[Callable[["File"], None], Sequence[int]]:
+    """Reads a backup. Returns a function that writes the initial state, and the ids of its cluster and ancestors."""
     from paxos_rsm.core.datadir.backup_format import check_backup, read_slices
     from paxos_rsm.core.datadir.restore import copy_backup
     from paxos_rsm.machines.kv.store_snapshot import read
@@ -359,28 +362,29 @@ def _from_ours(source: "File", path: str, bump: int) -> Callable[["File"], None]
             f"the backup {path} has format 1, which does not record the slices of the state, and {machine} may need "
             "them. Save the backup again with this version of paxos_rsm"
         )
+    clusters = backup.head.cluster_id, *backup.head.ancestors
     if not bump:
-        return copy_backup(source)
+        return copy_backup(source), clusters
     if machine != STORE:
         raise click.UsageError(
             f"--bump-revision needs a backup of the key-value store, but this one is of {machine}, which has no "
             "revisions"
         )
     content = read(SliceReader(read_slices(source, backup), "the key-value store"))
-    return _store_writer(backup.head, content, bump)
+    return _store_writer(backup.head, content, bump), clusters
 
 
-def _from_etcd(source: "File", path: str, bump: int) -> Callable[["File"], None]:
+def _from_etcd(source: "File", path: str, bump: int) -> tuple[Callable[["File"], None], Sequence[int]]:
     """Like :func:`_from_ours`, for a backup of etcd."""
     from paxos_rsm.core.datadir.backup_format import BackupHead
-    from paxos_rsm.etcd.files.etcd_backup import read_etcd_backup
+    from paxos_rsm.etcd.files.etcd_backup import clusters_of_etcd_backup, read_etcd_backup
 
     content, objects = read_etcd_backup(
         source, path, lambda loss: click.echo(f"Warning: {path}: {loss}", err=True)
     )
     machine = STORE_WITH_OBJECTS if objects else STORE
     head = BackupHead(bytes=0, cluster_id=0, member_id=0, applied_slot=0, revision=0, machine=machine)
-    return _store_writer(head, content, bump, objects)
+    return _store_writer(head, content, bump, objects), clusters_of_etcd_backup(source, path)
 
 
 def _store_writer(
@@ -392,7 +396,8 @@ def _store_writer(
     if bump:
         content = content.bumped(bump)
     store = content.store
-    head = replace(head, revision=store.revision, keys=len(store))
+    # Without ancestors, every release writes the same file, and so computes the same cluster id.
+    head = replace(head, revision=store.revision, keys=len(store), ancestors=())
     return lambda file: write_backup(file, head, chain(objects, slices_of(content)))
 
 

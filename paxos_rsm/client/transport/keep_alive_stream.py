@@ -109,7 +109,7 @@ class KeepAliveStream(ServerStream[pb.LeaseKeepAliveResponse]):
 
     def _take(self, answer: pb.LeaseKeepAliveResponse) -> None:
         if reason := self._of_another_cluster(answer.header.cluster_id):
-            self._leave_for_good(reason)
+            self._leave_other_cluster(reason)
         lease, future = self._sent.popleft() if self._sent else (0, None)
         if future is None or lease != answer.ID:
             raise LostError(f"it answered a keep-alive of lease {answer.ID:x} that it did not get")

@@ -174,6 +174,12 @@ class PendingQueries:
         self._sweep()
         return earliest
 
+    def end_waits(self) -> None:
+        """Gives the queries that wait an empty answer, as if their time was over."""
+        for query in self._all():
+            if query.wait_ms and not query.future.done():
+                query.future.set_result(Answer(b"", 0, 0))
+
     def fail_all(self, make_error: Callable[[], ClientError]) -> None:
         for query in self._all():
             query.fail(make_error())

@@ -30,6 +30,7 @@ from paxos_rsm.client.transport.failures import (
     code_name,
     error_of,
 )
+from paxos_rsm.client.transport.own_cluster import REPLACED, OwnCluster
 from paxos_rsm.client.transport.patience import Patience
 from paxos_rsm.client.transport.reads import PROBE_ID, Answer, PendingQueries, Query
 from paxos_rsm.client.transport.stream import WRONG_FOR_EVER, LostError, ServerStream
@@ -90,7 +91,7 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         self._window = Window(in_flight_max=in_flight_max)
         self._reads = PendingQueries(in_flight_max=in_flight_max)
         self._timeout_ms = session_timeout_ms
-        self.cluster_id = cluster_id
+        self.cluster = OwnCluster(cluster_id)
         self._incarnation = 0
         """The server that had the session last. Distinguishes clusters with the same id."""
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -102,6 +103,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         self._opened = False
         self._heard = False
         self._probe_due = False
+        self._was_forming = False
+        """Whether a restored cluster had not formed at the last ping. Another ping then asks for its members."""
         self._frame_next = False
         self._refusal = ""
         """Why a busy server has refused a request; empty if it has not. No further requests are sent to it."""
@@ -112,10 +115,21 @@ class SessionStream(ServerStream[pb.ServerMessage]):
 
     def of_another_cluster(self, cluster_id: int) -> str:
         """Returns why a server of ``cluster_id`` is refused; empty if it is not. Remembers the first cluster."""
-        if cluster_id and self.cluster_id and cluster_id != self.cluster_id:
-            return f"it is of cluster {cluster_id:x}, but this client uses cluster {self.cluster_id:x}"
-        self.cluster_id = cluster_id or self.cluster_id
-        return ""
+        return self.cluster.refusal(cluster_id)
+
+    @property
+    def cluster_id(self) -> int:
+        return self.cluster.id
+
+    def cluster_replaced(self) -> None:
+        super().cluster_replaced()
+        self._reads.end_waits()
+        self._window.session_lost(
+            lambda: SessionExpired(
+                f"{REPLACED} before the result of a command arrived. The command was not sent again, and may or may "
+                "not be part of the restored state: read the state to find out"
+            )
+        )
 
     def for_child(self, endpoints: Sequence[str]) -> "SessionStream":
         """Returns a stream with the same settings and a session of its own, for a child process."""
@@ -123,8 +137,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
             endpoints,
             in_flight_max=self._in_flight_max,
             session_timeout_ms=self._timeout_ms,
-            cluster_id=self.cluster_id,
         )
+        child.cluster = self.cluster
         child.inherited_loops = self.inherited_loops + ((self._loop,) if self._loop else ())
         child._closed = self._closed
         return child
@@ -322,6 +336,9 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         """The server has returned a result."""
         self._lookout.progressed()
         self.ring.succeeded()
+        if self._was_forming:
+            self._was_forming = False
+            self._probe()
 
     # ---- from the server ---------------------------------------------------------------------------------
 
@@ -381,6 +398,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
     def _take_read_results(self, answer: pb.ReadResults) -> None:
         if answer.id == PROBE_ID:
             self._probe_sent = False
+            self._was_forming = bool(answer.ancestors) and not answer.incarnations
+            self.cluster.take_ping(answer)
             return
         if answer.HasField("failure"):
             self._take_read_failure(answer.id, answer.failure)
@@ -400,7 +419,7 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         if failure.code == StatusCode.FAILED_PRECONDITION:
             # The server belongs to another cluster. (INVALID_ARGUMENT refers to the query.)
             self._reads.ask_again(read_id)
-            self._leave_for_good(failure.message)
+            self._leave_other_cluster(failure.message)
         elif failure.code == StatusCode.RESOURCE_EXHAUSTED:
             self._reads.ask_again(read_id)
             self._refusal = f"{code_name(failure.code)}: {failure.message}"
@@ -427,6 +446,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
                 raise LostError(said)
             if failure.message in NO_SESSION:
                 self._fail_waiting(partial(error_of, failure.code, failure.message))
+            elif failure.code == StatusCode.FAILED_PRECONDITION:
+                self._leave_other_cluster(failure.message)
             elif failure.code in WRONG_FOR_EVER:
                 self._leave_for_good(failure.message)
         elif failure.not_executed and failure.code == StatusCode.RESOURCE_EXHAUSTED:
@@ -446,7 +467,7 @@ class SessionStream(ServerStream[pb.ServerMessage]):
     def _check_cluster(self, cluster_id: int) -> None:
         reason = self.of_another_cluster(cluster_id)
         if reason:
-            self._leave_for_good(reason)
+            self._leave_other_cluster(reason)
 
     def _fail_waiting(self, error: Callable[[], ClientError]) -> None:
         self._window.fail_pending(error)

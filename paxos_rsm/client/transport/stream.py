@@ -23,6 +23,7 @@ from google.protobuf.message import DecodeError, Message
 
 from paxos_rsm.client.transport.credentials import LoginRefused
 from paxos_rsm.client.transport.endpoints import EndpointRing, is_starting, may_repeat, open_channel
+from paxos_rsm.client.transport.own_cluster import REPLACED, OwnCluster
 from paxos_rsm.client.transport.patience import Lookout, Patience
 from paxos_rsm.errors import ClientError, InvalidArgument
 from paxos_rsm.util.forks import this_process
@@ -58,6 +59,7 @@ class ServerStream(abc.ABC, Generic[M]):
 
     def __init__(self, endpoints: Sequence[str], patience: Patience) -> None:
         self.ring = EndpointRing(endpoints)
+        self.cluster = OwnCluster()
         self._lookout = Lookout(patience)
         self._runner: asyncio.Task[None] | None = None
         self._closed = False
@@ -68,6 +70,9 @@ class ServerStream(abc.ABC, Generic[M]):
         """Returns the stream that replaces this one in a child process."""
         self.when_needed: Callable[[], None] = lambda: None
         """Called before a task of this stream begins."""
+        self._other_cluster = ""
+        """Why the last server was left, if it is of another cluster that may be a successor."""
+        self._inquiry: asyncio.Task[bool] | None = None
         # State of the present stream.
         self._lost: asyncio.Future[str | RpcError] | None = None
         """Gets the reason when the stream is lost. None while there is no stream."""
@@ -104,6 +109,10 @@ class ServerStream(abc.ABC, Generic[M]):
     def disown(self) -> None:
         """This process is a fork. The stream never connects again, even if the child runs the parent's tasks."""
         self._closed = True
+
+    def cluster_replaced(self) -> None:
+        """The client follows a successor of its cluster. Subclasses end what belongs to the old one."""
+        self._drop(REPLACED)
 
     @property
     def here(self) -> Self:
@@ -159,6 +168,13 @@ class ServerStream(abc.ABC, Generic[M]):
         self._refuse(reason)
         raise LostError(reason)
 
+    def _leave_other_cluster(self, reason: str) -> NoReturn:
+        """Ends :meth:`_take` because the server is of another cluster. It is refused unless that is a successor."""
+        if self.cluster.is_pinned:
+            self._leave_for_good(reason)
+        self._other_cluster = reason
+        raise LostError(reason)
+
     @abc.abstractmethod
     def _fail_waiting(self, error: Callable[[], ClientError]) -> None:
         """No server can be used. Fails every caller whose request may be repeated."""
@@ -193,6 +209,8 @@ class ServerStream(abc.ABC, Generic[M]):
     async def _end(self, runner: "asyncio.Task[None]") -> None:
         self._closing.set()
         self._drop("the client was closed")
+        if self._inquiry is not None:
+            self._inquiry.cancel()
         await asyncio.wait([runner])
 
     def _start_looking(self) -> None:
@@ -308,7 +326,12 @@ class ServerStream(abc.ABC, Generic[M]):
                 self.ring.go_home()
                 self.ring.go_nearer()
                 endpoint = self.ring.current
+                replacements = self.cluster.replacements
                 reason = await self._serve(endpoint)
+                if self._other_cluster:
+                    await self._inquire(endpoint, replacements)
+                if self.cluster.replacements != replacements:
+                    continue
                 if self.ring.current != endpoint:
                     continue  # a move to the home, or to a nearer server
                 if isinstance(reason, RpcError) and self.ring.is_useless(reason):
@@ -338,6 +361,22 @@ class ServerStream(abc.ABC, Generic[M]):
             self._runner = None
             if is_cancelled and self._is_wanted and not self._closed:
                 self._wake()  # the program has cancelled all tasks, and some still free what they hold
+
+    async def _inquire(self, endpoint: str, replacements: int) -> None:
+        """Refuses a server of another cluster, unless the client follows that cluster, or may do so later."""
+        reason, self._other_cluster = self._other_cluster, ""
+        if self._closed:
+            return
+        inquiry = self._inquiry = asyncio.create_task(
+            self.cluster.is_successor(endpoint, list(self.ring)), name=f"{self.TASKS} inquiry"
+        )
+        try:
+            await asyncio.wait([inquiry])
+        finally:
+            self._inquiry = None
+            inquiry.cancel()
+        if not inquiry.cancelled() and not inquiry.result() and self.cluster.replacements == replacements:
+            self._refuse(reason)
 
     async def _pause(self, seconds: float) -> None:
         """Waits, but not longer than until the client is closed, or its home works again."""

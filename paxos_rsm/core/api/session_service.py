@@ -119,6 +119,7 @@ class SessionService:
         self.busiest = busiest
         self.slow = slow
         self.cluster_id = config.cluster_id
+        self._ancestors = config.ancestors
         self.member_id = config.member_id
         self.incarnation = incarnation
         self.frame_bytes_max = config.tuning.frame_bytes_max
@@ -144,6 +145,16 @@ class SessionService:
         return not incarnation or (
             known is not None and (incarnation in known.everybody or incarnation in known.removed)
         )
+
+    def ping_answer(self, read_id: int) -> pb.ReadResults:
+        """Tells the clients of an earlier cluster that this one was restored from it."""
+        answer = self.reads.head(read_id)
+        if self._ancestors:
+            answer.ancestors.extend(self._ancestors)
+            known = self.replica.status().configuration
+            if known is not None:
+                answer.incarnations.extend(sorted(known.everybody.union(known.removed)))
+        return answer
 
     def methods(self) -> Methods:
         return by_path([SERVICE], {"Stream": RpcMethod(self._begin, takes_stream=True, gives_stream=True)})
@@ -604,7 +615,7 @@ class SessionCall:
 
     def _answer_ping(self, read_id: int) -> None:
         """Answers before all other queued messages, because a ping must not wait behind a large response."""
-        answer = pb.ServerMessage(read_results=self._service.reads.head(read_id)).SerializeToString()
+        answer = pb.ServerMessage(read_results=self._service.ping_answer(read_id)).SerializeToString()
         self._queue.appendleft(_Message(answer, len(answer)))
         self._count(len(answer))
         self.write()

@@ -34,8 +34,11 @@ END = SLICE_HEAD.pack(0xFFFF_FFFF)
 _END_LENGTH = 0xFFFF_FFFF
 
 _MAGIC = b"paxos_rsm snapshot "
+_JSON_BYTES_MAX = HEAD_BYTES - len(_MAGIC) - 3
 _VERSION = 2
 _READABLE = (1, _VERSION)
+_EXTENSIONS = "version"
+"""The entry of the head that has newer fields. Earlier releases ignore this one, and refuse any other new one."""
 _READ_BYTES = 1 << 20
 _NAME_CHARS_MAX = 200
 _NUMBER_MAX = (1 << 64) - 1
@@ -57,6 +60,8 @@ class BackupHead:
     keys: int | None = None
     """Number of keys in the key-value store; None if unknown."""
     version: int = _VERSION
+    ancestors: tuple[int, ...] = ()
+    """Ids of the clusters that its cluster was restored or forced from."""
 
 
 @frozen
@@ -73,10 +78,14 @@ class Backup:
 def encode_head(head: BackupHead) -> bytes:
     """Encodes the first 512 bytes of a file."""
     told: dict[str, Any] = {**asdict(head), "machine": head.machine[:_NAME_CHARS_MAX]}
-    del told["version"]
+    del told["version"], told["ancestors"]
+    if head.ancestors:
+        told[_EXTENSIONS] = {"ancestors": head.ancestors}
     text = json.dumps(told, ensure_ascii=True)
+    if head.ancestors and len(text) >= _JSON_BYTES_MAX:  # a restore needs the name more
+        return encode_head(replace(head, ancestors=head.ancestors[:-1]))
     # Shortens a long name, because JSON may write each letter as six characters.
-    while len(text) >= HEAD_BYTES - len(_MAGIC) - 3:
+    while len(text) >= _JSON_BYTES_MAX:
         told["machine"] = told["machine"][: len(told["machine"]) // 2]
         text = json.dumps(told, ensure_ascii=True)
     return (_MAGIC + b"%d\n" % _VERSION + text.encode()).ljust(HEAD_BYTES - 1) + b"\n"
@@ -155,13 +164,14 @@ def _decode_head(data: bytes, path: str) -> BackupHead:
         )
     try:
         told = json.loads(rest)
-        head = BackupHead(**{**told, "version": int(number)})
-    except (ValueError, TypeError, RecursionError):
+        ancestors = tuple(told.pop(_EXTENSIONS, {}).get("ancestors", ()))
+        head = BackupHead(**told, version=int(number), ancestors=ancestors)
+    except (ValueError, TypeError, AttributeError, RecursionError):
         raise damaged_backup(path, "its head cannot be read") from None
     numbers = (head.bytes, head.cluster_id, head.member_id, head.applied_slot, head.revision, head.keys or 0)
     if (
         len(data) < HEAD_BYTES
-        or not all(type(each) is int and 0 <= each <= _NUMBER_MAX for each in numbers)
+        or not all(type(each) is int and 0 <= each <= _NUMBER_MAX for each in (*numbers, *ancestors))
         or type(head.machine) is not str
     ):
         raise damaged_backup(path, "its head cannot be read")

@@ -86,6 +86,7 @@ class DataDirectory:
         alone: bool = False,
         repair: bool = False,
         hold_us: int = 0,
+        ancestors: tuple[int, ...] = (),
     ) -> "DataDirectory":
         """Opens the directory of the member ``name``, or creates it if it is empty.
 
@@ -99,7 +100,7 @@ class DataDirectory:
         lock = make_and_lock(files, directory)
         try:
             finish_replacement(files, directory)
-            wanted = Identity(cluster_id, member_id, name, 0, joined=joined)
+            wanted = Identity(cluster_id, member_id, name, 0, joined=joined, ancestors=ancestors)
             identity = _identify(files, directory, wanted, draw_bits)
             if identity.boot_count == 0:
                 identity = dataclasses.replace(identity, founded_alone=alone and not identity.joined)

@@ -8,6 +8,7 @@ server has started, and the log may be missing.
 Versions without lives read this file, and drop the list when they start. So the list never has a gap.
 """
 
+from collections.abc import Iterable
 from dataclasses import fields, replace
 
 from google.protobuf.message import DecodeError
@@ -28,6 +29,9 @@ FORMAT_VERSION = 2
 version 2.
 """
 _READABLE = (1, FORMAT_VERSION)
+
+ANCESTORS_MAX = 6
+"""Maximum length of the ancestors of a cluster. They must fit into the head of a backup."""
 
 IDENTITY_NAME = "identity"
 NEXT_IDENTITY_NAME = "identity.next"
@@ -59,6 +63,11 @@ class Identity:
     """Why a peer has refused this directory as a copy. If that is set, the directory never votes again."""
     founded_alone: bool = False
     """Whether its first start had no ``--initial-cluster``. Earlier releases do not record it."""
+    ancestors: tuple[int, ...] = ()
+    """Ids of the clusters that this one was restored or forced from, the latest first. Clients of them follow it.
+
+    The id of a restored ancestor is followed by an incarnation of one of its members, because ids of restores repeat.
+    """
 
     def started(self, life: Life, hold_us: int) -> "Identity":
         """Returns the identity of the next start. ``hold_us`` never decreases: an earlier hold may still last."""
@@ -94,6 +103,18 @@ class Identity:
                 )
 
 
+def handed_down(ancestors: tuple[int, ...], incarnation: int) -> tuple[int, ...]:
+    """Returns what follows the id of a cluster in the ancestors of its successors."""
+    return (incarnation, *ancestors) if ancestors else ()
+
+
+def lineage(clusters: Iterable[int]) -> tuple[int, ...]:
+    """Returns the ancestors of a new cluster: the latest and the oldest of ``clusters``, which starts at its origin."""
+    ids = [each for each in dict.fromkeys(clusters) if each]
+    del ids[ANCESTORS_MAX - 1 : -1]
+    return tuple(ids)
+
+
 def coming_identity(files: FileSystem, directory: str) -> Identity | None:
     """Returns the identity that the next start will use. Raises the errors of :func:`read_identity`."""
     coming = read_identity(files, directory, NEXT_IDENTITY_NAME)
@@ -125,7 +146,7 @@ def read_identity(files: FileSystem, directory: str, name: str = IDENTITY_NAME) 
             f"{message.cluster_id}, started {message.boot_count} times, which cannot be. {_ADD_ANEW}"
         )
     values = {each.name: getattr(message, each.name) for each in fields(Identity)}
-    return Identity(**values | {"lives": lives_from_pb(message.lives)})
+    return Identity(**values | {"lives": lives_from_pb(message.lives), "ancestors": tuple(message.ancestors)})
 
 
 def draw_incarnation(draw_bits: DrawBits) -> int:

@@ -35,6 +35,7 @@ def restore_directory(
     member_id: int,
     cluster_id_of: Callable[[str], int],
     draw_bits: DrawBits,
+    ancestors: tuple[int, ...] = (),
 ) -> tuple[Identity, Backup]:
     """Creates the data directory of the member ``name``. ``fill`` writes its initial state.
 
@@ -57,6 +58,7 @@ def restore_directory(
             name,
             draw_incarnation(draw_bits),
             restored_from=backup.sha256,
+            ancestors=ancestors,
         )
         write_identity(files, directory, identity)
     except OSError as error:

@@ -464,6 +464,7 @@ class ReplicaLoop:
             process=identity.lives[-1].process,
             joining=identity.joined and not formed,
             restored_from=identity.restored_from,
+            ancestors=identity.ancestors,
             machine_versions=self._notices.versions,
             machine_forms=self._notices.forms,
             lives=identity.lives,

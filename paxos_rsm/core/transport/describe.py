@@ -44,11 +44,13 @@ class Description:
     cluster_id: int
     configuration: Configuration | None
     """None if the cluster is still forming."""
+    ancestors: tuple[int, ...] = ()
+    """Ids of the clusters that it was restored or forced from."""
 
 
 def encode_description(description: Description) -> bytes:
     """Encodes the response to Describe."""
-    message = pb.DescribeResponse(cluster_id=description.cluster_id)
+    message = pb.DescribeResponse(cluster_id=description.cluster_id, ancestors=description.ancestors)
     if description.configuration is not None:
         message.configuration.CopyFrom(configuration_to_pb(description.configuration))
     return message.SerializeToString()
@@ -71,7 +73,7 @@ def decode_description(data: bytes) -> Description:
         )
     if not all(0 < member.member_id <= NUMBER_MAX for member in configuration.members):
         raise MalformedMessage(f"a member id is not from 1 to {NUMBER_MAX}")
-    return Description(message.cluster_id, configuration)
+    return Description(message.cluster_id, configuration, tuple(message.ancestors))
 
 
 def join_identity(description: Description, name: str, peer_url: str) -> tuple[int, int]:

@@ -99,6 +99,8 @@ class Hello:
     """The highest such number that each peer has reported to it; the transport sets it."""
     level_min: int = 0
     """The level that a peer needs to execute this server's log. It is not sent."""
+    ancestors: tuple[int, ...] = ()
+    """Ids of the clusters that its cluster comes from. Only sent to servers that join, in a Description."""
 
 
 class RefusalReason(IntEnum):

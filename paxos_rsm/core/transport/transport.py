@@ -519,7 +519,8 @@ class Transport:
         return host_of(self._members.get(member.member_id, member).peer_url)
 
     def _describe(self) -> bytes:
-        return encode_description(Description(self.hello().cluster_id, self._configuration))
+        hello = self.hello()
+        return encode_description(Description(hello.cluster_id, self._configuration, hello.ancestors))
 
     def _say_too_large(self, kind: str, size_bytes: int) -> None:
         self._log.say(

@@ -19,6 +19,7 @@ from paxos_rsm.etcd.files.etcd_database import (
     KEYS,
     BrokenHistory,
     Warn,
+    cluster_ids,
     count_keys,
     is_of_old_etcd,
     read_objects,
@@ -62,6 +63,15 @@ def read_etcd_backup(file: File, path: str, warn: Warn = lambda _: None) -> tupl
                 f"store is compacted at revision {content.store.revision}"
             )
         return content, list(read_objects(database))
+    except ValueError as error:
+        raise damaged_backup(path, str(error)) from None
+
+
+def clusters_of_etcd_backup(file: File, path: str) -> list[int]:
+    """Returns the ids of our cluster that has made a backup, and of its ancestors. Does not verify the checksum."""
+    size = file.size()
+    try:
+        return cluster_ids(Database(file.pread, size - size % BLOCK_BYTES))
     except ValueError as error:
         raise damaged_backup(path, str(error)) from None
 

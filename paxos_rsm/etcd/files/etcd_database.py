@@ -53,6 +53,8 @@ COMPACTIONS = (b"scheduledCompactRev", b"finishedCompactRev")
 ENABLED, ACCESS_REVISION = b"authEnabled", b"authRevision"
 STORAGE_VERSION, CLUSTER_VERSION = b"storageVersion", b"clusterVersion"
 LOG_POSITION = (b"consistent_index", b"term")
+CLUSTER_IDS = b"paxos_rsm clusters"
+"""The value in ``meta`` with the ids of our cluster and of its ancestors. etcd ignores it."""
 
 Warn: TypeAlias = Callable[[str], object]
 """Called with a sentence for each kind of content that is not restored as it was."""
@@ -113,6 +115,12 @@ def read_objects(database: Database) -> Iterator[bytes]:
     for items in database.items(OBJECTS):
         for _, piece in items:
             yield piece
+
+
+def cluster_ids(database: Database) -> list[int]:
+    """Returns the ids of our cluster that has written a database, and of its ancestors."""
+    ids = _small(database, META).get(CLUSTER_IDS, b"")
+    return [] if len(ids) % NUMBER.size else [number for (number,) in NUMBER.iter_unpack(ids)]
 
 
 def storage_version(database: Database) -> str:
@@ -232,8 +240,18 @@ def _is_text(name: bytes) -> bool:
 class DatabaseWriter:
     """Writes a store as of one moment. The view must stay open until all is written."""
 
-    def __init__(self, machine: KeyValueMachine, view: StoreView, index: int = 1, term: int = 1) -> None:
-        """``view`` is the present one of ``machine``. ``index`` and ``term`` are a position in the log, not 0."""
+    def __init__(
+        self,
+        machine: KeyValueMachine,
+        view: StoreView,
+        index: int = 1,
+        term: int = 1,
+        clusters: Iterable[int] = (),
+    ) -> None:
+        """``view`` is the present one of ``machine``. ``index`` and ``term`` are a position in the log, not 0.
+
+        ``clusters`` has the ids of the cluster and of its ancestors.
+        """
         access = machine.access
         self._view = view
         self._leases = machine.leases()
@@ -245,6 +263,8 @@ class DatabaseWriter:
         meta = dict(zip(LOG_POSITION, map(NUMBER.pack, (index, term)), strict=True))
         if view.compacted_revision >= 0:
             meta |= dict.fromkeys(COMPACTIONS, REVISION.pack(view.compacted_revision, b"_", 0))
+        if ids := b"".join(map(NUMBER.pack, clusters)):
+            meta[CLUSTER_IDS] = ids
         self._others = {
             **{name: {} for name in OF_THE_CLUSTER},
             META: meta,

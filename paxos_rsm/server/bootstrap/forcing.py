@@ -19,7 +19,7 @@ from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.codec.frames import decode_frame, expire_frame
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.datadir.etcd_directory import refuse_etcd_directory
-from paxos_rsm.core.datadir.identity import Identity, coming_identity
+from paxos_rsm.core.datadir.identity import Identity, coming_identity, handed_down, lineage
 from paxos_rsm.core.datadir.replacement import decide_replacement, finish_replacement, stage_snapshot
 from paxos_rsm.core.datadir.snapshot_format import SnapshotMeta
 from paxos_rsm.core.paxos.membership import Configuration, Member
@@ -194,7 +194,7 @@ class Survivor:
     def force(self, machine: StateMachine) -> Identity:
         """Starts a new cluster in the directory. Raises MachineFailed, LogIOError or DiskFull."""
         directory, files = self._directory, self._files
-        replayed = self._replay(machine)
+        old, replayed = directory.identity, self._replay(machine)
         cluster_id, incarnation = (self._draw_bits(63) or 1 for _ in range(2))
         identity = Identity(
             cluster_id,
@@ -203,6 +203,7 @@ class Survivor:
             incarnation,
             joined=True,
             restored_from=directory.identity.restored_from,
+            ancestors=lineage((old.cluster_id, *handed_down(old.ancestors, old.incarnation))),
         )
         slot = replayed.applied_slot
         meta = SnapshotMeta(identity.cluster_id, slot, slot, self._alone(identity))

@@ -49,7 +49,7 @@ async def identified(config: ServerConfig, files: FileSystem) -> ServerConfig:
     """Returns ``config`` with the ids of this server. Raises ConfigError, RefusedByCluster or StorageError."""
     identity = await stored_identity(config, files)
     if identity is not None:
-        config = renamed(config, identity.name)
+        config = replace(renamed(config, identity.name), ancestors=identity.ancestors)
         if identity.restored_from:
             config = replace(config, restored_from=identity.restored_from)
         # A cluster keeps its ids when members or addresses change, so --initial-cluster may now give others.
@@ -63,7 +63,8 @@ async def identified(config: ServerConfig, files: FileSystem) -> ServerConfig:
     def mine(description: Description) -> tuple[int, int]:
         return join_identity(description, config.name, config.peer_url)
 
-    return config.joined_as(*mine(await _describe(config, check=mine)))
+    description = await _describe(config, check=mine)
+    return replace(config, ancestors=description.ancestors).joined_as(*mine(description))
 
 
 def renamed(config: ServerConfig, first_name: str) -> ServerConfig:

@@ -71,7 +71,8 @@ async def as_substitute(config: ServerConfig, files: FileSystem) -> ServerConfig
             "this server joins as a new member. Its old data was set aside, and may be deleted when it votes again",
             extra={"old_data": moved_to},
         )
-    return replace(config, initial_cluster_state="existing").joined_as(cluster_id, member_id)
+    joining = replace(config, initial_cluster_state="existing", ancestors=told.ancestors)
+    return joining.joined_as(cluster_id, member_id)
 
 
 def _is_obsolete(files: FileSystem, path: str, identity: Identity, configuration: Configuration) -> bool:

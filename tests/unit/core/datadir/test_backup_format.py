@@ -1,6 +1,7 @@
 """Backup files: round trips, and refusal of damaged, truncated and newer files."""
 
 import hashlib
+import json
 
 import pytest
 
@@ -9,6 +10,7 @@ from paxos_rsm.core.datadir.backup_format import (
     HEAD_BYTES,
     SLICE_HEAD,
     BackupHead,
+    _decode_head,
     check_backup,
     encode_head,
     padding,
@@ -111,3 +113,17 @@ def test_a_head_that_cannot_be_read_is_refused(told):
 def test_a_head_has_its_length_whatever_the_machine_is_called():
     head = BackupHead(1, 2**64 - 1, 2**64 - 1, 2**63, 2**63, "\U0001f980" * 300, 9)
     assert len(encode_head(head)) == HEAD_BYTES
+
+
+def test_ancestors_need_no_new_entry_in_the_head_and_never_shorten_the_name():
+    """Earlier releases refuse a head with an unknown entry, and overwrite ``version``."""
+    ancestors = tuple(2**63 - number for number in range(1, 7))
+    for machine, all_fit in (("a:B", True), ("a:" + "B" * 198, False)):
+        head = BackupHead(2**40, 2**62, 2**62, 2**40, 2**40, machine, 2**30, ancestors=ancestors)
+        data = encode_head(head)
+        assert json.loads(data.partition(b"\n")[2]).keys() == {
+            *("bytes", "cluster_id", "member_id", "applied_slot", "revision", "machine", "keys", "version")
+        }
+        found = _decode_head(data, "/b")
+        assert (found.machine, found.ancestors) == (machine, ancestors[: len(found.ancestors)])
+        assert (len(found.ancestors) == 6) == all_fit

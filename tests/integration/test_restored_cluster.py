@@ -1,0 +1,186 @@
+"""A running client whose cluster is replaced by a restored one. unit/client/transport has the rules for following."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from paxos_rsm import Client, Compacted, EventsLost, InvalidArgument, UnknownOutcome
+from paxos_rsm._proto import maintenance_pb2
+from paxos_rsm.objects import Events, Leased, Replicated, command, query
+from paxos_rsm.wire.channel import Channel
+from tests.integration.command_line import ask, restore
+from tests.integration.waiting import TIMEOUT_S, eventually, same_state
+
+
+class Seats(Replicated):
+    taken: dict[str, int]
+    news: Events[str] = Events(keep=10)
+
+    @command
+    def take(self, name: str) -> Leased:
+        leased = self.lease(600, self._free, name)
+        self.taken[name] = leased.id
+        self.news.send(name)
+        return leased
+
+    @command
+    def _free(self, name: str) -> None:
+        del self.taken[name]
+
+    @query
+    def names(self) -> list[str]:
+        return sorted(self.taken)
+
+
+def saved(cluster, file):
+    result = ask(cluster, "snapshot", "save", str(file))
+    assert result.returncode == 0, result.stderr
+    return file
+
+
+async def saved_as_by_etcdctl(server, file):
+    channel, blobs = Channel(server.endpoint), []
+    call = await channel.stream("/etcdserverpb.Maintenance/Snapshot")
+    call.write_nowait(b"", end=True)
+    while (message := await call.read()) is not None:
+        blobs.append(maintenance_pb2.SnapshotResponse.FromString(message).blob)
+    await channel.close()
+    file.write_bytes(b"".join(blobs))
+    return file
+
+
+def replace(cluster, backup, *more):
+    """Restores a backup at the addresses of the cluster."""
+    for server in cluster:
+        server.kill()
+        server.wipe()
+        restore(cluster, server, backup, *more)
+    cluster.start()
+
+
+def write(cluster, key, times=1):
+    with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
+        for _ in range(times):
+            kv.put(key)
+
+
+def test_holds_are_lost_watches_end_and_commands_are_not_repeated(new_cluster, tmp_path):
+    cluster = new_cluster(1, objects={"seats": Seats})
+    cluster.start()
+    with Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv, ThreadPoolExecutor() as threads:
+        seats, lock, lease = kv.object(Seats, "seats"), kv.lock("job", ttl_s=600), kv.lease(600).grant()
+        token = lock.acquire()
+        backup = saved(cluster, tmp_path / "backup.db")
+        with seats.watch(Seats.news) as news, seats.lease(Seats.take, "old") as seat, kv.watch("k") as watch:
+            assert news.next(TIMEOUT_S) == "old"
+            next_news = threads.submit(news.next, TIMEOUT_S)
+            cluster["n1"].stop()
+            put = threads.submit(kv.put, "in flight")
+            eventually(lambda: kv._twin._session._window.in_flight, "command in flight")
+            replace(cluster, backup)
+            with pytest.raises(UnknownOutcome, match="restored"):
+                put.result()
+            with pytest.raises(Compacted, match="restored"):
+                watch.next(TIMEOUT_S)
+            with pytest.raises(EventsLost, match="restored"):
+                next_news.result()
+            assert all(each.lost.wait(TIMEOUT_S) for each in (lock, lease, seat))
+            assert seats.call(Seats.take, "new").id == seat.id
+        assert seats.call(Seats.names) == ["new"], "the old holder has not ended the lease with its number"
+        assert not kv.get("in flight")
+        assert kv.get(lock.key), "the backup has the lock"
+        assert lock.acquire() > token
+
+
+def test_it_follows_one_restore_after_another(new_cluster, tmp_path):
+    cluster = new_cluster(1)
+    cluster.start()
+    first = saved(cluster, tmp_path / "first.db")
+    clients = [Client(cluster.endpoints, timeout_s=TIMEOUT_S) for _ in range(3)]
+    with clients[0] as idle, clients[1] as busy, clients[2] as late:
+        assert not idle.get("second")
+        busy.put("second")
+        replace(cluster, first)
+        assert not busy.get("second")
+        busy.put("second")
+        replace(cluster, saved(cluster, tmp_path / "second.db"), "--bump-revision=9", "--mark-compacted")
+        assert all(kv.get("second") for kv in clients), (
+            "the first and the last have not seen the second cluster"
+        )
+        replace(cluster, first)
+        assert not any(kv.get("second") for kv in clients), "an older backup"
+        with late.watch("k") as watch:
+            late.put("k")
+            watch.next(TIMEOUT_S)
+            late._background.pause(is_ahead := threading.Event())
+            replace(cluster, first)  # has the same id
+            write(cluster, "other", 3)
+            is_ahead.set()
+            with pytest.raises(Compacted, match="restored"):
+                watch.next(TIMEOUT_S)
+
+
+def test_backups_of_etcdctl_and_members_that_join_know_the_ancestors(new_cluster, tmp_path):
+    old, new = new_cluster(1), new_cluster(1)
+    old.start()
+    cluster_id = old["n1"].status().cluster_id
+    restore(new, new["n1"], asyncio.run(saved_as_by_etcdctl(old["n1"], tmp_path / "etcd.db")))
+    old.close()
+    new.start()
+    joiner = new.add()
+    assert ask(new, "member", "add", joiner.name, "--peer-urls", joiner.peer_url).returncode == 0
+    joiner.start()
+    eventually(lambda: same_state(new), "state that all have")
+    with Client(joiner.endpoint, timeout_s=TIMEOUT_S) as kv:
+        kv._twin._session.of_another_cluster(cluster_id)
+        assert kv.put("k").revision
+
+
+def test_it_follows_a_forced_cluster_and_logs_in_again(new_cluster):
+    cluster = new_cluster(2)
+    cluster.start()
+    for line in ("user add root:secret", "user grant-role root root", "auth enable"):
+        assert ask(cluster, *line.split()).returncode == 0
+    with (
+        Client(cluster.endpoints, timeout_s=TIMEOUT_S, user="root", password="secret") as kv,
+        kv.watch("k") as watch,
+    ):
+        lock = kv.lock("job", ttl_s=600)
+        lock.acquire()
+        for server in cluster:
+            server.kill()
+        cluster["n1"].flags += ["--force-new-cluster", "--yes"]
+        cluster["n1"].start()
+        assert lock.lost.wait(TIMEOUT_S)
+        with pytest.raises(Compacted):
+            watch.next(TIMEOUT_S)
+        assert kv.put("k").revision
+
+
+def test_it_refuses_a_copy_while_its_cluster_answers_and_any_other_cluster(new_cluster, tmp_path):
+    own, copy, foreign = (new_cluster(1) for _ in range(3))
+    own.start()
+    restore(copy, copy["n1"], saved(own, tmp_path / "own.db"))
+    foreign.start()
+    replace(foreign, saved(foreign, tmp_path / "foreign.db"))
+    write(own, "later")
+    with Client(own.endpoints) as kv:
+        cluster_id = kv.status()[0].cluster_id
+    with (
+        Client([*own.endpoints, *copy.endpoints], timeout_s=TIMEOUT_S) as kv,
+        Client(copy.endpoints, timeout_s=TIMEOUT_S, cluster_id=cluster_id) as pinned,
+        Client(foreign.endpoints, timeout_s=TIMEOUT_S) as misled,
+    ):
+        assert kv.get("later")
+        copy.start()
+        session = kv._twin._session
+        kv._background.look(lambda: session._drop("a test"))  # the copy is next
+        assert kv.get("later")
+        misled._twin._session.of_another_cluster(cluster_id)
+        own["n1"].kill()
+        for refusing in (pinned, misled):
+            with pytest.raises(InvalidArgument, match="cluster"):
+                refusing.get("later")
+        assert not kv.get("later")

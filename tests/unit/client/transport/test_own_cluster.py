@@ -1,0 +1,63 @@
+"""Which clusters a client follows. integration/test_restored_cluster.py has real restores."""
+
+import pytest
+
+from paxos_rsm._proto import session_pb2 as pb
+from paxos_rsm.client.transport import own_cluster
+from paxos_rsm.client.transport.own_cluster import OwnCluster
+from paxos_rsm.wire.codes import RpcError, StatusCode
+
+A, B, C, FOREIGN = 10, 11, 12, 99
+DOWN = RpcError(StatusCode.UNAVAILABLE, "no connection")
+
+
+def server(cluster_id, *ancestors, members=(1,)):
+    return pb.ReadResults(
+        cluster_id=cluster_id, ancestors=ancestors, incarnations=members if ancestors else ()
+    )
+
+
+@pytest.mark.parametrize(
+    ("own", "met", "other", "outcome"),
+    [
+        (server(A), server(B, A), DOWN, "follows"),
+        (server(A), server(C, B, A), server(FOREIGN), "follows"),
+        (server(C, B, 7, A), server(B, A, members=(8,)), DOWN, "follows"),
+        (server(B, A), server(C, A, members=(2,)), DOWN, "follows"),
+        (server(A), server(B, A), server(A), "waits"),
+        (server(A), server(B, A, members=()), DOWN, "waits"),
+        (server(A), DOWN, DOWN, "waits"),
+        (server(A), server(FOREIGN), DOWN, "refuses"),
+        (server(B, A), server(C, FOREIGN, members=(2,)), DOWN, "refuses"),
+        (server(B, A), server(A), DOWN, "refuses"),
+        (server(C, B, 7, A), server(B, A, members=(6, 7)), DOWN, "refuses"),
+        (server(A), RpcError(StatusCode.UNIMPLEMENTED, "an etcd"), DOWN, "refuses"),
+    ],
+)
+async def test_it_follows_only_a_successor_that_has_replaced_its_cluster(
+    monkeypatch, own, met, other, outcome
+):
+    async def ping(endpoint):
+        answer = {"met": met, "other": other}[endpoint]
+        if isinstance(answer, RpcError):
+            raise answer
+        return answer
+
+    monkeypatch.setattr(own_cluster, "_ping", ping)
+    cluster = OwnCluster()
+    cluster.refusal(own.cluster_id)
+    cluster.take_ping(own)
+    assert await cluster.is_successor("met", ["met", "other"]) == (outcome != "refuses")
+    assert (cluster.id, cluster.replacements) == (
+        (met.cluster_id, 1) if outcome == "follows" else (own.cluster_id, 0)
+    )
+
+
+def test_only_new_members_show_a_second_restore_with_the_same_id():
+    cluster = OwnCluster()
+    for members in ((), (1, 2), (1, 2, 3), (1, 2), ()):
+        cluster.take_ping(server(B, A, members=members))
+    assert cluster.replacements == 0
+    for _ in range(2):
+        cluster.take_ping(server(B, A, members=(4, 5)))
+    assert cluster.replacements == 1
