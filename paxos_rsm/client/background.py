@@ -14,7 +14,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
 from paxos_rsm.errors import ClientError, Unavailable, UnknownOutcome
 from paxos_rsm.util.forks import after_fork, close_in_children, this_process
-from paxos_rsm.util.process import after_exit_handlers, reserve_standard_descriptors
+from paxos_rsm.util.process import after_exit_handlers, at_end_of_worker, reserve_standard_descriptors
 
 P = ParamSpec("P")
 A = TypeVar("A")
@@ -22,7 +22,7 @@ T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
 LOOK_S = 5.0
-"""Seconds after which a waiting caller checks whether the loop still exists."""
+"""Seconds after which a waiting caller checks whether the loop still exists, and a dropped client its holds."""
 PAUSE_S = 1.0
 """Maximum seconds that a fork waits for a loop to finish its callback."""
 IMPORTS_S = 5.0
@@ -205,6 +205,7 @@ class Background:
             reserve_standard_descriptors()
             _started.add(self)
             after_exit_handlers(_stop_all)
+            at_end_of_worker(_stop_all)
             try:
                 work.start()
             except RuntimeError as error:
@@ -245,8 +246,16 @@ class Background:
             asyncio.set_event_loop(None)
             loop.close()
 
+    def stop_unless(self, is_needed: Callable[[], bool]) -> None:
+        """The Client was garbage-collected. It goes on while ``is_needed``, so that no lock is freed in silence."""
+        this_process()
+        if is_needed():
+            self.soon(lambda: self._loops[0].call_later(LOOK_S, self.stop_unless, is_needed))
+        else:
+            self.stop()
+
     def stop(self) -> None:
-        """Closes the client and ends the thread. Called by ``close``, the garbage collector or at interpreter exit."""
+        """Closes the client and ends the thread. Called by ``close``, or at the end of the process."""
         this_process()
         if not self.may_stop():
             return

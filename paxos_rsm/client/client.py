@@ -1,8 +1,8 @@
 """Client, the blocking client for threads. Most of its methods are generated from those of AsyncClient.
 
-The background thread starts with the first call. It ends with ``close``, or when the client is garbage-collected, or
-after the last exit handler. Any number of threads may share one client; calls that they make at the same time share
-messages.
+The background thread starts with the first call. It ends with ``close``, or after the last exit handler, or when the
+client is garbage-collected and holds nothing. Any number of threads may share one client; calls that they make at the
+same time share messages.
 """
 
 from __future__ import annotations
@@ -99,7 +99,9 @@ class Client:
         )
         self._background = Background(self._twin.close)
         self._background.owner = weakref.ref(self)
-        self._finalizer = weakref.finalize(self, self._background.stop)
+        self._finalizer = weakref.finalize(
+            self, self._background.stop_unless, self._twin._core.holds_something
+        )
         self._finalizer.atexit = False  # exit handlers may still need the client
         self._root: Client | None = None
 

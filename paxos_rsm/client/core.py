@@ -46,6 +46,8 @@ _inherited: list[object] = []
 class RenewedLease(Protocol):
     """A lease that this client renews."""
 
+    protects: bool
+
     def closed(self) -> None:
         """The client is being closed."""
 
@@ -143,6 +145,11 @@ class ClientCore:
 
         self._check_open()
         return self._sharing(KeepAliveStream(self.endpoints, self.leases, self.session.of_another_cluster))
+
+    def holds_something(self) -> bool:
+        """Whether it renews a lease on which work may rely. Any thread may ask."""
+        has_object_lease = "clean_up" in vars(self) and bool(self.clean_up.when_closed)
+        return has_object_lease or any(lease.protects for lease in self.leases.copy())
 
     def forget(self, lease: "RenewedLease") -> None:
         """Keeps no connection for the leases after the last one."""

@@ -29,7 +29,7 @@ class CleanUp:
 
     def disown(self) -> None:
         """This process is a fork. The work so far is that of the parent."""
-        self._work = set()
+        self._work, self.when_closed = set(), set()
 
     def keep(self, work: Awaitable[T]) -> "asyncio.Future[T]":
         """Finishes ``work``. If nobody waits for it, asyncio does not log its exception."""

@@ -4,6 +4,7 @@ import atexit
 import os
 import signal
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -64,6 +65,25 @@ def after_exit_handlers(call: Callable[[], object]) -> None:
         atexit.register(_LastCalls(calls))
     if call not in calls:
         calls.append(call)
+
+
+_worker_calls: set[tuple[int, Callable[[], object]]] = set()
+
+
+def at_end_of_worker(call: Callable[[], object]) -> None:
+    """In a forked child of ``multiprocessing``, calls ``call`` once after its last thread. It runs no exit handlers."""
+    module = sys.modules.get("multiprocessing")
+    if module is None or module.parent_process() is None or module.get_start_method(True) == "spawn":
+        return
+    from multiprocessing.util import Finalize
+
+    def after_threads() -> None:
+        getattr(threading, "_shutdown", lambda: None)()  # multiprocessing would wait for them next
+        call()
+
+    if (os.getpid(), call) not in _worker_calls:
+        _worker_calls.add((os.getpid(), call))
+        Finalize(None, after_threads, exitpriority=-sys.maxsize)
 
 
 @contextmanager

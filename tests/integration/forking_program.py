@@ -25,6 +25,7 @@ if sys.argv[2:] == ["no hooks"]:
     del os.register_at_fork
 
 from paxos_rsm import AsyncClient, Client
+from paxos_rsm.recipes import Semaphore
 
 NAME = "-".join(sys.argv[1:])
 kv = Client(timeout_s=30)
@@ -109,6 +110,30 @@ def child_only_exits():
     with kv, app.lock("held") as lock:
         in_child(lambda: None)
         assert app.get(lock.key)
+
+
+def objects_and_recipes():
+    places = kv.object(Semaphore, "places")
+    unused = places.lease(Semaphore.queue, "child")
+    with (
+        places.lease(Semaphore.queue, "parent") as place,
+        app.group("group", "parent") as group,
+        app.view("flags/") as flags,
+    ):
+
+        def work():
+            assert not place.alive
+            assert place.lost.is_set()
+            with unused:
+                assert places.wait_for(Semaphore.has_place, "parent")
+            flags.put("flag", b"child")
+            assert list(group.members) == ["parent"]
+
+        registration = app.range(prefix="group/").kvs
+        in_child(work)
+        assert places.call(Semaphore.held_by) == ["parent"]
+        assert app.range(prefix="group/").kvs == registration
+        assert app.get("flags/flag")
 
 
 def during_calls():

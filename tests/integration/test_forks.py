@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from paxos_rsm.recipes import Semaphore
 from tests.integration.waiting import TIMEOUT_S
 
 pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
@@ -13,7 +14,7 @@ pytestmark = pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no for
 
 @pytest.fixture(scope="module")
 def variables(new_shared_cluster):
-    cluster = new_shared_cluster(1, tls=True)
+    cluster = new_shared_cluster(1, tls=True, objects={"places": Semaphore})
     cluster.start()
     return {
         "PAXOS_RSM_ENDPOINTS": ",".join(cluster.endpoints),
@@ -31,6 +32,8 @@ def variables(new_shared_cluster):
         "child_only_exits, no hooks",
         "during_calls",
         "during_calls, gevent",
+        "objects_and_recipes",
+        "objects_and_recipes, no hooks",
         "pool",
         "asynchronous",
         "asynchronous, no hooks",

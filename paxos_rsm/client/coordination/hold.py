@@ -25,7 +25,7 @@ from paxos_rsm.errors import Busy, ClientError, DeadlineExceeded, InvalidArgumen
 from paxos_rsm.util.clean_up import UNDO_S
 from paxos_rsm.util.forks import after_fork, set_inherited, this_process
 from paxos_rsm.util.locking.admission import FIRST, READING, Admission, unmarked
-from paxos_rsm.util.locking.kept_alive import TRANSIENT, guarded
+from paxos_rsm.util.locking.kept_alive import TRANSIENT, LossEvent, guarded
 from paxos_rsm.util.locking.lock_queue import LockQueue
 from paxos_rsm.util.locking.places import QueuePlace, entered, entry, place_key, release
 
@@ -79,7 +79,7 @@ class AsyncHold:
     """One acquisition of a lock. It never shows the state or the token of another one."""
 
     def __init__(self, claim: Claim, value: bytes) -> None:
-        self.lost = asyncio.Event()
+        self.lost: asyncio.Event = LossEvent(self._is_overdue)
         """Set when the work must stop. Not set by a release."""
         self.key = b""
         """Its key, NAME/LEASE; empty if it is not in the queue."""
@@ -136,6 +136,10 @@ class AsyncHold:
     async def guard(self, work: Awaitable[T]) -> T:
         """Awaits ``work``. Cancels it and raises LeaseLost when ``lost`` is set."""
         return await guarded(work, self.held, self.lost, self._why_stopped)
+
+    def _is_overdue(self) -> bool:
+        lease = self.lease
+        return self.was_admitted and not self.is_released and lease is not None and lease._is_overdue()
 
     def _why_stopped(self) -> LeaseLost:
         return LeaseLost(str(self.loss or f"{self._claim.name!r} is not held, or is being handed over"))

@@ -18,7 +18,7 @@ import logging
 import math
 from collections.abc import Awaitable, Callable
 from typing import Any, ClassVar, Self, TypeVar
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary, WeakMethod, WeakSet
 
 from paxos_rsm.errors import (
     ClientError,
@@ -71,6 +71,21 @@ async def guarded(
                 log.warning("an operation that needed a lost lease failed as well", exc_info=task.exception())
 
 
+class LossEvent(asyncio.Event):
+    """Also counts as set while ``is_overdue()``, because a loop that is blocked, stopped or closed cannot set it."""
+
+    def __init__(self, is_overdue: Callable[[], bool]) -> None:
+        super().__init__()
+        self._is_overdue = WeakMethod(is_overdue)
+
+    def is_set(self) -> bool:
+        return super().is_set() or bool((is_overdue := self._is_overdue()) and is_overdue())
+
+    @property
+    def was_set(self) -> bool:
+        return super().is_set()
+
+
 class KeptAlive(abc.ABC):
     """Base class of leases. Subclasses call :meth:`_renewed` when it was granted."""
 
@@ -82,7 +97,7 @@ class KeptAlive(abc.ABC):
     """What its loss means, as a sentence."""
 
     def __init__(self) -> None:
-        self.lost = asyncio.Event()
+        self.lost = LossEvent(self._is_overdue)
         """Set when the lease has expired or may have. Not set if its holder ends it."""
         self._calls_when_lost: list[Callable[[], None]] = []
         self._calls_when_renewed: list[Callable[[float], None]] = []
@@ -90,6 +105,7 @@ class KeptAlive(abc.ABC):
         self._has_ended = False
         self._process: int | None = None
         """The process that was granted the lease."""
+        self._loop: asyncio.AbstractEventLoop | None = None
         self._deadline = -math.inf
         self._timer: asyncio.TimerHandle | None = None
         """Sends the next keep-alive."""
@@ -153,17 +169,26 @@ class KeptAlive(abc.ABC):
     @property
     def alive(self) -> bool:
         """Whether the lease still exists, according to the local clock. Time in which the machine slept counts."""
-        if self._over or self._deadline == -math.inf or self.lost.is_set():
+        if self._over or self._deadline == -math.inf or self.lost.was_set:
+            return False
+        if self._loop is not None and self._loop.is_closed():
+            self._why = "its event loop was closed"
             return False
         if steady_s() < self._deadline:
             return True
         self._lose(self._silence())
         return False
 
+    def _is_overdue(self) -> bool:
+        """Whether ``alive`` would report a loss. Changes nothing, so any thread may ask."""
+        if self._loop is None or self._has_ended:
+            return False
+        return self._is_inherited or self._loop.is_closed() or steady_s() >= self._deadline
+
     def when_lost(self, call: Callable[[], None]) -> None:
         """Calls ``call`` on the event loop when the lease is lost, or at once if it is."""
         self._calls_when_lost.append(call)
-        if self.lost.is_set():
+        if self.lost.was_set:
             call()
 
     def when_renewed(self, call: Callable[[float], None]) -> None:
@@ -207,7 +232,7 @@ class KeptAlive(abc.ABC):
         if waited_s >= self.ttl_s:
             self._lose(f"the answer took longer than its {self.ttl_s:.15g} s")
             return
-        self._deadline = sent_at + self.ttl_s
+        self._deadline, self._loop = sent_at + self.ttl_s, loop
         for call in self._calls_when_renewed:
             call(self._deadline)
         if self._alarm is not None:
@@ -226,7 +251,7 @@ class KeptAlive(abc.ABC):
 
     def _forked(self) -> None:
         if not self._has_ended:
-            self.lost = asyncio.Event()  # the parent's tasks wait for the old one
+            self.lost = LossEvent(self._is_overdue)  # the parent's tasks wait for the old one
             self.lost.set()
 
     def _woke(self) -> None:
@@ -275,7 +300,7 @@ class KeptAlive(abc.ABC):
         return f"no keep-alive of it was acknowledged within its {self.ttl_s:.15g} s"
 
     def _lose(self, why: str, level: int = logging.WARNING) -> None:
-        if not self._over and not self.lost.is_set():
+        if not self._over and not self.lost.was_set:
             self._why = why
             log.log(level, "%s", self.loss())
             self.lost.set()
