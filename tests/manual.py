@@ -10,6 +10,7 @@ RUN_BY = {
     "README.md": "integration/test_reader.py",
     "docs/APPLICATION.md": "integration/test_application_page.py",
     "docs/CLIENT.md": "integration/test_reader.py",
+    "docs/COORDINATION.md": "integration/test_coordination_page.py",
     "docs/DISCOVERY.md": "integration/test_discovery_page.py",
     "docs/GUIDE.md": "integration/test_reader.py",
     "docs/STATE_MACHINE.md": "integration/test_reader.py",

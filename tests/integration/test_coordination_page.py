@@ -1,0 +1,84 @@
+"""The examples of docs/COORDINATION.md, with real servers and gunicorn.
+
+Flask and Celery are replaced by the little that the page uses of them. tests/interop runs the real ones.
+"""
+
+import sys
+
+import pytest
+
+from tests.integration import coordination_page as page
+
+pytestmark = [pytest.mark.manual, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc/locks")]
+
+FLASK = """
+class Flask:
+    def __init__(self, name):
+        pass
+
+    def get(self, path):
+        return lambda function: setattr(self, "view", function)
+
+    def __call__(self, request, start):
+        start("200 OK", [])
+        return [self.view().encode()]
+"""
+CELERY = """
+from types import SimpleNamespace
+
+class Celery:
+    def __init__(self, name):
+        self.conf = SimpleNamespace()
+
+    def task(self, throws):
+        return lambda function: function
+"""
+SCHEDULER = """
+import myapp
+
+class Scheduler:
+    def __init__(self, app):
+        self.app = app
+
+    def tick(self):
+        myapp.sent()
+        return self.app.conf.beat_schedule["sync"]["schedule"]
+"""
+CELERY_COMMAND = """#!/usr/bin/env python
+import os, sys, time
+import myapp, tasks
+from celery.beat import Scheduler
+
+while sys.argv[-1] == "beat":
+    time.sleep(Scheduler(tasks.app).tick())
+if os.fork():
+    os.wait()
+    sys.exit()
+while True:
+    try:
+        tasks.sync()
+    except Exception as error:
+        myapp.failed(error)
+    time.sleep(0.3)
+"""
+
+
+@pytest.mark.parametrize(
+    "promise",
+    [
+        page.every_web_worker_sees_a_changed_flag,
+        page.one_beat_runs,
+        page.the_task_never_overlaps,
+        page.each_interval_has_one_report,
+        page.one_machine_runs_the_crontab_line,
+        page.customers_are_spread_evenly,
+    ],
+)
+def test_the_page(promise, tmp_path):
+    with page.new_site(tmp_path) as site:
+        site.write("flask.py", FLASK)
+        site.write("celery/__init__.py", CELERY)
+        site.write("celery/beat.py", SCHEDULER)
+        site.write("bin/celery", CELERY_COMMAND)
+        site.environment["PATH"] = f"{tmp_path / 'bin'}:{site.environment['PATH']}"
+        promise(site)
