@@ -6,6 +6,7 @@ It prints whether the holder has learned of all losses, or of none. Its keys sta
 import asyncio
 import atexit
 import gc
+import logging
 import multiprocessing
 import os
 import signal
@@ -119,6 +120,8 @@ def end_of_run():
 
 
 def stopped_loop():
+    logging.disable()  # the loss is a warning
+
     async def main():
         lock = AsyncClient(ENDPOINT, timeout_s=30).lock("stopped", ttl_s=2)
         await lock.acquire()

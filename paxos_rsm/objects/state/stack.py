@@ -54,7 +54,8 @@ class Stack:
         self._limit, self._collects = 0, False
         """The application's recursion limit and garbage collection, during a call."""
         self._forget_thread()
-        os.register_at_fork(after_in_child=self._forget_thread)
+        if hasattr(os, "register_at_fork"):  # Windows has no forks
+            os.register_at_fork(after_in_child=self._forget_thread)
 
     def _forget_thread(self) -> None:
         Stack._one_at_a_time = allocate_lock()
