@@ -32,6 +32,7 @@ from tests.campaigns.locks import elections, locks
 from tests.campaigns.object_events import events
 from tests.campaigns.object_leases import object_leases
 from tests.campaigns.object_time import object_time
+from tests.campaigns.runners import intervals, leaders, partitions
 from tests.campaigns.seats import seats
 from tests.campaigns.store import members, store
 from tests.campaigns.upgrades import upgrades
@@ -46,6 +47,7 @@ PROGRAMS = {
     for program in (
         *(store, members, gateway, watches, events, leases, object_leases, locks, elections, identities),
         *(shared_locks, candidacies, semaphores, read_write_locks),
+        *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats),
         *(
             examples.cashier,
@@ -64,6 +66,7 @@ PROGRAMS = {
 
 CHANGES = {"locks": {"drift": 0}, "object_leases": {"drift": 0}}
 """If clocks run at different speeds, two processes may both believe for a moment that they hold a lock."""
+CHANGES |= {"leaders": {"drift": 0}, "partitions": {"drift": 0}, "intervals": {"drift": 0, "clocks": 0}}
 
 
 async def quietly(program, world, work_s=WORK_S):

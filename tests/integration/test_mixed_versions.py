@@ -9,10 +9,11 @@ import itertools
 import os
 import subprocess
 import sys
+import time
 
 import pytest
 
-from paxos_rsm import Busy
+from paxos_rsm import Busy, InvalidArgument
 from paxos_rsm.client import Client
 from paxos_rsm.etcd.maintenance_service import ETCD_VERSION
 from paxos_rsm.lab.local.cluster import server_command
@@ -145,6 +146,26 @@ def test_locks_exclude_a_client_of_the_release_at_a_server_of_the_release(new_cl
         assert ours.try_acquire()
         kv.delete(reader.key)
         assert reader.lost.wait(DEADLINE_S)
+
+
+@pytest.mark.parametrize("release", RELEASES[:2])
+def test_run_every_reads_the_clock_of_a_release_that_tells_it(new_cluster, release, older):
+    def work(scheduled_at, _lock):
+        sys.exit(scheduled_at)
+
+    cluster = new_cluster(1)
+    (server,) = cluster
+    run_from(server, older)
+    cluster.start()
+    with Client(server.endpoint, timeout_s=DEADLINE_S) as kv:
+        if release == RELEASES[0]:
+            with pytest.raises(InvalidArgument, match="Overview"):
+                kv.run_every("job", 1, work)
+        else:
+            began = int(time.time())
+            with pytest.raises(SystemExit) as ended:
+                kv.run_every("job", 1, work)
+            assert began <= ended.value.code <= time.time()
 
 
 @pytest.mark.parametrize("release", ["5a6b26f5"])

@@ -253,6 +253,8 @@ class Runner:
 
         A cancellation tells ``work`` to stop, and is not raised. The caller checks :func:`is_cancelled`.
         """
+        if self._grace is not None:
+            raise asyncio.CancelledError  # no new work while the call ends
         lock.check()
         loop = asyncio.get_running_loop()
         outcome: asyncio.Future[BaseException | None] = loop.create_future()

@@ -43,6 +43,7 @@ from tests.mutants.catalogue.programs import PROGRAMS
 from tests.mutants.catalogue.promises import PROMISES
 from tests.mutants.catalogue.read_ways import READ_WAYS
 from tests.mutants.catalogue.reads import READS
+from tests.mutants.catalogue.runners import RUNNERS
 from tests.mutants.catalogue.services import SERVICES
 from tests.mutants.catalogue.sessions import SESSIONS
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
@@ -68,6 +69,7 @@ MUTANTS = (
     *STATES,
     *MEMBERS,
     *PROGRAMS,
+    *RUNNERS,
     *ACCESS,
     *FORMS,
     *PROCESSES,
