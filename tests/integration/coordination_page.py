@@ -134,7 +134,7 @@ class Site(Terminal):
         seen = len(self.records(kind))
 
         def enough():
-            assert self.records("overlap") == []
+            assert not self.records("overlap"), self.records("overlap")
             return list(filter(where, self.records(kind)[seen:]))[count - 1 :]
 
         return eventually(enough, f"record of {kind}")[0]
@@ -170,7 +170,7 @@ def new_site(folder):
     with LocalCluster(3) as cluster, closing(Site(folder, cluster)) as site:
         try:
             yield site
-            assert site.records("overlap") == []
+            assert not site.records("overlap"), site.records("overlap")
         finally:
             for output in sorted(folder.glob("output-*")):  # pytest shows it after a failure
                 sys.stdout.write(f"---- {output.name}\n{output.read_text()[-3000:]}\n")
@@ -256,7 +256,7 @@ def one_beat_runs(site):
     program.kill()
     third = site.next("beat", 3, lambda each: each.pid != program.pid).pid
     leaders = [pid for pid, _ in itertools.groupby(each.pid for each in site.records("beat"))]
-    assert leaders == [first, program.pid, third]
+    assert leaders == [first, program.pid, third], leaders
 
 
 def beat_stops_in_an_outage_and_returns(site):
@@ -280,7 +280,7 @@ def each_interval_has_one_report(site):
     assert repeated.pid != killed.pid
     assert repeated.detail == killed.detail
     times = [float(each.detail) for each in site.records("report")]
-    assert times == sorted(set(times) - {float(killed.detail)})
+    assert times == sorted(set(times) - {float(killed.detail)}), times
 
 
 def one_machine_runs_the_crontab_line(site):
@@ -289,7 +289,7 @@ def one_machine_runs_the_crontab_line(site):
     machines = [site.launch(line) for _ in range(2)]
     assert [each.wait() for each in machines] == [0, 0]
     site.type(line)
-    assert len(site.records("script")) == 1
+    assert len(site.records("script")) == 1, site.records("script")
 
 
 def customers_are_spread_evenly(site):
@@ -315,5 +315,5 @@ def customers_are_spread_evenly(site):
     for each in site.records("charge"):
         customer, token = map(int, each.detail.split())
         before = holds.get(customer, (0, 0))
-        assert (token, each.pid) == before or token > before[0]
+        assert (token, each.pid) == before or token > before[0], (before, each)
         holds[customer] = token, each.pid
