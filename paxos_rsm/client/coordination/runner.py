@@ -228,6 +228,8 @@ class Runner:
         try:
             yield lock
         finally:
+            if lease is not None and not lease.alive:
+                lock._abandon()  # the log has one line for the lease, and needs none for each of its locks
             await lock._end_block(None, raise_if_lost=False)
 
     async def retry(self, attempt: Callable[[], Awaitable[bool]]) -> None:

@@ -122,6 +122,14 @@ async def test_deleted_keys_come_back(fleet, kv, prefix):
         assert (await kv.get(run.lock.key)).create_revision == run.token
 
 
+async def test_a_lost_lease_is_not_logged_for_each_partition(fleet, kv, caplog):
+    fleet.start("a", "run_partitions", range(12))
+    await shares(fleet, a=12)
+    await kv.revoke((await kv.leases())[0])
+    await until(lambda: len(fleet.runs) == 24)
+    assert "partitions/" not in caplog.text
+
+
 async def test_work_that_returns_is_called_again_under_the_same_lock(fleet):
     fleet.work_s = 0
     fleet.start("a", "run_partitions", ["eu"])
