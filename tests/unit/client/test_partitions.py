@@ -9,7 +9,7 @@ import pytest
 
 from paxos_rsm import InvalidArgument
 from paxos_rsm.client.coordination.partitions import by_name, spread
-from tests.stage import simulated, until
+from tests.stage import settle, simulated, until
 
 pytestmark = simulated
 
@@ -122,11 +122,12 @@ async def test_deleted_keys_come_back(fleet, kv, prefix):
         assert (await kv.get(run.lock.key)).create_revision == run.token
 
 
-async def test_a_lost_lease_is_not_logged_for_each_partition(fleet, kv, caplog):
+async def test_a_lost_lease_is_not_logged_for_each_partition(fleet, server, caplog):
     fleet.start("a", "run_partitions", range(12))
     await shares(fleet, a=12)
-    await kv.revoke((await kv.leases())[0])
-    await until(lambda: len(fleet.runs) == 24)
+    await server.stop()
+    await until(lambda: not fleet.running)
+    await settle()
     assert "partitions/" not in caplog.text
 
 
