@@ -34,6 +34,7 @@ from tests.campaigns.object_leases import object_leases
 from tests.campaigns.object_time import object_time
 from tests.campaigns.runners import intervals, leaders, partitions
 from tests.campaigns.seats import seats
+from tests.campaigns.shared_state import barriers, groups, updates, views
 from tests.campaigns.store import members, store
 from tests.campaigns.upgrades import upgrades
 from tests.campaigns.watches import watches
@@ -49,6 +50,7 @@ PROGRAMS = {
         *(shared_locks, candidacies, semaphores, read_write_locks),
         *(leaders, partitions, intervals),
         *(object_time, upgrades, cancellations, seats),
+        *(barriers, groups, updates, views),
         *(
             examples.cashier,
             examples.worker,

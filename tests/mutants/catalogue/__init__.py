@@ -46,6 +46,7 @@ from tests.mutants.catalogue.reads import READS
 from tests.mutants.catalogue.runners import RUNNERS
 from tests.mutants.catalogue.services import SERVICES
 from tests.mutants.catalogue.sessions import SESSIONS
+from tests.mutants.catalogue.shared_state import SHARED_STATE
 from tests.mutants.catalogue.snapshots import SNAPSHOTS
 from tests.mutants.catalogue.states import STATES
 from tests.mutants.catalogue.store import STORE
@@ -71,6 +72,7 @@ MUTANTS = (
     *PROGRAMS,
     *RUNNERS,
     *ACCESS,
+    *SHARED_STATE,
     *FORMS,
     *PROCESSES,
     *SERVICES,
