@@ -28,6 +28,11 @@ PORTABLE := not nightly and not etcd and not manual and not upgrade
 CODE := $(wildcard paxos_rsm tools tests benchmarks examples)
 # What is typed. Tests need no annotations.
 SOURCE := $(filter-out tests,$(CODE))
+# What is also typed for other systems. macOS runs the whole package, and Windows the clients.
+LINUX_ONLY     := cli/lab/forked_server
+ON_WINDOWS     := checker cli client objects recipes util wire
+NOT_ON_WINDOWS := cli/lab/cluster|util/guardian|util/job|util/system
+mypy_for = $(BIN)/mypy --strict --platform $(1) --cache-dir .mypy_cache/$(1) --follow-imports silent --no-warn-unreachable
 
 export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes: where this is set, each compiles the whole package again (`make clean` removes
@@ -37,8 +42,8 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .PHONY: help setup demo test test-slow campaigns nightly check fmt gen docs bench bench-peers build release clean \
         test-unit test-integration test-manual test-upgrades test-etcd test-cases test-long test-long-servers \
-        test-browser test-lowest test-pythons test-interop test-kubernetes sim worlds model fuzz mutants crash-images \
-        chaos lint types floors check-gen hooks distclean
+        test-browser test-lowest test-pythons test-interop test-kubernetes test-windows sim worlds model fuzz mutants \
+        crash-images chaos lint types floors check-gen hooks distclean
 
 # ---- the targets of `make help` ---------------------------------------------------------------------------------
 
@@ -120,6 +125,8 @@ lint: $(STAMP)
 
 types: $(STAMP)
 	$(BIN)/mypy --strict $(SOURCE)
+	$(call mypy_for,darwin) paxos_rsm --exclude '/$(LINUX_ONLY)\.py'
+	$(call mypy_for,win32) $(addprefix paxos_rsm/,$(ON_WINDOWS)) --exclude '/($(LINUX_ONLY)|$(NOT_ON_WINDOWS))\.py'
 
 floors: $(STAMP)
 	$(BIN)/lint-imports --no-cache
@@ -180,6 +187,12 @@ test-kubernetes: $(STAMP)
 	    echo "test-kubernetes needs $${KUBE_APISERVER:-kube-apiserver}, which is not there." >&2; \
 	    echo "Take the program from a release of Kubernetes: make test-kubernetes KUBE_APISERVER=path" >&2; exit 1; }
 	$(BIN)/pytest -q $(PYTEST_ARGS) tests/kubernetes
+
+test-windows: $(STAMP)
+	@command -v wine >/dev/null && test -f "$$WINDOWS_PYTHON" || { \
+	    echo "test-windows needs wine, and Python 3.11 for Windows: make test-windows WINDOWS_PYTHON=path/python.exe" >&2; \
+	    exit 1; }
+	$(BIN)/pytest -q $(PYTEST_ARGS) tests/windows
 
 test-browser: $(STAMP)
 	$(BIN)/pytest -q $(PYTEST_ARGS) $(TESTS) -m browser

@@ -16,6 +16,7 @@ FOLDER_MARKERS = {
     "etcd": ("integration", "slow", "etcd"),
     "interop": ("integration", "nightly"),
     "kubernetes": ("integration", "nightly"),
+    "windows": ("integration", "nightly"),
     # The laboratory, and the tests of the tests.
     **dict.fromkeys(("unit/lab", "unit/cli/lab", "unit/testing", "campaigns", "fuzz", "mutants"), ("slow",)),
 }

@@ -78,9 +78,18 @@ def all_parts(seed: int) -> Iterator[Part]:
     yield part("interop", "test-interop")
     has_api_server = shutil.which(os.environ.get("KUBE_APISERVER") or "kube-apiserver")
     yield part("kubernetes", "test-kubernetes", missing="" if has_api_server else "needs KUBE_APISERVER=path")
+    yield part("windows", "test-windows", missing=missing_for_windows())
     yield part("browser", "test-browser")
     yield part("lowest", "test-lowest")
     yield part("pythons", "test-pythons", missing="" if other_pythons() else "needs another Python in PATH")
+
+
+def missing_for_windows() -> str:
+    if not shutil.which("wine"):
+        return "needs wine"
+    return (
+        "" if os.path.isfile(os.environ.get("WINDOWS_PYTHON", "")) else "needs WINDOWS_PYTHON=path/python.exe"
+    )
 
 
 def run(part: Part) -> PartResult:

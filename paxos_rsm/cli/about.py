@@ -21,7 +21,7 @@ def help_(ctx: click.Context, words: tuple[str, ...]) -> None:
     for word in words:
         if not isinstance(at.command, click.Group):
             raise click.UsageError(f"{at.command_path} has no subcommands", at)
-        name, command, _ = at.command.resolve_command(at, [word])
+        name, command, _ = at.command.resolve_command(at, [word, "--help"])
         if command is not None:
             at = click.Context(command, parent=at, info_name=name)
     click.echo(at.get_help())

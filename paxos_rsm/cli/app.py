@@ -11,12 +11,11 @@ from typing import Any, NoReturn
 
 import click
 
-from paxos_rsm.cli.failures import EXIT_INTERRUPTED, Failure, describe, exit_code_of
+from paxos_rsm.cli.failures import EXIT_INTERRUPTED, describe, exit_code_of, require_servers
 from paxos_rsm.cli.options import ENVIRONMENT_PREFIX, HelpfulGroup, SectionCommand, global_options
 from paxos_rsm.cli.quick import version_line
 from paxos_rsm.cli.variables import without_effect
 from paxos_rsm.errors import PaxosRsmError
-from paxos_rsm.util import system
 from paxos_rsm.util.text_files import unquoted
 
 COMMANDS = {
@@ -70,16 +69,18 @@ COMMANDS = {
 """Headings of the help, with the commands below each, and the module and function of each command."""
 FUNCTIONS = {name: place for commands in COMMANDS.values() for name, place in commands.items()}
 RUN_SERVERS = frozenset({"server", "cluster", "demo", "chaos"})
+USE_SERVER_FILES = frozenset({"setup", "backup", "verify"})
 
 
 class Root(HelpfulGroup):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if args[0] in RUN_SERVERS and not system.SERVES and not ctx.resilient_parsing:
-            raise Failure(
-                f"`{args[0]}` runs servers, which need Linux or macOS. This system can only run client commands"
-            )
+        if not ctx.resilient_parsing and set(args).isdisjoint(ctx.help_option_names):
+            if args[0] in RUN_SERVERS:
+                require_servers(args[0], "runs")
+            elif args[0] in USE_SERVER_FILES:
+                require_servers(args[0])
         return super().resolve_command(ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:

@@ -10,6 +10,7 @@ import contextlib
 import logging
 import random
 import socket
+import sys
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
@@ -69,7 +70,8 @@ async def dialled(settings: GlobalOptions, *, spread: bool = False) -> AsyncIter
         def keep(endpoint: str, connection: socket.socket) -> None:
             if not reached:
                 reached[endpoint] = parsed = parse_endpoints([endpoint])[0]
-                parsed.dialled = [connections.enter_context(connection.dup())]
+                if sys.platform != "win32":  # there, a socket can be registered with an event loop only once
+                    parsed.dialled = [connections.enter_context(connection.dup())]
 
         await dial(random.sample(given, len(given)) if spread else given, settings.dial_timeout_s, keep)
         yield tuple(reached.get(each, each) for each in given)
@@ -106,6 +108,8 @@ async def open_streams(
     if (path := socket_path(address)) is None:
         return await asyncio.open_connection(host, port, ssl=tls)
     with short_path(path) as short:
+        if sys.platform == "win32":
+            raise AssertionError("short_path refuses every path on Windows")
         return await asyncio.open_unix_connection(short, ssl=tls, server_hostname=host if tls else None)
 
 

@@ -5,6 +5,7 @@ import re
 import click
 
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.util import system
 from paxos_rsm.util.printable import printable
 
 EXIT_ERROR = 1
@@ -86,3 +87,12 @@ def plain_reason(error: str) -> str:
     if error.startswith("UNIMPLEMENTED"):
         return "not a paxos_rsm server"
     return printable(" ".join(error.split()))
+
+
+def require_servers(command: str, action: str = "works with the files of") -> None:
+    """Raises Failure on a system that can only run clients."""
+    if not system.SERVES:
+        raise Failure(
+            f"`{command}` {action} servers, which need Linux or macOS. "
+            "This system can only run client commands"
+        )

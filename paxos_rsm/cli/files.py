@@ -11,7 +11,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, cast
 
 import click
 
@@ -64,7 +64,7 @@ def seekable(path: Path) -> Iterator[BinaryIO]:
                     f"{path} cannot be copied to a temporary file: {error.strerror}. Set TMPDIR to a directory with "
                     "enough space, or give a file"
                 ) from error
-            yield copy
+            yield cast(BinaryIO, copy)
 
 
 # ---- writing -----------------------------------------------------------------------------------------------

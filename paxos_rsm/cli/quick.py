@@ -5,6 +5,7 @@ and only if the first attempt succeeds. Everything else is left to the full comm
 """
 
 import os
+import sys
 
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
 ENDPOINTS = "PAXOS_RSM_ENDPOINTS"
@@ -18,6 +19,8 @@ REQUEST_KEY, ANSWER_KVS, KV_KEY, KV_VALUE = 1, 2, 1, 5
 
 def answer(arguments: list[str]) -> bool:
     """Executes a plain command line. Returns False if the full command line has to execute it."""
+    if sys.platform == "win32" and os.isatty(1):
+        return False  # a console would show our UTF-8 in its own code page
     output = version_line().encode() if arguments in (["--version"], ["version"]) else None
     try:
         if output is None:

@@ -141,6 +141,9 @@ def _prompted_lines() -> Iterator[str]:
 @contextlib.contextmanager
 def _line_editing(completer: "Completer", history: Path | None) -> Iterator[None]:
     """Enables completion and history if readline is available, and saves the history at the end."""
+    if sys.platform == "win32":  # its console edits lines by itself
+        yield
+        return
     try:
         import readline
     except ImportError:
@@ -178,7 +181,7 @@ class Completer:
 
     def complete(self, text: str, state: int) -> str | None:
         """Called by readline: returns the completion with number ``state``, or None if there are no more."""
-        if state == 0:
+        if sys.platform != "win32" and state == 0:
             import readline
 
             try:

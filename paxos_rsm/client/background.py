@@ -21,8 +21,9 @@ A = TypeVar("A")
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
-LOOK_S = 5.0
-"""Seconds after which a waiting caller checks whether the loop still exists, and a dropped client its holds."""
+LOOK_S = 0.2 if sys.platform == "win32" else 5.0
+"""Seconds after which a waiting caller checks whether the loop still exists, and a dropped client its holds.
+Windows delivers Ctrl-C only then."""
 PAUSE_S = 1.0
 """Maximum seconds that a fork waits for a loop to finish its callback."""
 IMPORTS_S = 5.0

@@ -115,6 +115,8 @@ class Server:
         *,
         host: ServerHost | None = None,
     ) -> None:
+        if host is None and not system.SERVES:
+            raise ConfigError("servers need Linux or macOS. This system can only run clients")
         self.config = config or ServerConfig()
         self._host = host or ServerHost()
         self._machine = machine

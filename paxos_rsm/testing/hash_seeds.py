@@ -23,6 +23,7 @@ from typing import IO, Any
 
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.engine.another_day import OFFSET_S, another_day
+from paxos_rsm.lab.engine.runner import cores
 from paxos_rsm.machines.base import Position
 from paxos_rsm.server.bootstrap.machine_loading import as_machine
 from paxos_rsm.testing.contract import LoggedCommand, short
@@ -157,7 +158,7 @@ def command_from_json(row: list[Any]) -> LoggedCommand:
 def run_processes(job: Replay, processes: Sequence[OtherProcess]) -> list[dict[str, Any]]:
     """Runs a job in new processes, one at a time for each processor. Raises ConfigError like :func:`workers`."""
     found: list[dict[str, Any]] = []
-    at_once = max(1, len(os.sched_getaffinity(0)))
+    at_once = cores()
     for start in range(0, len(processes), at_once):
         with workers(processes[start : start + at_once]) as run:
             found += run(job)

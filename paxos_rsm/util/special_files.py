@@ -7,6 +7,7 @@ again fails for a socket and loses the position in a file.
 import errno
 import os
 import stat
+import sys
 from typing import BinaryIO
 
 STDIN, STDOUT = "/dev/stdin", "/dev/stdout"
@@ -45,7 +46,9 @@ def is_stream(path: str | os.PathLike[str]) -> bool:
 
 
 def is_null(status: os.stat_result) -> bool:
-    """Whether this is the null device, under any name."""
+    """Whether this is the null device, under any name. Windows cannot tell it from other devices."""
+    if sys.platform == "win32":
+        return stat.S_ISCHR(status.st_mode)
     return stat.S_ISCHR(status.st_mode) and status.st_rdev == os.stat(os.devnull).st_rdev
 
 

@@ -16,4 +16,6 @@ HAS_STEADY_CLOCK = _CLOCK is not None or sys.platform == "win32"
 
 def steady_s() -> float:
     """Returns the seconds since some moment in the past."""
-    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
+    if sys.platform != "win32" and _CLOCK is not None:
+        return time.clock_gettime(_CLOCK)
+    return time.monotonic()

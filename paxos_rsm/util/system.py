@@ -45,6 +45,14 @@ KEPT_CAPABILITIES = 1 << 2 | 1 << 10
 """CAP_DAC_READ_SEARCH and CAP_NET_BIND_SERVICE."""
 
 
+def pread(fd: int, length: int, offset: int) -> bytes:
+    """Reads at a position. Windows, which only reads backups, moves the position of the descriptor for it."""
+    if hasattr(os, "pread"):
+        return os.pread(fd, length, offset)
+    os.lseek(fd, offset, os.SEEK_SET)
+    return os.read(fd, length)
+
+
 def sync(fd: int) -> None:
     """Returns once a file or directory is durable.
 
@@ -240,7 +248,7 @@ def _clock_state() -> int:
 
 def _set_time_slice() -> None:
     number = SCHED_SETATTR.get(os.uname().machine)
-    if number is None or os.sched_getscheduler(0) != os.SCHED_OTHER:
+    if sys.platform != "linux" or number is None or os.sched_getscheduler(0) != os.SCHED_OTHER:
         return  # the policy was chosen for this process, for example by systemd
     priority = os.getpriority(os.PRIO_PROCESS, 0)
     # struct sched_attr: size, policy, flags, nice, priority, runtime, deadline, period

@@ -9,8 +9,10 @@ as a sign of life, so a large answer over a slow link does not end the connectio
 
 import asyncio
 import socket
+import sys
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TypeAlias, cast
 
 from paxos_rsm.util.loop_clock import clock_of
@@ -31,7 +33,8 @@ WRITE_BYTES = 64 * 1024
 """Data is written in pieces of about this size, so that the socket can report that it is full."""
 NOT_SENT_BYTES = 128 * 1024
 """Bytes that the kernel may buffer ahead of the network. More would delay urgent data."""
-TCP_NOTSENT_LOWAT = getattr(socket, "TCP_NOTSENT_LOWAT", 25)
+TCP_NOTSENT_LOWAT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
+"""Some builds of Python lack the name. Windows lacks the option."""
 REPLIES_BYTES_MAX = 4 * 1024 * 1024
 """Maximum size of replies to pings, settings and the like that a peer does not read."""
 
@@ -98,8 +101,9 @@ class SocketEnd(asyncio.BufferedProtocol):
         if raw is not None and not self.core.is_client and raw.fileno() > self.core.limits.descriptor_max:
             self.transport.abort()  # the system assigns the lowest free number, so all lower ones are in use
             return
-        if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
-            raw.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, NOT_SENT_BYTES)
+        if TCP_NOTSENT_LOWAT and raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
+            with suppress(OSError):  # a sandbox may lack it, and macOS refuses it after a reset
+                raw.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, NOT_SENT_BYTES)
         self._strikes_since = self._heard_at = self._now()
         if self.core.is_client:
             self._start()

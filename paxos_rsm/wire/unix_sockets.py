@@ -15,11 +15,15 @@ ADDRESS_BYTES_MAX = 100
 TEMPORARY_BYTES_MAX = 50
 """Maximum length of a folder for temporary files that leaves room for a link and a socket's name."""
 OPEN_FILES = "/proc/self/fd"
+AF_UNIX: int = getattr(socket, "AF_UNIX", 0)
+"""0 on Windows, where Python has no Unix sockets."""
 
 
 @contextmanager
 def short_path(path: str) -> Iterator[str]:
     """Provides the address of a socket. A long path does not fit, so a link stands for its folder. Raises OSError."""
+    if not AF_UNIX:
+        raise OSError(errno.EAFNOSUPPORT, "this system has no Unix sockets; give host:port")
     directory, name = os.path.split(path)
     if len(os.fsencode(path)) <= ADDRESS_BYTES_MAX or not directory:
         yield path
@@ -51,7 +55,7 @@ class SocketFile(socket.socket):
 
     def __init__(self, path: str) -> None:
         """Raises OSError."""
-        super().__init__(socket.AF_UNIX)
+        super().__init__(AF_UNIX)
         self._path = os.path.join(os.getcwd(), path) if not os.path.isabs(path) else path
         self._file: os.stat_result | None = None
         try:
@@ -77,7 +81,7 @@ def _remove_if_stale(path: str) -> None:
         return
     if not stat.S_ISSOCK(os.lstat(path).st_mode):
         raise OSError(errno.EEXIST, "a file that is not a socket has this name")
-    with socket.socket(socket.AF_UNIX) as probe:
+    with socket.socket(AF_UNIX) as probe:
         probe.setblocking(False)
         try:
             with suppress(BlockingIOError):  # the listener's queue is full

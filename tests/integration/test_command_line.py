@@ -146,6 +146,8 @@ def test_what_runs_on_windows(cluster):
         return done.stdout + done.stderr
 
     assert on_windows("--endpoints", cluster.endpoints[0], "lock", "l", "echo", "held") == "held\n"
+    assert "Servers:" in on_windows("--help")
+    assert on_windows("server", "--help").startswith("Usage: paxos-rsm server")
     assert on_windows("server") == (
         "Error: `server` runs servers, which need Linux or macOS. This system can only run client commands\n"
     )

@@ -24,7 +24,7 @@ from paxos_rsm.cli.admin.server import server_options
 from paxos_rsm.cli.answers import print_fields, print_values
 from paxos_rsm.cli.connect import dial
 from paxos_rsm.cli.direct import PACKAGE, ask_each, error_from
-from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.failures import Failure, require_servers
 from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, seekable
 from paxos_rsm.cli.options import GlobalOptions, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
@@ -319,6 +319,7 @@ def restore(
         raise click.UsageError(
             "--bump-revision and --mark-compacted must be used together: the skipped revisions do not exist"
         )
+    require_servers("snapshot restore")
     config = repair_config(flags, config_file, needs_data=False)
     _show_restored(settings, config, file, *restore_to(config, file, bump_revision or 0))
 

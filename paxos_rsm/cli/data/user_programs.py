@@ -101,6 +101,10 @@ async def run_command(
     A cancellation first ends the command and its processes. They also end if this process dies, and before ``lease``
     can expire, which raises LeaseLost. Background processes survive only if the command exits by itself.
     """
+    if sys.platform == "win32":
+        from paxos_rsm.util.windows_job import run_in_job
+
+        return await run_in_job(command, environment)
     if (start := guardian_command()) is None:
         return exit_status(await _run_unguarded(command, environment))
     ours, theirs = socket.socketpair()
@@ -130,6 +134,8 @@ def guardian_command() -> list[str] | None:
 
 
 def _start_guardian(start: list[str], channel: int) -> "subprocess.Popen[bytes]":
+    if sys.platform == "win32":
+        raise AssertionError("Windows has no guardian")
     # The guardian unblocks SIGINT when it has a handler. Until then Ctrl-C would print a traceback.
     before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
     try:

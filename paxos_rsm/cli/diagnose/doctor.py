@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 from paxos_rsm._version import __version__, describe_versions
 from paxos_rsm.cli.answers import print_fields
-from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, EXIT_ERROR, EXIT_WARNINGS
+from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, EXIT_ERROR, EXIT_WARNINGS, require_servers
 from paxos_rsm.cli.files import InputPath, OutputPath
 from paxos_rsm.cli.options import GlobalOptions, UserPath, option, subcommand
 from paxos_rsm.cli.output import print_json, print_table
@@ -92,6 +92,8 @@ def doctor(
     files: dict[str, bytes] = {}
     found: dict[str, list[pb.Problem]] = {}
     """The problems of each thing that was checked."""
+    if data_dir is not None or machine is not None:
+        require_servers("doctor --machine" if data_dir is None else "doctor --data-dir")
     if data_dir is not None:
         found[str(data_dir)] = check_directory(data_dir)
     if machine is not None:

@@ -166,12 +166,12 @@ def _pressed_keys(press: Callable[[str], None]) -> Iterator[None]:
 
     A stopped process could not restore the terminal. On Windows, only Ctrl-C works.
     """
-    try:
-        import termios
-        import tty
-    except ImportError:
+    if sys.platform == "win32":
         yield
         return
+    import termios
+    import tty
+
     loop, signals = asyncio.get_running_loop(), (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGTSTP)
     keyboard, before = sys.stdin.fileno(), None
 

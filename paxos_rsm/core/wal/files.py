@@ -155,7 +155,7 @@ class _RealFile:
 
     def pread(self, length: int, offset: int) -> bytes:
         parts: list[bytes] = []
-        while length > 0 and (part := os.pread(self._fd, length, offset)):
+        while length > 0 and (part := system.pread(self._fd, length, offset)):
             parts.append(part)
             length -= len(part)
             offset += len(part)

@@ -41,7 +41,7 @@ from paxos_rsm.lab.local.ports import PortHolder, port_is_free
 from paxos_rsm.lab.local.shim import ServerFaults, preload_library
 from paxos_rsm.util.interpreter import module_command
 from paxos_rsm.util.process import after_exit_handlers, reserve_standard_descriptors
-from paxos_rsm.util.system import open_private
+from paxos_rsm.util.system import SERVES, open_private
 from paxos_rsm.util.tls.certificates import AUTHORITY, issue, make_authority
 from paxos_rsm.util.tls.tls import Tls
 from paxos_rsm.wire.codes import RpcError
@@ -376,6 +376,8 @@ class LocalCluster:
         disk_bytes: int | Mapping[str, int] | None = None,
         tls: bool = False,
     ) -> None:
+        if not SERVES:
+            raise LocalClusterError("servers need Linux or macOS. This system can only run clients")
         if size < 1:
             raise LocalClusterError(f"a cluster cannot have {size} servers: it needs one at least")
         if command is None and not all(map(importlib.util.find_spec, SERVER_PACKAGES)):

@@ -33,7 +33,8 @@ CAN_FORK = sys.platform == "linux"
 
 PREFIXES = ("PAXOS_RSM_", "PYTEST_")
 """Prefixes of the variables that a forked server can be given."""
-KILLED_BY_FORK_SERVER = -signal.SIGKILL
+KILLED_BY_FORK_SERVER = -9
+"""The status after SIGKILL. Windows has no such name, and imports this module for the help."""
 
 
 class ForkedProcess:

@@ -27,8 +27,8 @@ CALLS_MAX = 10_000
 """Maximum depth of the calls in a command. A constant of the replicated state."""
 ROOM = 10 * CALLS_MAX
 """Levels of recursion on the large stack. Most are for frames and C code that :func:`counted` does not count."""
-LARGE_STACK_BYTES = 512 << 20
-"""Address space for ROOM levels. Only the pages that a call reaches take memory."""
+LARGE_STACK_BYTES = (255 if sys.platform == "win32" else 512) << 20
+"""Address space for ROOM levels. Only the pages that a call reaches take memory. Windows allows less than 256 MiB."""
 USUAL_STACK_BYTES = 16 << 20
 INTERRUPTED_WAIT_S = 10
 """Seconds that an exception of a signal handler waits for the running call."""

@@ -210,9 +210,13 @@ def _temporary_file() -> Iterator[tuple[IO[str], str]]:
         with open(os.memfd_create("lists"), "w", encoding="ascii") as memory:
             yield memory, f"/proc/self/fd/{memory.fileno()}"
     else:
-        from tempfile import NamedTemporaryFile
+        from tempfile import TemporaryDirectory
 
-        with NamedTemporaryFile("w") as file:
+        # Not a NamedTemporaryFile, which OpenSSL could not open on Windows.
+        with (
+            TemporaryDirectory() as folder,
+            open(os.path.join(folder, "lists"), "w", encoding="ascii") as file,
+        ):
             yield file, file.name
 
 
