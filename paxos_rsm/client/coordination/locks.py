@@ -14,7 +14,7 @@ from paxos_rsm.client.coordination.hold import AsyncHold, Claim, owner_value
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument, LeaseLost
-from paxos_rsm.util.arguments import checked_wait
+from paxos_rsm.util.arguments import checked_flag, checked_wait
 from paxos_rsm.util.locking.admission import Admission
 
 P = ParamSpec("P")
@@ -29,7 +29,7 @@ class Contender(abc.ABC):
 
     def __init__(self, claim: Claim, raise_if_lost: bool) -> None:
         self._claim = claim
-        self._raise_if_lost = raise_if_lost
+        self._raise_if_lost = checked_flag("raise_if_lost", raise_if_lost)
 
     @abc.abstractmethod
     def _current(self) -> AsyncHold | None:

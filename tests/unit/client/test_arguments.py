@@ -48,6 +48,9 @@ class Shop(Replicated):
     def has(self, items: list[str]) -> bool: ...
 
 
+async def work(*_): ...
+
+
 class Row(NamedTuple):
     valid: object
     refused: tuple
@@ -78,6 +81,8 @@ BYTES = row(b"x", "x", None, bytearray(b"x"))
 OPS = row([PUT], PUT, iter([PUT]), (op for op in [PUT]), None, "", [[PUT]], [CONDITION], [None])
 CONDITIONS = (CONDITION, iter([CONDITION]), map(Compare.exists, "k"), "", [[CONDITION]], [PUT], [True], True)
 NO_METHOD = ("add", None, Inventory.take)
+LOCKS = ("lock", "semaphore", "read_write_lock")
+WAITING = ("Barrier.wait",)
 ITEMS = ("bolt", iter(["bolt"]), None, [1])
 
 ROWS = {
@@ -114,7 +119,21 @@ ROWS = {
     "arguments": row(["bolt"], *ITEMS),
     "named": row({}, {"timeout_s": 1}, {"items": ["bolt"]}),
     "replicated": row(SHOP, Shop, "shop", None),
+    **dict.fromkeys(("raise_if_lost", "repeat"), FLAG),
+    "parties": COUNT,
+    "owner": OPTIONAL_TEXT,
+    "grace_s": row(1, -1, None, *NO_TIME),
+    "interval_s": row(1, 0, -1, None, math.inf, *NO_TIME),
+    "partitions": row([1], "ab", b"ab", 3, None, [], [1, 1]),
+    "work": row(work, None, "work"),
+    "change": row(lambda old: "new", None, "new"),
+    "type": row(bytes, "int", 3),
     # Exceptions, by method.
+    **{f"Client.{each} lease": row(None, 7, "lease") for each in (*LOCKS, "election")},
+    **{f"{each} timeout_s": WAIT for each in (*(f"Client.{lock}" for lock in LOCKS), *WAITING)},
+    "Client.semaphore limit": COUNT,
+    "Client.group member": row("w1", "", 1, ["w1"]),
+    "Client.view prefix": TEXT,
     **dict.fromkeys(("Client.range key", "Client.scan key"), row("k", *NO_TEXT)),
     "Client.watch key": row("k", "", *NO_TEXT),
     "Client.namespace prefix": row("k", "", *TEXT.refused),
@@ -143,20 +162,12 @@ OWNERS = {
     "Watch": lambda kv: kv.watch("k"),
     "Scan": lambda kv: kv.scan(),
     "Lease": lambda kv: kv.lease(5),
+    "Barrier": lambda kv: kv.barrier("b", 2),
     "Object": lambda kv: kv.object(Shop),
     "EventWatch": lambda kv: kv.object(Shop).watch(Shop.sold),
 }
-RECIPES = (
-    "lock election semaphore read_write_lock barrier group view update run_as_leader run_partitions run_every"
-)
-LEFT_OUT = {
-    "Lease.guard",
-    "Lease.when_lost",
-    "Lease.when_renewed",
-    "Lease.abandon",
-    *(f"Client.{each}" for each in RECIPES.split()),
-}
-"""Methods that take code, are for internal use, or have their own tests."""
+LEFT_OUT = {"Lease.guard", "Lease.when_lost", "Lease.when_renewed", "Lease.abandon"}
+"""Methods that take code, or are for internal use."""
 
 
 def methods(owner, kv):
@@ -177,6 +188,8 @@ def methods(owner, kv):
 def call(owner, kv, name, rows, /, **changed):
     method = getattr(OWNERS[owner](kv), name)
     given = {parameter: each.valid for parameter, each in rows.items()} | changed
+    if given.get("work") is work and isinstance(kv, Client):
+        given["work"] = lambda *_: None
     ordered, named = [], {}
     for parameter in inspect.signature(method).parameters.values():
         if parameter.kind is parameter.VAR_KEYWORD:
