@@ -98,7 +98,7 @@ def run(part: Part) -> PartResult:
         return PartResult(part.name, Outcome.NOT_RUN, remark=part.missing)
     print(f"\n== {part.name}: {shlex.join(part.command)}", flush=True)
     began = time.monotonic()
-    skipped, reasons, has_passed_tests = 0, {}, False
+    skipped, reasons, has_passed_tests = 0, dict[str, None](), False
     with subprocess.Popen(
         part.command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace"
     ) as process:
