@@ -94,6 +94,27 @@ def test_holds_are_lost_watches_end_and_commands_are_not_repeated(new_cluster, t
         assert lock.acquire() > token
 
 
+def test_views_groups_and_barriers_continue(new_cluster, tmp_path):
+    cluster = new_cluster(1)
+    cluster.start()
+    with ThreadPoolExecutor() as threads, Client(cluster.endpoints, timeout_s=TIMEOUT_S) as kv:
+        view, barrier = kv.view("flags/"), kv.barrier("epoch", 2)
+        view.put("old", "1")
+        backup = saved(cluster, tmp_path / "backup.db")
+        with kv.group("workers", "w1"):
+            for _ in range(2):  # the second restored cluster has the id of the first
+                for number in range(20):
+                    view.put("undone", str(number))
+                party = threads.submit(barrier.wait, TIMEOUT_S)
+                eventually(lambda: kv.range(prefix="epoch/"), "party")
+                replace(cluster, backup)
+                assert not kv.get("flags/undone")
+                view.put("new", "2")
+                assert view == {"old": b"1", "new": b"2"}
+                assert {barrier.wait(TIMEOUT_S), party.result()} == {0, 1}
+                eventually(lambda: kv.range(prefix="workers/"), "member")
+
+
 def test_it_follows_one_restore_after_another(new_cluster, tmp_path):
     cluster = new_cluster(1)
     cluster.start()

@@ -120,6 +120,7 @@ class AsyncBarrier:
             if NO_LEASE not in str(error):
                 raise
             return None
+        restores = self._client._core.session.cluster.replacements
         expected = _awaited(self._waiting(seen)[0].value)
         if expected != self._parties:
             deadline = -math.inf
@@ -128,7 +129,7 @@ class AsyncBarrier:
                 async with asyncio.timeout(max(deadline - loop.time(), settle_s)):
                     await self._open(key, seen)
         outcome = asyncio.create_task(
-            self._outcome(key, seen.header.revision), name="paxos_rsm client barrier"
+            self._outcome(key, seen.header.revision, restores), name="paxos_rsm client barrier"
         )
         outcome.add_done_callback(lambda done: done.cancelled() or done.exception())  # or asyncio warns
         try:
@@ -159,16 +160,18 @@ class AsyncBarrier:
                 await asyncio.sleep(next(pauses))
             seen = await self._store.read(pb.TxnRequest(success=[self._queue]))
 
-    async def _outcome(self, key: bytes, revision: int) -> int | None:
-        """Waits for the first change of a place that was waiting at ``revision``."""
-        cluster_id = self._client._core.session.cluster_id
+    async def _outcome(self, key: bytes, revision: int, restores: int) -> int | None:
+        """Waits for the first change of a place that was waiting at ``revision``, after ``restores`` restores."""
+        cluster = self._client._core.session.cluster
         while True:
-            with suppress(Compacted):
-                async with self._client.watch(key, start_revision=revision + 1, timeout_s=math.inf) as watch:
-                    return _index((await anext(watch)).value)
+            if restores == cluster.replacements:
+                watch = self._client.watch(key, start_revision=revision + 1, timeout_s=math.inf)
+                with suppress(Compacted):
+                    async with watch:
+                        return _index((await anext(watch)).value)
             seen = await self._store.read(pb.TxnRequest(success=[query(key), self._queue]))
             own = seen.responses[0].response_range.kvs
-            if not own and cluster_id != self._client._core.session.cluster_id:
+            if not own and restores != cluster.replacements:
                 return None  # the cluster was restored from a backup without this place
             if not own:
                 raise UnknownOutcome(
@@ -177,7 +180,7 @@ class AsyncBarrier:
                 )
             if not _awaited(own[0].value):
                 return _index(own[0].value)
-            revision = seen.header.revision
+            revision, restores = seen.header.revision, cluster.replacements
             await self._open(key, seen)  # a restore may have undone an opening
 
     async def _give_up(

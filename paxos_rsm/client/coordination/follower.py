@@ -16,7 +16,7 @@ import random
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
-from typing import Generic, NamedTuple, NoReturn, TypeVar
+from typing import Generic, NoReturn, TypeVar
 
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.subscription import WatchEvent
@@ -36,13 +36,6 @@ REFRESH_S = 1.0
 """Maximum seconds that the first use in a child process waits for current values."""
 
 log = logging.getLogger(__name__)
-
-
-class StorePosition(NamedTuple):
-    """A point in the history of a store. A restored cluster has another id, and may have lower revisions."""
-
-    cluster_id: int
-    revision: int
 
 
 def back_off() -> Iterator[float]:
@@ -68,7 +61,8 @@ class Follower(Generic[E]):
         self.copy: tuple[Mapping[str, E], int] = {}, 0
         """The entries and their revision. The dict stays the same object while no entry changes."""
         self.is_stopped = False
-        self._cluster_id = 0
+        self._restores = 0
+        """Number of restores that the client had followed when the copy was read."""
         self._read_at = steady_s()
         self._watch: AsyncWatch | None = None
         self._task: asyncio.Task[None] | None = None
@@ -127,19 +121,20 @@ class Follower(Generic[E]):
 
     async def reach(self, revision: int, timeout_s: float | None = None) -> None:
         """Waits until the copy includes a revision that a server has just reported."""
-        wanted = StorePosition(self._client._core.session.cluster_id, revision)
-        await self.until(lambda: self._includes(wanted), timeout_s)
+        restores = self._present_restores
+        await self.until(lambda: self._includes(revision, restores), timeout_s)
 
     def ask_for_progress(self) -> None:
         """Makes the copy advance soon, also to revisions that have changed none of its keys."""
         self._client._core.watches.request_progress()
 
-    def _includes(self, wanted: StorePosition) -> bool:
-        if self._cluster_id == wanted.cluster_id:
-            return self.copy[1] >= wanted.revision
-        return (
-            self._cluster_id == self._client._core.session.cluster_id
-        )  # a restore has replaced that history
+    def _includes(self, revision: int, restores: int) -> bool:
+        """A restore replaces the history, and may lower the revision."""
+        return (self._restores, self.copy[1]) >= (restores, revision)
+
+    @property
+    def _present_restores(self) -> int:
+        return self._client._core.session.cluster.replacements
 
     # ---- forks ---------------------------------------------------------------------------------------------
 
@@ -191,22 +186,21 @@ class Follower(Generic[E]):
             await asyncio.sleep(next(pauses))
 
     async def _read(self, timeout_s: float | None) -> None:
-        asked_at, session = steady_s(), self._client._core.session
-        cluster_id = session.cluster_id
+        asked_at, restores = steady_s(), self._present_restores
         scan, entries = self._client.scan(prefix=self._prefix, timeout_s=timeout_s), dict[str, E]()
         async for kv in scan:
             name = self._name(kv)
             if (entry := self._convert(kv, self.entries.get(name))) is not None:
                 entries[name] = entry
-        if cluster_id not in (0, session.cluster_id):
+        if restores != self._present_restores:
             return await self._read(timeout_s)  # some pages may be from before a restore
-        self._cluster_id, self._read_at, self._is_inherited = session.cluster_id, asked_at, False
+        self._restores, self._read_at, self._is_inherited = restores, asked_at, False
         return self._publish(entries, scan.revision)
 
     async def _apply_changes(self) -> NoReturn:
         self._watch = self._client.watch(prefix=self._prefix, start_revision=self.copy[1] + 1, progress=True)
         async with self._watch as watch:
-            while self._cluster_id == self._client._core.session.cluster_id:
+            while self._restores == self._present_restores:
                 self._apply(await watch.next_batch(sys.maxsize))  # the buffer has only whole revisions
         raise Compacted("a restored cluster has replaced the one that was read")
 
