@@ -18,7 +18,8 @@ PARTIES = 3
 async def disrupt(world, cluster, prefix, processes, work_s):
     await Disruptions(world, cluster, prefix, ttl_s=TTL_S, victims=lambda: processes).run(work_s)
     await world.heal()
-    await until(world, lambda: all(each.is_running for each in processes))
+    await until(world, lambda: all(each.is_running or each.is_done for each in processes))
+    await asyncio.gather(*(each for each in processes if each.is_done))  # raises their failed assertions
 
 
 async def until_empty(kv, prefix):
