@@ -19,6 +19,7 @@ SHARED_NAMES = {
     "Counter": 2,  # checker, recipes
     "Lock": 2,  # checker, client
     "Member": 2,  # client, paxos
+    "Semaphore": 2,  # client, recipes
 }
 
 HOST = re.compile(

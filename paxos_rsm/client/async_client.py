@@ -552,10 +552,12 @@ class AsyncClient:
         The lock is also a decorator, and tasks may share it. The keys have etcd's format, NAME/LEASE, so etcd's own
         lock command respects the lock.
         """
-        from paxos_rsm.client.coordination.hold import Claim
+        from paxos_rsm.client.coordination.hold import HoldRequest
         from paxos_rsm.client.coordination.locks import AsyncLock
 
-        return AsyncLock(Claim(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost, timeout_s, owner)
+        return AsyncLock(
+            HoldRequest(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost, timeout_s, owner
+        )
 
     def semaphore(
         self,
@@ -572,10 +574,10 @@ class AsyncClient:
 
         Each caller applies its own limit, so a deployment can change it.
         """
-        from paxos_rsm.client.coordination.hold import Claim
+        from paxos_rsm.client.coordination.hold import HoldRequest
         from paxos_rsm.client.coordination.locks import AsyncSemaphore, up_to
 
-        claim = Claim(self, to_bytes(name, "a name"), ttl_s, lease, up_to(limit))
+        claim = HoldRequest(self, to_bytes(name, "a name"), ttl_s, lease, up_to(limit))
         return AsyncSemaphore(claim, raise_if_lost, timeout_s, owner)
 
     def read_write_lock(
@@ -614,9 +616,9 @@ class AsyncClient:
     ) -> AsyncElection:
         """Returns an election: candidates campaign, one leads, all clients can see which one. See :meth:`lock`."""
         from paxos_rsm.client.coordination.elections import AsyncElection
-        from paxos_rsm.client.coordination.hold import Claim
+        from paxos_rsm.client.coordination.hold import HoldRequest
 
-        return AsyncElection(Claim(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost)
+        return AsyncElection(HoldRequest(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost)
 
     # ---- groups, barriers and views ----------------------------------------------------------------------
 

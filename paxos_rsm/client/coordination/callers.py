@@ -19,7 +19,7 @@ ANCESTORS_MAX = 16
 """Number of callers that a context remembers, so that a chain of tasks does not grow without end."""
 
 
-class Caller:
+class HoldCaller:
     """A task or a thread that has used a lock. It lives as long as its context, or one that was copied from it."""
 
     def __init__(self) -> None:
@@ -38,15 +38,15 @@ def _identity() -> object:
     return threading.get_ident() if task is None else ref(task)
 
 
-_lineage: ContextVar[tuple[Caller, ...]] = ContextVar("paxos_rsm callers", default=())
+_lineage: ContextVar[tuple[HoldCaller, ...]] = ContextVar("paxos_rsm callers", default=())
 """The present caller, then those that started it."""
 
 
-def this_caller() -> Caller:
+def this_caller() -> HoldCaller:
     """Returns the running task or thread, and notes it in its context."""
     lineage = _lineage.get()
     if not lineage or not lineage[0].is_running:
-        lineage = (Caller(), *lineage[: ANCESTORS_MAX - 1])
+        lineage = (HoldCaller(), *lineage[: ANCESTORS_MAX - 1])
         _lineage.set(lineage)
     return lineage[0]
 
@@ -55,7 +55,7 @@ class HoldsByCaller:
     """The holds of one lock object."""
 
     def __init__(self) -> None:
-        self._own: WeakKeyDictionary[Caller, list[AsyncHold]] = WeakKeyDictionary()
+        self._own: WeakKeyDictionary[HoldCaller, list[AsyncHold]] = WeakKeyDictionary()
         """For each caller, its open holds and its last one, the newest first."""
         self._open: dict[AsyncHold, None] = {}
         """The holds of all callers, the oldest first. Released ones are removed later."""
@@ -63,7 +63,7 @@ class HoldsByCaller:
         """The holds whose ``with`` block has not ended."""
         self._is_contended = False
 
-    def add(self, caller: Caller, hold: AsyncHold, *, for_block: bool) -> None:
+    def add(self, caller: HoldCaller, hold: AsyncHold, *, for_block: bool) -> None:
         self._own[caller] = [hold, *(each for each in self.of(caller) if self._is_open(each))]
         self._open = {
             each: None for each in self._open if each in self._blocks or not (each.is_released or each.loss)
@@ -76,7 +76,7 @@ class HoldsByCaller:
     def _is_open(self, hold: AsyncHold) -> bool:
         return not hold.is_released or hold in self._blocks
 
-    def of(self, caller: Caller) -> list[AsyncHold]:
+    def of(self, caller: HoldCaller) -> list[AsyncHold]:
         return self._own.get(caller, [])
 
     def oldest(self) -> AsyncHold | None:

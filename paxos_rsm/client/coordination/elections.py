@@ -7,7 +7,7 @@ from typing import Self
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.commands import to_bytes
-from paxos_rsm.client.coordination.hold import AsyncHold, Claim
+from paxos_rsm.client.coordination.hold import AsyncHold, HoldRequest
 from paxos_rsm.client.coordination.locks import Contender
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.types import StrOrBytes
@@ -43,7 +43,7 @@ class AsyncElection(Contender):
     One object is one candidate. Leaving the block resigns.
     """
 
-    def __init__(self, claim: Claim, raise_if_lost: bool = False) -> None:
+    def __init__(self, claim: HoldRequest, raise_if_lost: bool = False) -> None:
         super().__init__(claim, raise_if_lost)
         self._candidacy: AsyncHold | None = None
 

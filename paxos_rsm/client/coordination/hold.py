@@ -45,7 +45,7 @@ log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
-class Claim:
+class HoldRequest:
     """What a recipe asks for. Each acquisition makes a new hold from it."""
 
     client: QueueClient
@@ -78,7 +78,7 @@ def owner_value(owner: StrOrBytes | None) -> bytes:
 class AsyncHold:
     """One acquisition of a lock. It never shows the state or the token of another one."""
 
-    def __init__(self, claim: Claim, value: bytes) -> None:
+    def __init__(self, claim: HoldRequest, value: bytes) -> None:
         self.lost: asyncio.Event = LossEvent(self._is_overdue)
         """Set when the work must stop. Not set by a release."""
         self.key = b""

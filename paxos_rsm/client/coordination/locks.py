@@ -9,8 +9,8 @@ from dataclasses import replace
 from functools import wraps
 from typing import Any, ParamSpec, Self, TypeVar
 
-from paxos_rsm.client.coordination.callers import Caller, HoldsByCaller, this_caller
-from paxos_rsm.client.coordination.hold import AsyncHold, Claim, owner_value
+from paxos_rsm.client.coordination.callers import HoldCaller, HoldsByCaller, this_caller
+from paxos_rsm.client.coordination.hold import AsyncHold, HoldRequest, owner_value
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument, LeaseLost
@@ -27,7 +27,7 @@ LIMIT_MAX = 2**31
 class Contender(abc.ABC):
     """The common part of locks and elections: it shows the caller's hold."""
 
-    def __init__(self, claim: Claim, raise_if_lost: bool) -> None:
+    def __init__(self, claim: HoldRequest, raise_if_lost: bool) -> None:
         self._claim = claim
         self._raise_if_lost = checked_flag("raise_if_lost", raise_if_lost)
 
@@ -107,7 +107,7 @@ class AsyncLock(Contender):
 
     def __init__(
         self,
-        claim: Claim,
+        claim: HoldRequest,
         raise_if_lost: bool = False,
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
@@ -182,7 +182,9 @@ class AsyncLock(Contender):
     def _new_hold(self) -> AsyncHold:
         return AsyncHold(self._claim, owner_value(self._owner))
 
-    def _begin(self, caller: Caller, hold: AsyncHold, is_direct: bool, *, for_block: bool = False) -> None:
+    def _begin(
+        self, caller: HoldCaller, hold: AsyncHold, is_direct: bool, *, for_block: bool = False
+    ) -> None:
         """``is_direct``: the caller itself waits, and not a task that it has started."""
         for earlier in self._holds.of(caller):
             if is_direct:
@@ -193,7 +195,7 @@ class AsyncLock(Contender):
         self._holds.add(caller, hold, for_block=for_block)
 
     async def _acquire(
-        self, caller: Caller, hold: AsyncHold, timeout_s: float | None, is_direct: bool = False
+        self, caller: HoldCaller, hold: AsyncHold, timeout_s: float | None, is_direct: bool = False
     ) -> int:
         wait_s = self._timeout_s if timeout_s is None else checked_wait(timeout_s)
         is_direct = is_direct or caller.is_running
@@ -201,13 +203,13 @@ class AsyncLock(Contender):
         return await self._wait(caller, hold, wait_s, is_direct)
 
     async def _try_acquire(
-        self, caller: Caller, hold: AsyncHold, timeout_s: float | None, is_direct: bool = False
+        self, caller: HoldCaller, hold: AsyncHold, timeout_s: float | None, is_direct: bool = False
     ) -> bool:
         wait_s = checked_wait(timeout_s)
         self._begin(caller, hold, is_direct or caller.is_running)
         return await hold._enter(wait_s if wait_s is None or wait_s > 0 else None, waits=False)
 
-    async def _enter_block(self, caller: Caller, hold: AsyncHold) -> None:
+    async def _enter_block(self, caller: HoldCaller, hold: AsyncHold) -> None:
         self._begin(caller, hold, True, for_block=True)
         try:
             await self._wait(caller, hold, self._timeout_s, True)
@@ -215,7 +217,9 @@ class AsyncLock(Contender):
             self._holds.end_block(hold)
             raise
 
-    async def _wait(self, caller: Caller, hold: AsyncHold, timeout_s: float | None, is_direct: bool) -> int:
+    async def _wait(
+        self, caller: HoldCaller, hold: AsyncHold, timeout_s: float | None, is_direct: bool
+    ) -> int:
         return await hold._acquire(timeout_s)
 
     def _drop_block(self, hold: AsyncHold) -> None:
@@ -271,13 +275,17 @@ class ReaderOrWriter(AsyncLock):
         self._side = self._holds = whole._readers if reads else whole._writers
         """The holds of all locks of this side. It shows them until it acquires, so ``write().release()`` works."""
 
-    def _begin(self, caller: Caller, hold: AsyncHold, is_direct: bool, *, for_block: bool = False) -> None:
+    def _begin(
+        self, caller: HoldCaller, hold: AsyncHold, is_direct: bool, *, for_block: bool = False
+    ) -> None:
         if self._holds is self._side:
             self._holds = HoldsByCaller()
         super()._begin(caller, hold, is_direct, for_block=for_block)
         self._side.add(caller, hold, for_block=False)
 
-    async def _wait(self, caller: Caller, hold: AsyncHold, timeout_s: float | None, is_direct: bool) -> int:
+    async def _wait(
+        self, caller: HoldCaller, hold: AsyncHold, timeout_s: float | None, is_direct: bool
+    ) -> int:
         holds_it = any(each.held for side in self._both for each in side.of(caller))
         if not (holds_it and is_direct and timeout_s is None):
             return await hold._acquire(timeout_s)

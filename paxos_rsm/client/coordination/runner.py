@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeAlias
 
 from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.follower import PAUSE_S_MAX, back_off
-from paxos_rsm.client.coordination.hold import AsyncHold, Claim, owner_value
+from paxos_rsm.client.coordination.hold import AsyncHold, HoldRequest, owner_value
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.txn import Compare, Op, TxnResult
@@ -152,7 +152,7 @@ class Runner:
         owner: StrOrBytes | None,
     ) -> None:
         self.name = to_bytes(name, "a name")
-        self._claim = Claim(client, self.name, ttl_s)
+        self._claim = HoldRequest(client, self.name, ttl_s)
         self._owner = owner_value(owner)
         if not is_seconds(grace_s) or grace_s < 0:
             raise InvalidArgument(f"grace_s={grace_s!r} is not a time in seconds; for no limit give math.inf")

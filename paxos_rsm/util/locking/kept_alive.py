@@ -44,7 +44,7 @@ SOON_S = 0.02
 LOOK_S = 0.25
 """Seconds between two looks whether the machine has slept."""
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("paxos_rsm.client.leases")  # the manual promises lost leases below paxos_rsm.client
 
 
 async def guarded(
