@@ -43,7 +43,7 @@ REFUSED = (
     ("get k --prefx", {}, None, "--prefix"),
     ("get k --endpoints 127.0.0.1;127.0.0.2", {}, None, "is not an address"),
     ("get k", {"ENDPOINTS": "127.0.0.1:2379 127.0.0.1:2381"}, None, "is not an address"),
-    ("get k --command-timeout 5min", {}, None, "write 500ms, 5s, 2m or 1h30m"),
+    ("get k --command-timeout 5x", {}, None, "write 500ms, 5s, 2m or 1h30m"),
     ("get k --command-timeout 0", {}, None, "must be greater than zero"),
     ("lease grant 1500ms", {}, None, "not a whole number of seconds"),
     ("lease revoke 12g", {}, None, "give a hexadecimal number, as `lease list` prints it"),

@@ -14,7 +14,7 @@ def test_results_cannot_be_changed_and_have_no_dict():
     exported = [getattr(client, name) for name in client.__all__]
     found = [each for each in exported if dataclasses.is_dataclass(each) and each is not client.Tls]
     assert {Ballot, GetResult, KeyValue, MemberStatus, PutResult, RangeResult, WatchEvent} < set(found)
-    assert len(found) == 17
+    assert len(found) == 18
     for each in found:
         assert each.__doc__
         assert hasattr(each, "__slots__")
