@@ -60,6 +60,8 @@ class Reconfiguration:
         """By number of a relayed request: the node that asked, and the tick at which it was sent."""
         self._close: dict[NodeId, int] = {}
         """By learner: the number of consecutive heartbeats that show that it has caught up."""
+        self._recently_decided: deque[tuple[int, Slot]] = deque()
+        """The tick and this node's decided slot at the latest heartbeats of distant learners."""
         self._seen: Configuration | None = None
 
     # ---- at any server -----------------------------------------------------------------------------------------
@@ -145,9 +147,21 @@ class Reconfiguration:
         configuration = self._core.configurations.current
         if configuration is None or node in configuration.nodes:
             return
-        behind = self._core.log.decided_through - decided_through
+        behind = self._expected_of(node) - decided_through
         is_close = self._proposer.leading and behind <= CLOSE_WINDOWS * self._core.settings.window_slots
         self._close[node] = self._close.get(node, 0) + 1 if is_close else 0
+
+    def _expected_of(self, learner: NodeId) -> Slot:
+        """Returns the slot that a learner reports if it keeps up. Its heartbeat shows the log of a round trip ago."""
+        core, recent = self._core, self._recently_decided
+        round_trip_ticks = core.distances.ticks_to(learner)
+        if not round_trip_ticks:
+            return core.log.decided_through
+        recent.append((core.now, core.log.decided_through))
+        since = core.now - core.settings.heartbeat_ticks
+        while recent[0][0] < since - core.distances.farthest_ticks:
+            recent.popleft()
+        return next(slot for tick, slot in recent if tick >= since - round_trip_ticks)
 
     def turn(self) -> None:
         """Proposes the next change, if one is allowed now. Called once a turn, before frames are proposed."""

@@ -6,10 +6,13 @@ from itertools import combinations
 
 import pytest
 
+from paxos_rsm.core.paxos.configuration_changes import PromoteMember
 from paxos_rsm.core.paxos.distances import PeerDistances
 from paxos_rsm.core.paxos.messages import Accept, CatchUpReply, Promise
 from paxos_rsm.core.paxos.settings import Settings
+from tests.unit.core.paxos import delays
 from tests.unit.core.paxos.delays import DelayedCluster
+from tests.unit.core.paxos.harness import members
 
 SETTINGS = Settings(heartbeat_ticks=2, election_ticks=20, retransmit_ticks=8, pipeline_bytes=1)
 T = SETTINGS.election_ticks
@@ -259,3 +262,22 @@ def test_a_catch_up_is_quick_again_after_a_stall_that_was_longer_than_its_time_o
     cluster.run(T)
     cluster.free_at = cluster.now + 2 * T
     cluster.catch_up(2 * T + 16 * 9)
+
+
+@pytest.mark.parametrize(("backlog_ticks", "is_promoted"), [(0, True), (4 * T, False)])
+def test_a_distant_learner_can_be_promoted_under_load_unless_it_lags(monkeypatch, backlog_ticks, is_promoted):
+    """While its heartbeat travels, the leader decides more slots than a near learner may lag by."""
+    three = members(3)
+    with_learner = replace(three, members=(*three.members, replace(members(4).members[3], learner=True)))
+    monkeypatch.setattr(delays, "members", lambda count, phase2: with_learner)
+    cluster = Continents({(voter, 4): SATELLITE for voter in (1, 2, 3)}, count=4)
+    leader = cluster.nodes[1]
+    cluster.round_trips[1, 4] += 2 * backlog_ticks  # a queue before the learner, which is not measured
+    for tick in range(10 * T):
+        for _ in range(3):
+            leader.propose([b"load"])
+            cluster._turn(1)
+        if tick == 8 * T:
+            leader.reconfiguration.ask(1, PromoteMember(104))
+        cluster.tick()
+    assert (4 in leader.configuration.nodes) is is_promoted
