@@ -61,7 +61,7 @@ class Reconfiguration:
         self._close: dict[NodeId, int] = {}
         """By learner: the number of consecutive heartbeats that show that it has caught up."""
         self._recently_decided: deque[tuple[int, Slot]] = deque()
-        """The tick and this node's decided slot at the latest heartbeats of distant learners."""
+        """The tick and this leader's decided slot at the latest heartbeats of distant learners."""
         self._seen: Configuration | None = None
 
     # ---- at any server -----------------------------------------------------------------------------------------
@@ -155,10 +155,10 @@ class Reconfiguration:
         """Returns the slot that a learner reports if it keeps up. Its heartbeat shows the log of a round trip ago."""
         core, recent = self._core, self._recently_decided
         round_trip_ticks = core.distances.ticks_to(learner)
-        if not round_trip_ticks:
+        if not round_trip_ticks or not self._proposer.leading:
             return core.log.decided_through
         recent.append((core.now, core.log.decided_through))
-        since = core.now - core.settings.heartbeat_ticks
+        since = core.now - core.settings.led_heartbeat_ticks
         while recent[0][0] < since - core.distances.farthest_ticks:
             recent.popleft()
         return next(slot for tick, slot in recent if tick >= since - round_trip_ticks)
@@ -262,5 +262,6 @@ class Reconfiguration:
         self._waiting.clear()
         self._under_way = None
         self._close = {}
+        self._recently_decided.clear()
         for asked in waiting:
             self._refuse(asked, Reason.UNAVAILABLE, NO_LEADER)

@@ -264,20 +264,45 @@ def test_a_catch_up_is_quick_again_after_a_stall_that_was_longer_than_its_time_o
     cluster.catch_up(2 * T + 16 * 9)
 
 
-@pytest.mark.parametrize(("backlog_ticks", "is_promoted"), [(0, True), (4 * T, False)])
-def test_a_distant_learner_can_be_promoted_under_load_unless_it_lags(monkeypatch, backlog_ticks, is_promoted):
-    """While its heartbeat travels, the leader decides more slots than a near learner may lag by."""
+def with_distant_learner(monkeypatch):
+    """Three near voters, and the learner 4."""
     three = members(3)
     with_learner = replace(three, members=(*three.members, replace(members(4).members[3], learner=True)))
     monkeypatch.setattr(delays, "members", lambda count, phase2: with_learner)
-    cluster = Continents({(voter, 4): SATELLITE for voter in (1, 2, 3)}, count=4)
-    leader = cluster.nodes[1]
-    cluster.round_trips[1, 4] += 2 * backlog_ticks  # a queue before the learner, which is not measured
-    for tick in range(10 * T):
+    return Continents({(voter, 4): SATELLITE for voter in (1, 2, 3)}, count=4)
+
+
+def run_under_load(cluster, ticks):
+    for _ in range(ticks):
         for _ in range(3):
-            leader.propose([b"load"])
+            cluster.nodes[1].propose([b"load"])
             cluster._turn(1)
-        if tick == 8 * T:
-            leader.reconfiguration.ask(1, PromoteMember(104))
         cluster.tick()
-    assert (4 in leader.configuration.nodes) is is_promoted
+
+
+@pytest.mark.parametrize(("backlog_ticks", "is_promoted"), [(0, True), (4 * T, False)])
+def test_a_distant_learner_can_be_promoted_under_load_unless_it_lags(monkeypatch, backlog_ticks, is_promoted):
+    """While its heartbeat travels, the leader decides more slots than a near learner may lag by."""
+    cluster = with_distant_learner(monkeypatch)
+    cluster.round_trips[1, 4] += 2 * backlog_ticks  # a queue before the learner, which is not measured
+    run_under_load(cluster, 8 * T)
+    cluster.nodes[1].reconfiguration.ask(1, PromoteMember(104))
+    run_under_load(cluster, 2 * T)
+    assert (4 in cluster.nodes[1].configuration.nodes) is is_promoted
+
+
+def test_a_new_leader_does_not_compare_a_learner_with_its_own_old_log(monkeypatch):
+    cluster = with_distant_learner(monkeypatch)
+    cluster.only((1, 3), (2, 4))
+    run_under_load(cluster, 5 * T)
+    cluster.down.add(1)
+    cluster.only((2, 3), (2, 4))
+    leader, learner = cluster.nodes[2], cluster.nodes[4]
+    leader.start_election()
+    for request_id in range(1, 10 * T):
+        leader.reconfiguration.ask(request_id, PromoteMember(104))
+        cluster.tick()
+        if 4 in leader.configuration.nodes:
+            break
+    assert 4 in leader.configuration.nodes
+    assert learner.decided_through >= cluster.nodes[1].decided_through
