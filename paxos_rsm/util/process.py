@@ -119,3 +119,10 @@ def on_sigterm(first: Callable[[], object], again: Callable[[], object] | None =
             signal.signal(signal.SIGTERM, before)
         else:
             first_at = time.monotonic()  # time for the process to end with its own status
+
+
+def process_name() -> str:
+    """Returns the host name and the id of this process."""
+    import socket  # a command that needs no connection starts faster without it
+
+    return f"{socket.gethostname()}:{os.getpid()}"

@@ -25,7 +25,6 @@ def cluster(new_shared_cluster):
     return cluster
 
 
-@pytest.mark.fast
 def test_one_server_becomes_three(cluster):
     for name in ("n2", "n3"):
         cluster.add(name)

@@ -7,8 +7,6 @@ is no longer its place, or when it may no longer read its key. A waiter that los
 import asyncio
 import logging
 import math
-import os
-import socket
 import threading
 from collections.abc import Awaitable
 from contextlib import suppress
@@ -28,6 +26,7 @@ from paxos_rsm.util.locking.admission import FIRST, READING, Admission, unmarked
 from paxos_rsm.util.locking.kept_alive import TRANSIENT, LossEvent, guarded
 from paxos_rsm.util.locking.lock_queue import LockQueue
 from paxos_rsm.util.locking.places import QueuePlace, entered, entry, place_key, release
+from paxos_rsm.util.process import process_name
 
 T = TypeVar("T")
 
@@ -67,7 +66,7 @@ class HoldRequest:
 
 def owner_value(owner: StrOrBytes | None) -> bytes:
     """Returns the value of a holder's key: ``owner``, or the host name and the id of this process."""
-    value = to_bytes(f"{socket.gethostname()}:{os.getpid()}" if owner is None else owner, "an owner")
+    value = to_bytes(process_name() if owner is None else owner, "an owner")
     if value.endswith(READING):
         raise InvalidArgument(
             f"owner={owner!r} ends with {READING.decode()!r}, which marks readers; rename it"

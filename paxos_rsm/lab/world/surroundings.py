@@ -40,6 +40,7 @@ from paxos_rsm.lab.engine.machine import EPOCH_S
 from paxos_rsm.lab.world.not_played import NotPlayed
 from paxos_rsm.lab.world.sockets import PlayedSocket, WorldLoop
 from paxos_rsm.util import system
+from paxos_rsm.util.process import process_name
 from paxos_rsm.util.tls import tls
 
 SIMULATION = "paxos_rsm.lab.world", "paxos_rsm.lab.engine"
@@ -131,10 +132,17 @@ def _replacements(loop: WorldLoop, drawn: random.Random) -> list[tuple[Any, Any]
         *_randomness(drawn),
         *_refusals(),
         *MACHINE,
+        (process_name, _process_name),
         (socket.socket, PlayedSocket),
         (socket.getaddrinfo, lambda host, port, *_, **__: loop.resolve(host, port)),
         (tls.own_certificate, loop.certificates.own_certificate),
     ]
+
+
+def _process_name() -> str:
+    """The real one differs between runs of a seed, and clients send it as the owner of their locks."""
+    process = CURRENT.get()
+    return f"{'world' if process is None else process.machine.name}:1"
 
 
 # ---- clocks --------------------------------------------------------------------------------------------------

@@ -18,6 +18,9 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 class FakeSession:
     """Executes everything at once."""
 
+    here = property(lambda self: self)
+    inherited_loops = ()
+
     def submit(self, data, timeout_s):
         return self._done(lambda: FakeClient.machine.apply(data, Position(1, 0)), "submit", command=data)
 
