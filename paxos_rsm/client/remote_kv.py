@@ -1,7 +1,7 @@
 """The store as locks and elections (``locking``) use it, through an AsyncClient and within its namespace."""
 
 from collections.abc import AsyncGenerator, Iterable
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol
 
 from paxos_rsm._proto import kv_pb2 as pb
@@ -76,10 +76,13 @@ class RemoteKv:
     async def until_deleted(self, key: bytes, after: int, own_key: bytes) -> None:
         # No watch of ``own_key``: a hold watches it. A put can end a place, too, by detaching the key from its lease.
         name = key.rpartition(b"/")[0]
-        async with aclosing(self.changes(key, b"", after)) as changes:
-            async for changed in changes:
-                if not is_place(name, key, changed.lease):
-                    return
+        # No generator: a hold may start this after ``asyncio.run`` has cancelled all tasks, and asyncio then fails
+        # to close a generator that is running.
+        with suppress(Compacted):
+            async with self._client.watch(key, start_revision=after + 1, timeout_s=self._timeout_s) as watch:
+                async for event in watch:
+                    if not is_place(name, key, event.kv.lease):
+                        return
 
     async def changes(self, key: bytes, end: bytes, after: int) -> AsyncGenerator[pb.KeyValue, None]:
         with suppress(Compacted):
