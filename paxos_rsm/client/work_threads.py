@@ -69,10 +69,11 @@ class ThreadWork(TaskWork):
         try:
             error = background.run(lambda: runner.outcome_of(loop))
         except BaseException:
-            try:
+            try:  # ``work`` is told to stop only in here, so any later Ctrl-C ends this wait
                 with suppress(Unavailable):  # the client is closed
                     background.run(runner.end)
             finally:
+                background.soon(runner.stop)  # the wait may have been interrupted before it began
                 background.soon(runner.give_up)
             raise
         finally:

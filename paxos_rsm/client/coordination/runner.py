@@ -172,11 +172,19 @@ class Runner:
 
     async def run(self, loop: Loop) -> None:
         """Runs ``loop`` until it ends, the client is closed, or the caller is cancelled."""
-        if (error := await self.outcome_of(loop)) is not None:
+        try:
+            error = await self.outcome_of(loop)
+        except asyncio.CancelledError:
+            await self.end()
+            raise
+        if error is not None:
             raise error
 
     async def outcome_of(self, loop: Loop) -> BaseException | None:
-        """Like :meth:`run`, but returns the error. A SystemExit would end the event loop of a Client."""
+        """Like :meth:`run`, but returns the error. A SystemExit would end the event loop of a Client.
+
+        A cancellation ends only the wait. The caller must then call :meth:`end`.
+        """
         core = self.client._core
         if core.closed or not core.takes_runners:
             raise Unavailable("this client is closed; make a new one")
@@ -184,11 +192,7 @@ class Runner:
         task = self._task = asyncio.create_task(loop(self), name=f"paxos_rsm runner {self._label}")
         core.runners.append(self)
         task.add_done_callback(self._ended)
-        try:
-            await asyncio.wait([task])
-        except asyncio.CancelledError:
-            await self.end()
-            raise
+        await asyncio.wait([task])
         return self._error
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
