@@ -45,6 +45,7 @@ class _OpenStream(WatchStream):
             self._take(self._decoded(data))
             if self._check is not None:
                 await self._check
+            await asyncio.gather(*self._proofs)
         finally:
             self._stop_timers()
 
@@ -54,11 +55,12 @@ class _OpenStream(WatchStream):
 
 
 def _take_watch_answer(data):
-    async def present_revision(_key):
-        return 7
+    async def read_key(key):
+        found = [kv_pb2.KeyValue(key=key, create_revision=1, mod_revision=1, version=1)] * (len(data) % 2)
+        return kv_pb2.RangeResponse(header={"revision": 7}, kvs=found)
 
     async def take():
-        await _OpenStream(["127.0.0.1:1"], lambda _: "", present_revision).take(data)
+        await _OpenStream(["127.0.0.1:1"], lambda _: "", read_key).take(data)
 
     run(take())
 
