@@ -32,7 +32,7 @@ def test_mutated_inputs(name):
 
 def test_whole_calls():
     rng, target = Random(0), TARGETS["calls"]
-    outcomes = sum((target.decode(target.make(rng)[1]) for _ in range(of_form(3, 12))), Counter())
+    outcomes = sum((target.decode(target.make(rng)[1]) for _ in range(of_form(6, 12))), Counter())
     assert len({method for method, code in outcomes if code is None}) > 25, outcomes
     assert len({method for method, code in outcomes if code is not None}) > 25, outcomes
 
