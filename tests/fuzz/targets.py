@@ -3,7 +3,7 @@
 from importlib import import_module
 
 MODULES = (
-    *("peers", "clients", "calls", "etcd"),
+    *("peers", "clients", "calls", "etcd", "coordination"),
     *("disk", "storage", "snapshots", "objects", "backups"),
     *("settings", "wire"),
 )

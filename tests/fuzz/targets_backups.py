@@ -1,6 +1,7 @@
 """Backup files, which may come from anywhere."""
 
 import hashlib
+from contextlib import suppress
 
 from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.core.datadir.backup_format import (
@@ -14,7 +15,7 @@ from paxos_rsm.core.datadir.backup_format import (
     read_slices,
 )
 from paxos_rsm.errors import IdentityMismatch, SnapshotDamaged
-from paxos_rsm.etcd.files.etcd_backup import check_etcd_backup, read_etcd_backup
+from paxos_rsm.etcd.files.etcd_backup import check_etcd_backup, clusters_of_etcd_backup, read_etcd_backup
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.store_snapshot import slices_of
@@ -59,6 +60,8 @@ def _make_database(rng):
 def _read_database(data):
     file = MemoryFiles().create("/backup", 0)
     file.pwrite(data, 0)
+    with suppress(SnapshotDamaged):  # the other functions must get this input, too
+        clusters_of_etcd_backup(file, "/backup")
     check_etcd_backup(file, "/backup")
     machine = KeyValueMachine(KvCodec())
     machine.restore(slices_of(read_etcd_backup(file, "/backup")[0]))

@@ -2,11 +2,13 @@
 
 import asyncio
 from functools import partial
+from types import SimpleNamespace
 
 from google.protobuf.message import Message as PbMessage
 
 from paxos_rsm._proto import admin_pb2, kv_pb2, session_pb2
 from paxos_rsm.client import commands, members, txn
+from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.transport.calls import opened
 from paxos_rsm.client.transport.endpoints import advertised
 from paxos_rsm.client.transport.session import SessionStream
@@ -159,6 +161,7 @@ _OPS = {
     count: [txn.Op.put("a", "b"), txn.Op.get("a"), txn.Op.range(prefix="a"), txn.Op.delete("a")][:count]
     for count in range(5)
 }
+_REMOTE_KV = RemoteKv(SimpleNamespace(_namespace=SimpleNamespace(length=1)))
 
 
 def _make_answer(rng):
@@ -174,6 +177,7 @@ def _decode_answer(data):
             lambda: commands.range_of(commands.open_result(data, "range").range),
             lambda: commands.delete_of(commands.open_result(data, "delete_range").delete_range),
             lambda: commands.open_result(data, "compact"),
+            lambda: _REMOTE_KV.decode(data),
             *[partial(txn.txn_result, data, ops, ops) for ops in _OPS.values()],
         )
     )

@@ -50,7 +50,10 @@ class JsonCodec:
 
     def decode(self, data: bytes) -> Any:
         """Raises ValueError, or whatever the constructor of a class raises."""
-        return self._read(json.loads(data))
+        try:
+            return self._read(json.loads(data))
+        except RecursionError:
+            raise ValueError("the value is nested too deeply") from None
 
     def encode(self, value: object) -> bytes:
         """Raises InvalidArgument for a value that could not be decoded again."""

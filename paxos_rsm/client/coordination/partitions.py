@@ -17,7 +17,7 @@ import math
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from numbers import Integral
-from typing import TypeAlias
+from typing import TypeAlias, TypeGuard
 
 from paxos_rsm.client.coordination.hold import NO_LEASE
 from paxos_rsm.client.coordination.runner import Runner, WorkEnding, is_cancelled, outlast
@@ -57,22 +57,48 @@ def by_name(partitions: Iterable[object]) -> dict[str, object]:
     return named
 
 
+def _json_in(value: bytes) -> object:
+    """Returns None for invalid JSON. Any client may overwrite a key."""
+    try:
+        return json.loads(value)
+    except (RecursionError, ValueError):
+        return None
+
+
+def _are_names(found: object) -> TypeGuard[list[str]]:
+    return isinstance(found, list) and all(isinstance(each, str) for each in found)
+
+
+def _plan_in(value: bytes) -> Plan | None:
+    """An invalid plan counts as missing, so the oldest member replaces it."""
+    found = _json_in(value)
+    return found if isinstance(found, dict) and all(map(_are_names, found.values())) else None
+
+
+def _offer_in(value: bytes) -> list[str]:
+    found = _json_in(value.removesuffix(MEMBER))
+    return found if _are_names(found) else []
+
+
 def spread(offers: Mapping[str, Sequence[str]], previous: Plan) -> Plan:
     """Gives each partition to one of the members that offer to run it, with few changes to the ``previous`` plan.
 
     If all offers are equal, the counts differ by at most one, and no balanced plan has fewer changes.
     """
     offered = {member: set(names) for member, names in offers.items()}
-    # 1. Members keep what they have.
-    plan = {
-        member: [name for name in previous.get(member, ()) if name in offered[member]] for member in offers
-    }
+    # 1. Members keep what they have. A partition that is listed twice stays with the first.
+    plan: Plan = {member: [] for member in offers}
+    owned: set[str] = set()
+    for member, kept in plan.items():
+        for name in previous.get(member, ()):
+            if name in offered[member] and name not in owned:
+                kept.append(name)
+                owned.add(name)
 
     def count(member: str) -> int:
         return len(plan[member])
 
     # 2. Each partition without an owner goes to the member with the fewest.
-    owned = {name for names in plan.values() for name in names}
     for name in dict.fromkeys(name for names in offers.values() for name in names if name not in owned):
         plan[min((member for member in plan if name in offered[member]), key=count)].append(name)
 
@@ -118,6 +144,7 @@ class PartitionMember:
         self._key = place_key(self._members, lease.id)
         self._plan_key = self._members + b"/plan"
         self._id = f"{lease.id:x}"
+        self._offer = json.dumps(list(partitions)).encode() + MEMBER
         self._plan: Plan = {}
         self._wanted: set[str] = set()
         self._tasks: dict[str, asyncio.Task[None]] = {}
@@ -139,7 +166,7 @@ class PartitionMember:
     # ---- the plan ----------------------------------------------------------------------------------------
 
     async def _follow_plans(self) -> None:
-        offer = Op.put(self._key, json.dumps(list(self._partitions)).encode() + MEMBER, lease=self._lease)
+        offer = Op.put(self._key, self._offer, lease=self._lease)
         await self._client._txn([], [offer], [], None)
         while True:
             revision = await self._read_plan()
@@ -155,17 +182,19 @@ class PartitionMember:
         found = await self._client.range(prefix=self._members + b"/", timeout_s=math.inf)
         members = [each for each in found if is_place(self._members, each.key, each.lease)]
         members.sort(key=lambda each: each.create_revision)
-        if all(each.key != self._key for each in members):
-            raise LeaseLost(f"the key {self._key!r} is gone: its lease has ended, or it was deleted")
-        written = next((json.loads(each.value) for each in found if each.key == self._plan_key), None)
+        if all((each.key, each.value) != (self._key, self._offer) for each in members):
+            raise LeaseLost(
+                f"the key {self._key!r} is gone: its lease has ended, or it was deleted or overwritten"
+            )
+        written = next((_plan_in(each.value) for each in found if each.key == self._plan_key), None)
         self._plan = written or self._plan
         if members[0].key == self._key:
-            offers = {f"{each.lease:x}": json.loads(each.value.removesuffix(MEMBER)) for each in members}
+            offers = {f"{each.lease:x}": _offer_in(each.value) for each in members}
             self._plan = spread(offers, self._plan)
             if self._plan != written:
                 write = Op.put(self._plan_key, json.dumps(self._plan), lease=self._lease)
                 await self._client._txn([Compare.exists(self._key)], [write], [], math.inf)
-        self._own(self._plan.get(self._id, ()))
+        self._own(name for name in self._plan.get(self._id, ()) if name in self._partitions)
         return found.revision
 
     # ---- its partitions ----------------------------------------------------------------------------------
