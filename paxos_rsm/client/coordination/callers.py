@@ -84,6 +84,10 @@ class HoldsByCaller:
         holds = [each for each in self._open if not each.is_released]
         return next(filter(_is_admitted, holds), holds[0] if holds else None)
 
+    def stays_oldest(self, hold: AsyncHold) -> bool:
+        """Whether no earlier hold is open. An earlier one that still waits could be admitted later."""
+        return next((each for each in self._open if not each.is_released), None) is hold
+
     def current(self) -> AsyncHold | None:
         """Returns the hold that the caller sees."""
         last = None

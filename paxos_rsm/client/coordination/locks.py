@@ -228,7 +228,7 @@ class AsyncLock(Contender):
 
     def _for_block(self, hold: AsyncHold) -> Self:
         """Returns the target of ``as``. It shows the block's hold also to other threads and tasks."""
-        if self._holds.oldest() is hold:
+        if self._holds.stays_oldest(hold):
             return self
         pinned = copy.copy(self)
         pinned._pinned = hold
