@@ -50,6 +50,7 @@ WITHOUT_A_MAJORITY = (
     "remaining server and run `paxos-rsm server --force-new-cluster` there. That shows what would be lost, and needs "
     "the server's flags unless systemd runs it"
 )
+IF_FORKED = f"If its log reports a fork, keep its data directory. {SEE_FORKS}"
 REPAIR_LINKS = "Check the network and the firewalls between the servers"
 NO_STATE = (
     "No member has loaded the state. If all their logs say that no snapshot covers the compacted part, the snapshots "
@@ -268,7 +269,8 @@ def _down(server: pb.ServerOverview, remedy: str) -> pb.Problem:
         return _problem(
             "PaxosMemberDown", name, text.replace("does not answer", "has no connection", 1), RENEW
         )
-    return _problem("PaxosMemberDown", name, text, remedy)
+    # A member that finds a fork by its first read stops without telling the others.
+    return _problem("PaxosMemberDown", name, text, f"{remedy}. {IF_FORKED}")
 
 
 def _without_a_leader(servers: Sequence[pb.ServerOverview], refused: Container[int]) -> str:

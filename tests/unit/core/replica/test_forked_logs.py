@@ -111,9 +111,10 @@ async def test_the_member_that_is_ahead_and_starts_last_stops_and_keeps_its_file
         assert "forked" in read_identity(late.host.files, "/data").refusal
         with pytest.raises(RefusedByCluster, match="forked"):
             await Stage(late.host, late.config, None)._start()
-        if not options:
-            overview = await cluster.running[0].call("Admin/Overview")
-            assert ("PaxosReplicasDiffer", "n3") in [(each.alert, each.member) for each in overview.problems]
+        overview = await cluster.running[0].call("Admin/Overview")
+        [problem] = [each for each in overview.problems if each.member == "n3"]
+        assert problem.alert == ("PaxosMemberDown" if options else "PaxosReplicasDiffer")
+        assert "runbook.md#old-copies-and-forked-logs" in problem.remedy
 
 
 async def test_two_members_that_differ_wait_for_the_third():

@@ -117,7 +117,7 @@ def test_a_lost_member_is_replaced_by_two_commands():
         pb.MemberStatus(member_id=3, name="n3", peer_url="http://c.example:2380", joined=True)
     )
     [*_, problem] = problems_of([asked, server(2), silent(3)], NOW)
-    assert problem.remedy.endswith("`paxos-rsm member replace n3`")
+    assert "`paxos-rsm member replace n3`" in problem.remedy
 
 
 def test_slow_disks_are_named_as_the_reason_for_what_they_cause():
