@@ -107,6 +107,7 @@ class OverviewBuilder:
             state_bytes=0 if store is None else store.state_bytes,
             old_bytes=0 if store is None else store.old_bytes(),
             quota_bytes=0 if store is None else store.quota_bytes,
+            quota_backend_bytes=self._tuning.quota_backend_bytes,
             memory_limit_bytes=samples.memory_limit_bytes,
             disk_free_bytes=samples.disk_free_bytes,
             disk_bytes=samples.disk_bytes,

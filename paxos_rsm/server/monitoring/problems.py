@@ -153,6 +153,7 @@ def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
             text=f"the servers run different versions ({runs})",
             remedy="Upgrade the older ones, one after the other",
         )
+    yield from _different_quotas(answering)
     awaits_third = any(
         each.learner and not each.joined for server in answering for each in server.status.members
     )
@@ -175,6 +176,21 @@ def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
                     f"the right address of {member.name}",
                 )
     yield from ReportedDistances(answering).problems()
+
+
+def _different_quotas(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
+    """A leader sets the quota to its flag. Without the flag, it keeps the present quota."""
+    flags = {server.status.name: server.quota_backend_bytes for server in servers}
+    if len(set(flags.values())) < 2:
+        return
+    present = max(servers, key=lambda server: server.status.applied_slot).quota_bytes
+    if len({max(0, flag or present) for flag in flags.values()}) > 1:
+        words = {0: "not set", -1: "no limit"}
+        listed = "; ".join(f"{name}: {words.get(flag) or human_bytes(flag)}" for name, flag in flags.items())
+        yield pb.Problem(
+            text=f"the servers have different quota settings ({listed}), so the quota can change with the leader",
+            remedy="Give all servers the same `--quota-backend-bytes`, and restart them one after the other",
+        )
 
 
 def _problem(alert: str, member: str, text: str, remedy: str = "") -> pb.Problem:

@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -15,7 +16,7 @@ from paxos_rsm.server.monitoring.overview import over_http
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel
 from tests.calls import WatchStream
-from tests.stage import settle, simulated, staged_cluster
+from tests.stage import Stage, settle, simulated, staged_cluster
 from tests.unit.server.fakes import guard
 
 pytestmark = simulated
@@ -48,6 +49,18 @@ async def test_a_server_reports_its_round_trips_and_the_settings_that_must_fit_t
         [own] = (await first.call("Admin/Overview local: true")).servers
     assert {member.name: member.round_trip_us for member in own.status.members} == {"n1": 0, "n2": 250_000}
     assert (own.election_timeout_ms, own.request_timeout_ms, own.read_lease_ms) == (500, 7_000, 0)
+
+
+async def test_members_with_different_quota_flags_are_named():
+    async with staged_cluster(quota_backend_bytes=2**24) as (first, _, third):
+        await third._stop()
+        tuning = replace(third.config.tuning, quota_backend_bytes=2**25)
+        third = Stage(third.host, replace(third.config, tuning=tuning), None)
+        await third._start()
+        await third.call("KV/Range key: 'k'")
+        problems = (await first.call("Admin/Overview")).problems
+        await third._stop()
+    assert any("n2: 16.0 MiB; n3: 32.0 MiB" in each.text for each in problems)
 
 
 async def test_each_member_is_there_with_its_report_or_why_there_is_none():

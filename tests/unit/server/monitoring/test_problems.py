@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.server.monitoring import problems
 from paxos_rsm.server.monitoring.problems import CRITICAL, REMEDIES, problems_of
@@ -227,6 +229,26 @@ def test_a_member_that_was_added_and_never_came_is_started_or_removed():
 def test_servers_of_different_versions_are_told_last():
     [*_, last] = problems_of([server(1, sync_p99_us=300_000), server(2), _older(3)], NOW)
     assert last.text == "the servers run different versions (n1, n2: ; n3: 0.0.9)"
+
+
+@pytest.mark.parametrize(
+    ("flags", "named"),
+    [
+        ((0, 0, 0), None),
+        ((100, 100, 0), None),
+        ((200, 200, 200), None),
+        ((100, 200, 100), "n1: 100 B; n2: 200 B; n3: 100 B"),
+        ((0, 0, -1), "n1: not set; n2: not set; n3: no limit"),
+    ],
+)
+def test_quota_flags_are_a_warning_if_another_leader_would_change_the_quota(flags, named):
+    servers = [server(number, quota_backend_bytes=flag) for number, flag in enumerate(flags, 1)]
+    found = problems_of(servers, NOW)
+    assert [(named in each.text, each.critical) for each in found] == ([(True, False)] if named else [])
+
+
+def test_a_member_that_has_not_applied_the_quota_yet_does_not_differ():
+    assert told(server(1, applied=49_999, quota_bytes=0), server(2, quota_backend_bytes=100), server(3)) == []
 
 
 def test_builds_of_one_commit_from_a_clone_and_an_archive_do_not_differ():
