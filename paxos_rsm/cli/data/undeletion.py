@@ -104,7 +104,8 @@ class Undeletion:
                 except Compacted as error:
                     if error.compact_revision <= oldest:
                         raise
-                    oldest = error.compact_revision
+                    # A watch from exactly the compacted revision is told the next one, so ask from the beginning.
+                    oldest = 0 if oldest else error.compact_revision
                     continue
                 yield undeletion
                 return
