@@ -76,11 +76,11 @@ def load_config(
 ) -> ServerConfig:
     """Loads the configuration of a server from all sources and validates it.
 
-    ``flags`` has the names of fields as keys, or flags of etcd such as ``--snapshot-count``. None, () and an empty text
-    mean that a setting is not given. ``environ`` is ``os.environ`` by default. ``file`` has TOML, variables or etcd's
-    YAML, and PAXOS_RSM_CONFIG_FILE may name it too. ``warn`` gets a sentence for each setting of etcd that has no
-    effect. ``probe`` is called only if etcd's variables change a server that has data. Raises ConfigError, which names
-    the source of an invalid value.
+    The keys of ``flags`` are field names, or etcd flags such as ``--snapshot-count``. A value of None, () or an empty
+    string counts as not set. ``environ`` defaults to ``os.environ``. ``file`` contains TOML, environment variables or
+    etcd's YAML, and can also be named by PAXOS_RSM_CONFIG_FILE. ``warn`` is called with a message for each etcd setting
+    that has no effect. ``probe`` is called only if etcd's variables would reconfigure a server that already has data.
+    Raises ConfigError, which names the source of an invalid value.
     """
     sources = read_sources(flags or {}, os.environ if environ is None else environ, file)
     loaded = _with_etcd_variables(sources, probe) if sources.etcd_variables else _merged(sources.given)

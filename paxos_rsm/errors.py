@@ -44,11 +44,11 @@ class ConfigError(PaxosRsmError):
 
 
 class ClientError(PaxosRsmError):
-    """Base class of the errors for users of the client library."""
+    """Base class of the errors that the client library raises."""
 
 
 class InvalidArgument(ClientError, ValueError):
-    """Refused before the log. Nothing was executed, and the same request would be refused again."""
+    """The request was rejected before it reached the log. Nothing was executed, and a retry would fail again."""
 
 
 class OutOfRange(InvalidArgument):
@@ -56,7 +56,7 @@ class OutOfRange(InvalidArgument):
 
 
 class Compacted(OutOfRange):
-    """The revision is compacted: a watch cannot continue without a gap, and a read has no state to read."""
+    """The revision has been compacted, so it cannot be read, and a watch cannot continue without a gap."""
 
     def __init__(self, message: str, compact_revision: int = 0) -> None:
         super().__init__(message)
@@ -70,7 +70,7 @@ class EventsLost(ClientError):
     def __init__(self, message: str, position: int = 0) -> None:
         super().__init__(message)
         self.position = position
-        """Where another watch can go on: ``object.watch(..., after=position)``."""
+        """Position from which a new watch can resume: ``object.watch(..., after=position)``."""
 
 
 class CommandFailed(ClientError):
@@ -82,9 +82,9 @@ class UnreadableResult(ClientError):
 
 
 class MembershipRefused(ClientError):
-    """A change of the members was refused before the log.
+    """A membership change was rejected before it reached the log.
 
-    ``reason`` is a number of ``configuration_changes.Reason``.
+    ``reason`` is a numeric value from ``configuration_changes.Reason``.
     """
 
     def __init__(self, message: str, reason: int = 0) -> None:
@@ -93,11 +93,11 @@ class MembershipRefused(ClientError):
 
 
 class Unavailable(ClientError, ConnectionError):
-    """Not executed, or a read: there was no leader, no quorum or no reachable server. Retry."""
+    """There was no leader, no quorum or no reachable server. Nothing was changed, so it is safe to retry."""
 
 
 class ResourceExhausted(ClientError):
-    """Not executed: a queue is full. Retry after a pause."""
+    """The request was not executed because a queue is full. Retry after a pause."""
 
 
 class DeadlineExceeded(ClientError, TimeoutError):
@@ -105,14 +105,14 @@ class DeadlineExceeded(ClientError, TimeoutError):
 
 
 class Busy(DeadlineExceeded):
-    """A server has answered, and another holder has the lock."""
+    """The lock is held by another client, as confirmed by a server."""
 
     def __init__(self, message: str, name: str = "", owner: str = "") -> None:
         super().__init__(message)
         self.name = name
         """Name of the lock."""
         self.owner = owner
-        """The ``owner`` of the oldest holder; empty if it has given none."""
+        """The ``owner`` of the oldest holder, or empty if that holder set none."""
 
 
 class UnknownOutcome(ClientError):
@@ -124,11 +124,11 @@ class SessionExpired(UnknownOutcome):
 
 
 class LeaseLost(ClientError):
-    """The lease has expired or may have. Its keys are deleted, and its locks and leaderships are lost."""
+    """The lease has expired or may have expired. Its keys are deleted, and its locks and leaderships are lost."""
 
 
 class StorageError(PaxosRsmError):
-    """The data directory cannot be used. Stops the server."""
+    """The data directory cannot be used. The server stops."""
 
 
 class DirectoryLocked(StorageError):
@@ -153,7 +153,7 @@ class SnapshotDamaged(StorageError):
     offset = 0
     """Position of the first damage, in bytes."""
     why = ""
-    """Kind of the damage, as a phrase."""
+    """A short description of the damage."""
 
 
 class LogIOError(StorageError):
@@ -169,7 +169,7 @@ class ProtocolError(PaxosRsmError):
 
 
 class InvariantViolation(ProtocolError):
-    """An invariant is broken: a bug. The server stops."""
+    """An internal invariant was violated, which indicates a bug. The server stops."""
 
 
 class UnknownEntry(ProtocolError):

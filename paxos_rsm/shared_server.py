@@ -76,9 +76,9 @@ class SharedServer:
         server = SharedServer(ServerConfig(name="web1", machine="theatre:Seats"))
         client = Client(server.endpoint)
 
-    A process uses the server from its first call, or from :meth:`start`, until :meth:`close` or its end. The first one
-    starts the server, and if the server dies, another one starts it again. It stops ``linger_s`` seconds after the last
-    one has ended. Forked processes may use a SharedServer of their parent.
+    A process counts as a user of the server from its first call (or :meth:`start`) until it calls :meth:`close` or
+    exits. The first user starts the server, and if the server dies, one of the users restarts it. The server stops
+    ``linger_s`` seconds after the last user is gone. Forked processes may use a SharedServer of their parent.
     """
 
     def __init__(self, config: ServerConfig, *, linger_s: float = 5.0) -> None:
@@ -99,7 +99,7 @@ class SharedServer:
 
     @property
     def endpoint(self) -> str:
-        """The address for clients, as in ``Client(server.endpoint)``. Their first call starts the server."""
+        """The address for clients, as in ``Client(server.endpoint)``. A client's first call starts the server."""
         (endpoint,) = parse_endpoints(self.config.client_urls[0])
         return Endpoint(
             endpoint.address,
@@ -122,7 +122,7 @@ class SharedServer:
             raise ConfigError(supervisor.failure)
 
     def close(self) -> None:
-        """Ends the use of the server by this process. Its next call uses the server again."""
+        """Stops using the server in this process. A later call starts using it again."""
         supervisor = _supervisors.pop(self, None)
         if supervisor is not None:
             supervisor.end()

@@ -41,7 +41,7 @@ REQUIRED = ("process", "op", "call", "status")
 
 @dataclass(slots=True)
 class Operation:
-    """One operation of one client. With the status ``ok`` it has a return time, which is never before its call."""
+    """One operation by one client. If its status is ``ok``, it has a return time at or after its call time."""
 
     process: int | str
     """The caller, such as a client or a thread. Operations of the same process may overlap."""
@@ -62,9 +62,10 @@ class Operation:
 class Recorder:
     """Records a history during a run: :meth:`call`, followed by :meth:`ok`, :meth:`fail` or :meth:`unknown`.
 
-    Until then the operation is unknown, which is also correct if the recording process dies. ``clock`` returns
-    monotonic milliseconds or ticks. Record the call *before* sending the request and the return *after* receiving the
-    answer. An interval that is too long can only hide a violation, but one that is too short can report a false one.
+    Until then the outcome is recorded as unknown, which is also correct if the recording process dies. ``clock``
+    returns monotonic milliseconds or ticks. Record the call *before* sending the request and the return *after*
+    receiving the answer. An interval that is too long can only hide a violation, but one that is too short can report a
+    false one.
     """
 
     clock: Callable[[], float]
@@ -259,9 +260,10 @@ def _operations(lines: Iterable[str], name: str) -> Iterator[Operation]:
 
 
 def write_history(history: Iterable[Operation], target: str | os.PathLike[str]) -> int:
-    """Writes operations as JSON lines to the file ``target``, replacing it. Returns their number.
+    """Writes operations as JSON lines to the file ``target``, replacing it. Returns how many.
 
-    Raises HistoryError if an operation cannot be converted, after writing the ones before it, and OSError.
+    Raises HistoryError if an operation cannot be converted, in which case the earlier ones have been written. Raises
+    OSError if the file cannot be written.
     """
     count = 0
     dumps = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode

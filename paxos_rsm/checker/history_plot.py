@@ -177,7 +177,8 @@ def draw_svg(
 ) -> str:
     """Returns an SVG document of the history, with the result of a check if given.
 
-    Draws the operations of ``key``, by default of the key that failed, or of all keys. ``model`` describes them.
+    Draws the operations on ``key``. The default is the key that failed the check, or else all keys. ``model`` supplies
+    the labels.
     """
     return _svg(_choose(history, result, model, key, operations_max))
 

@@ -137,11 +137,11 @@ class KV(Model):
         return kv is None or kv.get("mod_revision", state.floor) >= state.floor
 
     def prepare(self, ops: Sequence[Operation]) -> Sequence[Operation | None]:
-        """Adds the revision to an unknown put if a read has shown it and no other put has the same value.
+        """Fills in the revision of a put of unknown outcome if a read saw it and no other put has the same value.
 
-        Unknown puts whose value was never read are left out, unless an answer may depend on them because it shows the
-        number of writes or the creation of the key, or there is a delete. Then they get the same value, so that the
-        search treats them alike.
+        Such puts are dropped if their value was never read, unless an answer may depend on them. That is the case if
+        the history has a delete, or an answer reveals the key's version or creation. The remaining unread puts all get
+        the same value, so that the search treats them as interchangeable.
         """
         if all(op.status == "ok" for op in ops):
             return ops

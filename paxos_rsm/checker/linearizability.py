@@ -55,7 +55,7 @@ def check(
     configurations_max: int = CONFIGURATIONS_MAX,
     clock: Callable[[], float] = time.monotonic,
 ) -> Result:
-    """Checks a history against a model, which is an instance or a class without arguments.
+    """Checks a history against a model, given as an instance or as a class that takes no arguments.
 
     ``clock`` returns seconds and is checked about every 20,000 steps. For a result that does not depend on time, as in
     a simulation, use ``steps_max`` and a constant clock. If a limit is reached, the verdict is unknown, never a pass.

@@ -34,7 +34,7 @@ ILLEGAL: Final = Mark("ILLEGAL")
 ANY: Final = Mark("ANY")
 """Returned by ``needs`` and ``sets`` if the token depends on the state or is unknown."""
 BLIND: Final = Mark("BLIND")
-"""Returned by ``needs`` if the operation is legal in every state and always leaves the same one."""
+"""Returned by ``needs`` if the operation is legal in every state and always produces the same state."""
 UNSEEN: Final = Mark("a value that was never read")
 """Replaces the values of open writes that no operation of the history can distinguish."""
 
@@ -43,8 +43,8 @@ class Model:
     """A sequential specification. Subclasses define ``init`` and ``step``, and ``reads`` if there are any.
 
     ``step`` is also called for operations of unknown outcome (``op.status == "unknown"``), which have no valid output.
-    Then it returns the state after the operation has taken effect, or the same state if it has no effect. States must
-    be hashable, and equal states must behave in the same way.
+    In that case it returns the state after the operation has taken effect, or the same state if it has no effect.
+    States must be hashable, and equal states must behave in the same way.
     """
 
     name: str = ""
@@ -78,14 +78,14 @@ class Model:
             )
 
     def prepare(self, ops: Sequence[Operation]) -> Sequence[Operation | None]:
-        """Returns for each operation of a key the one that the search uses instead, or None to leave it out.
+        """Returns a replacement for each operation on a key, for use in the search, or None to leave it out.
 
         Only operations of unknown outcome may be left out, and only if a legal history stays legal.
         """
         return ops
 
     def identity(self, op: Operation) -> Hashable:
-        """Returns equal values for operations of unknown outcome that do the same in every state, so one is enough."""
+        """Returns a value that is equal for interchangeable operations of unknown outcome, so only one is tried."""
         return (op.process, op.op, freeze(op.input))
 
     def needs(self, op: Operation) -> Hashable:
@@ -93,7 +93,7 @@ class Model:
         return ANY
 
     def sets(self, op: Operation) -> Hashable:
-        """Returns the token of the state that ``op`` leaves if it takes effect, or ANY."""
+        """Returns the token of the state that ``op`` produces if it takes effect, or ANY."""
         return ANY
 
     def possible(self, state: Any, op: Operation) -> bool:

@@ -32,10 +32,10 @@ class Register(Model):
         return op.input
 
     def prepare(self, ops: Sequence[Operation]) -> Sequence[Operation | None]:
-        """Makes values hashable, and leaves out open writes whose value was never read: no answer can show them.
+        """Makes values hashable, and drops writes of unknown outcome whose value was never read.
 
-        But a compare-and-swap that was *refused* shows that the register had another value, possibly that of such a
-        write. If there is one, the open writes stay, all with the same value.
+        The exception is a history with a *refused* compare-and-swap, which may have seen the value of such a write. In
+        that case the writes are kept, all with the same value.
         """
         ops = [hashable(op) for op in ops]
         if all(op.status == "ok" for op in ops):
@@ -106,7 +106,7 @@ class CasRegister(Register):
 
 
 class Counter(Model):
-    """A number with ``add`` (input: the summand, or null for 1; output: the new sum, or null) and ``get``."""
+    """A number with ``add`` (input: the amount, or null for 1; output: the new total, or null) and ``get``."""
 
     name = "counter"
     operations = frozenset({"add", "get"})

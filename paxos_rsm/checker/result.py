@@ -8,14 +8,14 @@ from paxos_rsm.checker.history import Operation
 
 
 class Verdict(enum.Enum):
-    """Only ``LINEARIZABLE`` is a pass and is true."""
+    """The outcome of a check. Only ``LINEARIZABLE`` is a pass, and only it is truthy."""
 
     LINEARIZABLE = "linearizable"
     """There is an order that explains every answer."""
     VIOLATION = "violation"
-    """There is no such order."""
+    """No order explains every answer."""
     UNKNOWN = "unknown"
-    """A limit of time or steps was reached before either was proved."""
+    """The check reached its time or step limit without a result."""
 
     def __bool__(self) -> bool:
         return self is Verdict.LINEARIZABLE
@@ -29,7 +29,7 @@ class Result:
     reason: str
     """One sentence that explains the verdict."""
     operations: int = 0
-    """Number of operations without failed ones."""
+    """Number of operations, not counting failed ones."""
     partitions: int = 0
     """Number of independent keys."""
     steps: int = 0
@@ -39,15 +39,15 @@ class Result:
     key: Hashable = None
     """The key with the violation, or the first undecided key."""
     prefix: tuple[Operation, ...] = ()
-    """After a violation: the longest part of that key's history with a valid order, in this order."""
+    """After a violation, the longest linearizable prefix of that key's history, in a valid order."""
     unplaced: tuple[Operation, ...] = ()
-    """After a violation: the operations that cannot come next in any order, the first one to return first."""
+    """After a violation, the operations that cannot come next in any order, sorted by return time."""
     states: tuple[str, ...] = ()
-    """After a violation: descriptions of the first few states that were possible when that operation returned."""
+    """After a violation, the first few states that were possible when the first unplaced operation returned."""
     undecided: tuple[Hashable, ...] = ()
     """Keys that were not decided within the limits."""
     orders: Mapping[Hashable, tuple[Operation, ...]] = field(default_factory=dict)
-    """A valid order for each linearizable key. Open operations are only included if they must have taken effect."""
+    """A valid order for each linearizable key. It includes an unknown operation only if that must have taken effect."""
 
     @property
     def ok(self) -> bool:

@@ -77,7 +77,7 @@ def check_revisions(
 ) -> Result:
     """Checks a history of a store that was empty at ``initial_revision``. An empty etcd is at revision 1.
 
-    ``clock`` returns seconds. Raises HistoryError if an operation is invalid or not one of such a store.
+    ``clock`` returns seconds. Raises HistoryError if an operation is invalid or is not a key-value operation.
     """
     started_s = clock()
     replay: _RevisionReplay | None = None

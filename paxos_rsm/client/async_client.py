@@ -96,23 +96,25 @@ class AsyncClient:
             await kv.put("greeting", "hello")
             print((await kv.get("greeting")).value)
 
-    It connects at the first call to one of ``endpoints`` (``host:port`` or ``https://host:port``, as a list or as one
-    str with commas) and changes to another server when that one fails. A command is executed at most once, even if it
-    has to be sent several times. After a fork, the child connects again, and holds none of the parent's locks.
+    On its first call, the client connects to one of ``endpoints``, and it fails over to another when that server fails.
+    Pass the endpoints as a list or a comma-separated string of ``host:port`` or ``https://host:port``. A command is
+    executed at most once, even if it has to be sent several times. After a fork, the child reconnects and holds none of
+    the parent's locks.
 
-    :param endpoints: None reads PAXOS_RSM_ENDPOINTS (default: ``127.0.0.1:2379``), and also PAXOS_RSM_CACERT, _CERT,
-    _KEY, _USER and _PASSWORD, like the command line. A client with endpoints ignores all of them.
-    :param timeout_s: default time-out of a call, in seconds.
-    :param session_timeout_s: seconds without contact after which the cluster forgets this client; None: its default.
+    :param endpoints: if None, the client reads PAXOS_RSM_ENDPOINTS (default: ``127.0.0.1:2379``) and PAXOS_RSM_CACERT,
+    _CERT, _KEY, _USER and _PASSWORD, as the command line does. Otherwise it ignores these variables.
+    :param timeout_s: default timeout for a call, in seconds.
+    :param session_timeout_s: seconds without contact after which the cluster expires this client's session. None uses
+    the cluster's default.
     :param in_flight_max: maximum number of commands that are sent and not yet answered. Further calls wait.
-    :param cluster_id: works with this cluster only; 0: with the cluster of the first server that answers, and with
-    one that is restored from its backup and replaces it.
+    :param cluster_id: the only cluster that the client accepts. With 0, it accepts the cluster of the first server that
+    answers, and any replacement restored from that cluster's backup.
     :param refresh_endpoints_s: minimum seconds between updates of the list of servers, which happen when the client
-    connects. None: only :meth:`refresh_endpoints` updates it.
-    :param tls: files for TLS, or a context that only this client uses. Endpoints with https:// need none if an
-    authority of the system has signed the servers' certificates. Endpoints with http:// do not use it.
-    :param user: with ``password``, for a cluster with access control; otherwise both are ignored. A client with a
-    certificate needs neither.
+    connects. With None, only :meth:`refresh_endpoints` updates the list.
+    :param tls: TLS files, or an SSL context that only this client uses. https:// endpoints work without it if a CA
+    trusted by the system signed the servers' certificates. http:// endpoints ignore it.
+    :param user: the user to log in as, with ``password``. Both are ignored unless access control is enabled. A client
+    with a certificate needs neither.
     """
 
     def __init__(
@@ -174,9 +176,9 @@ class AsyncClient:
         return self._core.endpoints
 
     async def close(self) -> None:
-        """Frees locks and leaderships, and closes the connections. No effect on a :meth:`namespace`.
+        """Releases locks, resigns from elections, and closes the connections. Does nothing on a :meth:`namespace`.
 
-        Other leases expire, and calls in progress fail.
+        Other leases are left to expire, and calls in progress fail.
         """
         if self._namespace is ROOT:
             await self._core.close()
@@ -187,8 +189,9 @@ class AsyncClient:
         This includes ranges, transactions, watches, locks and elections. The view shares this client's connections.
 
         Replicated objects are shared between namespaces, and the first use of one logs a warning. ``objects=False``
-        shares them without the warning. With ``objects=True``, their names get the prefix, too: in ``staging/``,
-        ``shop`` is ``staging/shop``, and ``carts/42`` is ``carts/staging/42``. Nested views inherit the choice.
+        suppresses the warning. With ``objects=True``, object names are prefixed too. In the namespace ``staging/``, for
+        example, ``shop`` becomes ``staging/shop`` and ``carts/42`` becomes ``carts/staging/42``. Nested views inherit
+        the choice.
         """
         view = copy(self)
         view._enter(self._namespace.within(prefix, objects))
@@ -212,15 +215,15 @@ class AsyncClient:
         ignore_lease: bool = False,
         timeout_s: float | None = None,
     ) -> PutResult:
-        """Writes a key. With ``prev_kv`` the result has the previous version.
+        """Writes a key. With ``prev_kv``, the result includes the previous version.
 
         ::
 
             await kv.put("greeting", "hello")
 
-        The key is attached to ``lease`` and deleted when the lease ends; without one it is detached from its old
-        lease. ``ignore_value`` keeps the current value, ``ignore_lease`` the current lease. Raises InvalidArgument if
-        the lease does not exist, or if a key that should keep something does not exist.
+        The key is attached to ``lease`` and deleted when the lease ends. Without ``lease``, the key is detached from
+        its old lease. ``ignore_value`` keeps the current value, and ``ignore_lease`` keeps the current lease. Raises
+        InvalidArgument if the lease does not exist, or if either option is used on a missing key.
         """
         if lease != 0 or ignore_value or ignore_lease:
             request = put_request(self._key(key), value, lease, prev_kv, ignore_value, ignore_lease)
@@ -239,7 +242,7 @@ class AsyncClient:
         serializable: bool = False,
         timeout_s: float | None = None,
     ) -> GetResult:
-        """Reads a key at ``revision``, or now. The result's value is None if the key does not exist.
+        """Reads a key, optionally at a past ``revision``. The result's value is None if the key does not exist.
 
         The read is linearizable. With ``serializable`` the connected server answers at once from its own state, which
         may be stale. Raises Compacted for a compacted revision, and OutOfRange for a future one.
@@ -270,9 +273,9 @@ class AsyncClient:
     ) -> RangeResult:
         """Reads the keys from ``key`` to ``end`` (exclusive), all keys that start with ``prefix``, or all keys.
 
-        A ``key`` without ``end``, or with an empty one, is a range of one key; ``end=b"\\0"`` means no end. Keys are
-        sorted by name, or by ``sort_by``. The ``min_`` and ``max_`` revisions filter keys; 0 means no filter. See
-        :meth:`get` for the other arguments, and :meth:`scan` for ranges of unknown size.
+        A ``key`` without ``end``, or with an empty one, selects a single key. ``end=b"\\0"`` means no upper bound. Keys
+        are sorted by name, or by ``sort_by``. The ``min_`` and ``max_`` arguments filter keys by revision, and 0
+        disables a filter. See :meth:`get` for the other arguments, and :meth:`scan` for ranges of unknown size.
         """
         request = range_request(
             self._namespace.bounds(range_bounds(key, end, prefix) or ALL_KEYS),
@@ -362,10 +365,11 @@ class AsyncClient:
         ignore_lease: bool = False,
         timeout_s: float | None = None,
     ) -> bool:
-        """Writes ``new`` if the value is ``expected`` (None: if the key does not exist). Returns whether it did.
+        """Writes ``new`` if the current value is ``expected``, and returns whether it did.
 
-        Like :meth:`put`, it attaches the key to ``lease``, or else detaches it from its old lease, so that it no longer
-        expires. ``ignore_lease`` keeps the current lease.
+        An ``expected`` of None means that the key must not exist. Like :meth:`put`, this call attaches the key to
+        ``lease``, or else detaches it from its old lease, so that it no longer expires. ``ignore_lease`` keeps the
+        current lease.
         """
         from paxos_rsm.client.txn import Compare, Op
 
@@ -404,8 +408,9 @@ class AsyncClient:
 
             await kv.txn([Compare.value("owner", "==", "me")], [Op.put("job", "done")], [Op.get("owner")])
 
-        Give lists or tuples. Iterators are refused, because they would be empty when you repeat the transaction.
-        Without lists it returns a builder: ``await kv.txn().when(...).then(...).otherwise(...).commit()``.
+        Pass lists or tuples. Iterators are rejected, because they would be exhausted if you retried the transaction.
+        Called without lists, the method returns a builder:
+        ``await kv.txn().when(...).then(...).otherwise(...).commit()``.
         """
         from paxos_rsm.client.txn import builder_of
 
@@ -432,7 +437,10 @@ class AsyncClient:
         return txn_result(raw, success, failure, self._strip)
 
     async def compact(self, revision: int, *, timeout_s: float | None = None) -> None:
-        """Deletes the history before ``revision``. Raises Compacted if it is already gone, OutOfRange in the future."""
+        """Discards the history before ``revision``.
+
+        Raises Compacted if that history is already gone, and OutOfRange if the revision is in the future.
+        """
         await self._execute("compact", timeout_s, revision=checked_number("revision", revision))
 
     # ---- watches -----------------------------------------------------------------------------------------
@@ -457,10 +465,13 @@ class AsyncClient:
                 async for event in watch:
                     print(event.kind, event.key, event.value)
 
-        ``start_revision``: the first revision to report; 0: only new changes. ``prev_kv``: also report the previous
-        version of the key. ``progress``: report an event of kind ``"progress"`` from time to time if nothing changes.
-        ``leave_out``: ``"put"`` or ``"delete"``. ``timeout_s`` limits the time until a server has created the watch.
-        It begins with its block, with ``start()`` or when you first wait for an event, and not with this call.
+        ``start_revision`` is the first revision to report, or 0 for new changes only. ``prev_kv`` adds the previous
+        version of the key to each event. ``progress`` requests a periodic ``"progress"`` event while nothing changes.
+        ``leave_out`` filters out ``"put"`` or ``"delete"`` events. ``timeout_s`` limits the wait for a server to create
+        the watch.
+
+        This call does not start the watch. It starts when you enter its block, call ``start()`` or first wait for an
+        event.
         """
         from paxos_rsm._proto.watch_pb2 import WatchCreateRequest
         from paxos_rsm.client.subscription import Subscription
@@ -487,8 +498,8 @@ class AsyncClient:
     def lease(self, ttl_s: int, *, id: int = 0, timeout_s: float | None = None) -> AsyncLease:
         """Returns a lease that keeps itself alive. ``async with`` (or ``grant()``) grants it and revokes it at the end.
 
-        ``ttl_s``: whole seconds until it expires without a keep-alive; the cluster may grant more. ``id``: its
-        number; 0 to have one chosen. ``timeout_s`` applies to granting and revoking.
+        ``ttl_s`` is the time to live in whole seconds, which the cluster may increase. ``id`` is the lease ID, or 0 to
+        have one assigned. ``timeout_s`` applies to granting and revoking.
         """
         from paxos_rsm.client.leases import AsyncLease
 
@@ -497,7 +508,7 @@ class AsyncClient:
     async def grant(self, ttl_s: int, *, id: int = 0, timeout_s: float | None = None) -> GrantResult:
         """Grants a lease that expires after ``ttl_s`` seconds unless you call :meth:`keep_alive_once` in time.
 
-        Raises InvalidArgument if the number ``id`` is taken, and OutOfRange if the time is too long.
+        Raises InvalidArgument if ``id`` is already in use, and OutOfRange if ``ttl_s`` is too long.
         """
         from paxos_rsm.client.leases import GrantResult
         from paxos_rsm.util.locking.lease_ids import with_lease_id
@@ -509,17 +520,17 @@ class AsyncClient:
         return GrantResult(done.lease_grant.ID, done.lease_grant.TTL)
 
     async def revoke(self, lease: LeaseRef, *, timeout_s: float | None = None) -> None:
-        """Ends a lease and deletes its keys. Raises InvalidArgument if the lease does not exist."""
+        """Revokes a lease and deletes its keys. Raises InvalidArgument if the lease does not exist."""
         await self._execute("lease_revoke", timeout_s, ID=lease_id(lease))
 
     async def keep_alive_once(self, lease: LeaseRef, *, timeout_s: float | None = None) -> int:
-        """Renews a lease. Returns its full time in seconds, or 0 if the lease does not exist."""
+        """Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist."""
         return (await self._execute("lease_keep_alive", timeout_s, ID=lease_id(lease))).lease_keep_alive.TTL
 
     async def time_to_live(
         self, lease: LeaseRef, *, keys: bool = False, timeout_s: float | None = None
     ) -> TimeToLive:
-        """Returns the remaining time of a lease, with ``keys`` also its keys. False if the lease does not exist."""
+        """Returns a lease's remaining time and, with ``keys``, its keys. The result is falsy if there is no lease."""
         from paxos_rsm.client import leases
 
         keys = checked_flag("keys", keys)
@@ -527,7 +538,7 @@ class AsyncClient:
         return replace(told, keys=self._namespace.strip(told.keys))
 
     async def leases(self, *, timeout_s: float | None = None) -> list[int]:
-        """Returns the numbers of all leases, sorted."""
+        """Returns the IDs of all leases, sorted."""
         from paxos_rsm.client import leases
 
         return await leases.list_leases(self._core.calls, self._timeout(timeout_s))
@@ -544,17 +555,17 @@ class AsyncClient:
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
     ) -> AsyncLock:
-        """Returns a lock that one contender in the whole cluster holds at a time, with a fencing token.
+        """Returns a cluster-wide mutual exclusion lock with a fencing token.
 
         ::
 
             async with kv.lock("locks/printer") as lock:
                 await lock.guard(print_it(fence=lock.fencing_token))
 
-        ``ttl_s``: seconds until the lock is free after its holder died or lost contact. ``lease``: use this lease
-        instead of a new one. ``raise_if_lost``: the end of the block raises LeaseLost if the lock was lost before.
-        ``timeout_s``: seconds to wait for other holders before it raises Busy; 0 does not wait. ``owner``: the name of
-        this holder for others; by default the host name and the process id.
+        The lock is released ``ttl_s`` seconds after its holder dies or loses contact. Pass ``lease`` to use an existing
+        lease instead of a new one. With ``raise_if_lost``, leaving the block raises LeaseLost if the lock was lost.
+        ``timeout_s`` is how long to wait for other holders before raising Busy, and 0 means no waiting. ``owner`` is
+        the holder name that other clients see, by default the host name and process ID.
 
         The lock is also a decorator, and callers may share it. The keys have etcd's format, NAME/LEASE, so etcd's own
         lock command respects the lock.
@@ -577,9 +588,9 @@ class AsyncClient:
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
     ) -> AsyncSemaphore:
-        """Returns a lock that admits a caller when fewer than ``limit`` are ahead of it. See :meth:`lock`.
+        """Returns a lock that admits up to ``limit`` holders, in order of arrival. See :meth:`lock`.
 
-        Each caller applies its own limit, so a deployment can change it.
+        Each caller applies its own limit, so the limit can change during a rolling deployment.
         """
         from paxos_rsm.client.coordination.hold import HoldRequest
         from paxos_rsm.client.coordination.locks import AsyncSemaphore, up_to
@@ -621,7 +632,7 @@ class AsyncClient:
         lease: AsyncLease | None = None,
         raise_if_lost: bool = False,
     ) -> AsyncElection:
-        """Returns an election: candidates campaign, one leads, all clients can see which one. See :meth:`lock`."""
+        """Returns an election, in which one candidate leads and any client can see which. See :meth:`lock`."""
         from paxos_rsm.client.coordination.elections import AsyncElection
         from paxos_rsm.client.coordination.hold import HoldRequest
 
@@ -632,15 +643,16 @@ class AsyncClient:
     def group(
         self, name: StrOrBytes, member: str | None = None, *, value: StrOrBytes = b"", ttl_s: int = 10
     ) -> AsyncGroup:
-        """Returns a group of processes. In its block this process is ``member``, and knows all members.
+        """Returns a group of processes. Inside the block, this process is a member and can see all the others.
 
         ::
 
             async with kv.group("workers", "w1", value="10.0.0.5:80") as group:
                 print(group.members)
 
-        It registers again after an outage or a deleted key. A name belongs to the process that joined last. Without
-        ``member`` it only observes. ``ttl_s``: seconds until a member that died or lost contact is removed.
+        The process registers under the name ``member``, and registers again after an outage or if its key is deleted.
+        If two processes use one name, the last to join owns it. Without ``member``, the process only observes. A member
+        that dies or loses contact is removed after ``ttl_s`` seconds.
         """
         from paxos_rsm.client.coordination.group import AsyncGroup
 
@@ -653,7 +665,7 @@ class AsyncClient:
 
             index = await kv.barrier("epoch", 4).wait(timeout_s=60)
 
-        A party that gave up does not count. ``ttl_s``: seconds until a party that died no longer counts.
+        A party that gave up does not count. A party that dies stops counting after ``ttl_s`` seconds.
         """
         from paxos_rsm.client.coordination.barrier import AsyncBarrier
 
@@ -666,7 +678,7 @@ class AsyncClient:
         *,
         timeout_s: float | None = None,
     ) -> bytes:
-        """Replaces a value by ``change(value)``, atomically, and returns the new value. Keeps the key's lease.
+        """Atomically replaces a value with ``change(value)``, and returns the new value. Keeps the key's lease.
 
         ::
 
@@ -674,7 +686,7 @@ class AsyncClient:
 
         ``change`` gets None if the key does not exist. It is called again if another client has written meanwhile, so
         it must have no side effects. It is not called again after UnknownOutcome. ``timeout_s`` applies to each
-        request; if it is given, no attempt begins after that time.
+        request. If you pass it, no new attempt starts once that time has elapsed.
         """
         from paxos_rsm.client.coordination.update import Update
 
@@ -696,7 +708,7 @@ class AsyncClient:
     async def view(
         self, prefix: StrOrBytes, *, type: Any = bytes, timeout_s: float | None = None
     ) -> AsyncLiveView[Any]:
-        """Reads the keys that start with ``prefix``, and returns a read-only mapping that follows their changes.
+        """Reads the keys that start with ``prefix``, and returns a read-only mapping that stays up to date.
 
         ::
 
@@ -732,8 +744,8 @@ class AsyncClient:
         closed, or when ``work`` returns while it leads. LeaseLost, Unavailable, DeadlineExceeded and UnknownOutcome
         from ``work`` are logged. Any other exception ends the call and frees the lock.
 
-        ``ttl_s``: seconds until a dead leader is replaced. ``grace_s``: seconds that ``work`` has to return when the
-        client is closed or the call is interrupted. Until then the lock stays valid. ``owner``: see :meth:`lock`.
+        A dead leader is replaced after ``ttl_s`` seconds. When the client is closed or the call is interrupted,
+        ``work`` has ``grace_s`` seconds to return, during which the lock stays valid. See :meth:`lock` for ``owner``.
         """
         from paxos_rsm.client.coordination.leader import lead
         from paxos_rsm.client.coordination.runner import Runner
@@ -756,9 +768,9 @@ class AsyncClient:
 
             await kv.run_partitions("billing", range(12), work)
 
-        A partition is an int, a str or bytes. The processes that use ``name`` share the partitions evenly. When one
-        moves, its next owner starts after ``work`` has returned here. If ``work`` returns without being told to stop,
-        it is called again after a second. See :meth:`run_as_leader` for errors and the other arguments.
+        A partition is an int, a str or bytes. The processes that use ``name`` share the partitions evenly. When a
+        partition moves, its next owner starts after ``work`` has returned here. If ``work`` returns without being told
+        to stop, it is called again after a second. See :meth:`run_as_leader` for errors and the other arguments.
         """
         from paxos_rsm.client.coordination.partitions import by_name, share
         from paxos_rsm.client.coordination.runner import Runner
@@ -784,7 +796,7 @@ class AsyncClient:
             await kv.run_every("report", 3600, work)
 
         ``scheduled_at`` is the start of the interval in seconds since 1970, by a server's clock. Runs never overlap,
-        and missed intervals are not made up. An exception in ``work`` is logged, and the run counts as done. With
+        and missed intervals are skipped. An exception in ``work`` is logged, and the run counts as done. With
         ``repeat``, another process repeats a run whose process died, or that was told to stop. The call returns when
         the client is closed. See :meth:`run_as_leader` for the other arguments.
         """
@@ -810,8 +822,8 @@ class AsyncClient:
     ) -> bytes:
         """Queries the servers' state machine without changing it. See :meth:`get` for ``serializable``.
 
-        With ``wait_s``, an empty answer comes only after these seconds, at most 60. Until then the server waits for a
-        better one (``ObservableStateMachine``). ``timeout_s`` begins after that.
+        With ``wait_s``, the server waits up to that many seconds (at most 60) for a non-empty answer; see
+        ``ObservableStateMachine``. ``timeout_s`` starts counting after the wait.
         """
         return (await self._query(request, serializable, timeout_s, wait_s)).result
 
@@ -827,16 +839,16 @@ class AsyncClient:
     def object(
         self, cls: type[T], name: str = "", *, serializable: bool = False, timeout_s: float | None = None
     ) -> AsyncObject[T]:
-        """Returns a replicated object of the cluster, which must be of this class; see ``paxos_rsm.objects``.
+        """Returns a handle to a replicated object, which must be of the given class; see ``paxos_rsm.objects``.
 
         ::
 
             inventory = client.object(Inventory)
             await inventory.call(Inventory.add, "bolt", 3)
 
-        ``name`` is that in the servers' ``--object``; it is empty if they run only this object (``--machine``).
-        For ``--object carts/=...``, add any text: ``carts/42``. With ``serializable``, the connected server answers
-        queries at once from its own state, which may be stale.
+        ``name`` is the name in the servers' ``--object`` setting, or empty if they run only this object
+        (``--machine``). For a folder such as ``--object carts/=...``, append any text, as in ``carts/42``. With
+        ``serializable``, the connected server answers queries at once from its own state, which may be stale.
         """
         from paxos_rsm.objects.remote import AsyncObject
 
@@ -861,10 +873,11 @@ class AsyncClient:
     async def member_add(
         self, peer_url: str, *, learner: bool = False, timeout_s: float | None = None
     ) -> Member:
-        """Adds a member. Start its server with ``--initial-cluster-state existing`` then.
+        """Adds a member. Afterwards, start its server with ``--initial-cluster-state existing``.
 
-        The member first receives the log as a learner, without a vote. It becomes a voter once it has caught up; with
-        ``learner`` only when :meth:`member_promote` is called. Raises InvalidArgument if the cluster refuses it.
+        The member first receives the log as a learner, without a vote. It becomes a voter once it has caught up. With
+        ``learner``, it waits for :meth:`member_promote` instead. Raises InvalidArgument if the cluster refuses the
+        change.
         """
         from paxos_rsm.client.members import add_member, member_of, members_of
 
@@ -874,7 +887,10 @@ class AsyncClient:
         return member_of(answer.member)
 
     async def member_remove(self, member: MemberRef, *, timeout_s: float | None = None) -> list[Member]:
-        """Removes a member for good, by id or name. Its server stops. Returns the remaining members, sorted by name."""
+        """Permanently removes a member, given by ID or name, and returns the remaining members sorted by name.
+
+        The removed member's server stops.
+        """
         return await self._change("MemberRemove", member, timeout_s)
 
     async def member_update(
@@ -884,7 +900,10 @@ class AsyncClient:
         return await self._change("MemberUpdate", member, timeout_s, peerURLs=[_checked_url(peer_url)])
 
     async def member_promote(self, member: MemberRef, *, timeout_s: float | None = None) -> list[Member]:
-        """Makes a learner a voter. Raises InvalidArgument if it has not caught up. Returns all members by name."""
+        """Promotes a learner to a voter, and returns all members sorted by name.
+
+        Raises InvalidArgument if the learner has not caught up.
+        """
         return await self._change("MemberPromote", member, timeout_s)
 
     async def _change(
@@ -900,7 +919,8 @@ class AsyncClient:
     async def move_leader(self, to: MemberRef | None = None, *, timeout_s: float | None = None) -> int:
         """Transfers the leadership to another voter, given by id or name, or to the most up-to-date one.
 
-        Returns the id of the new leader. Raises InvalidArgument if that voter cannot lead, otherwise Unavailable.
+        Returns the id of the new leader. Raises InvalidArgument if that voter cannot lead, and Unavailable if the
+        transfer fails for another reason.
         """
         from paxos_rsm.client.members import move_leader
 
@@ -920,10 +940,10 @@ class AsyncClient:
         return await ask_members(self.endpoints, self._timeout(timeout_s))
 
     async def overview(self, *, timeout_s: float | None = None) -> Overview:
-        """Returns all members with their latest figures, what is wrong, and who waits for which lock.
+        """Returns the latest figures of all members, the cluster's problems, and the waiters for each lock.
 
-        One server answers for all, and this client learns the addresses of the others. In a :meth:`namespace`, the
-        names of locks are complete, too.
+        One server answers for the whole cluster, and the client learns the other servers' addresses from it. Lock names
+        are reported in full, even in a :meth:`namespace`.
         """
         from paxos_rsm.client.overview import ask_overview
 

@@ -57,7 +57,7 @@ class Scan:
 
     @property
     def revision(self) -> int:
-        """Revision of the store that is read; 0 before the first page."""
+        """Store revision that the scan reads, or 0 before the first page."""
         return self._twin.revision
 
     def __iter__(self) -> Iterator[KeyValue]:
@@ -190,7 +190,7 @@ class _Kept(_Held[K]):
     def __init__(self, background: Background, lease: K) -> None:
         super().__init__(background, lease)
         self.lost = threading.Event()
-        """Set when the lease has expired or may have. Not set by :meth:`revoke`."""
+        """Set when the lease has expired or may have expired. Not set by :meth:`revoke`."""
         lease.when_lost(self.lost.set)
         after_fork(self, _Kept._forked)
 
@@ -276,7 +276,7 @@ class Hold:
 
     @property
     def key(self) -> bytes:
-        """Its key, NAME/LEASE; empty after its release."""
+        """The hold's key, NAME/LEASE. Empty after the release."""
         return self._twin.key
 
 
@@ -326,7 +326,7 @@ class _Contender(_Held[C]):
 
 
 class Lock(_Contender[AsyncLock]):
-    """A lock of the cluster; see :class:`AsyncLock`. Threads may share it, and each one sees its own hold."""
+    """A distributed lock; see :class:`AsyncLock`. Threads may share it, and each one sees its own hold."""
 
     # Programs may name the arguments.
     def __init__(self, background: Background, lock: AsyncLock, lease: Lease | None) -> None:
@@ -431,7 +431,7 @@ class ReadWriteLock:
 
 
 class Election(_Contender[AsyncElection]):
-    """An election of the cluster; see :class:`AsyncElection`.
+    """A leader election; see :class:`AsyncElection`.
 
     ::
 

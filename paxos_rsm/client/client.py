@@ -121,13 +121,13 @@ class Client:
 
     @property
     def timeout_s(self) -> float:
-        """Default time-out of a call, in seconds."""
+        """Default timeout for a call, in seconds."""
         return self._twin.timeout_s
 
     def close(self) -> None:
-        """Frees locks and leaderships, and closes the connections. No effect on a :meth:`namespace`.
+        """Releases locks, resigns from elections, and closes the connections. Does nothing on a :meth:`namespace`.
 
-        Other leases expire, and calls of other threads fail.
+        Other leases are left to expire, and calls in progress in other threads fail.
         """
         if self._root is None:
             self._finalizer.detach()

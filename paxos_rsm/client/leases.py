@@ -33,15 +33,15 @@ class GrantResult:
 
 @dataclass(frozen=True, slots=True)
 class TimeToLive:
-    """Remaining time of a lease. False if the lease does not exist."""
+    """Remaining time of a lease. Falsy if the lease does not exist."""
 
     id: int
     ttl_s: int
     """Remaining seconds; -1 if the lease does not exist."""
     granted_ttl_s: int
-    """Full time in seconds, which each keep-alive restores; 0 if the lease does not exist."""
+    """Granted TTL in seconds, which each keep-alive restores; 0 if the lease does not exist."""
     keys: tuple[bytes, ...] = ()
-    """Keys attached to it, sorted, if requested."""
+    """Keys attached to the lease, sorted, if requested."""
 
     def __bool__(self) -> bool:
         return self.ttl_s >= 0
@@ -73,11 +73,10 @@ class AsyncLease(KeptAlive):
 
     ::
 
-        async with kv.lease(10) as lease:
-            await kv.put("workers/1", "here", lease=lease)
-            await lease.guard(work())        # cancelled, with LeaseLost, where the lease is lost
+        async with kv.lease(10) as lease: await kv.put("workers/1", "here", lease=lease) await lease.guard(work()) #
+        cancelled, with LeaseLost, if the lease is lost
 
-    Entering the block grants the lease, leaving it revokes the lease and deletes its keys.
+    Entering the block grants the lease. Leaving the block revokes the lease and deletes its keys.
     """
 
     CONSEQUENCE = "Its keys are deleted or will be soon"
@@ -88,13 +87,13 @@ class AsyncLease(KeptAlive):
         if type(lease_id) is not int or not 0 <= lease_id < 2**63:
             raise InvalidArgument(f"id={lease_id!r} is not the number of a lease; use 0 for a random one")
         self.id = lease_id
-        """Its number in the cluster; 0 until it is granted, unless one was given."""
+        """The lease ID. Unless you supplied one, it is 0 until the lease is granted."""
         self.ttl_s = checked_ttl(ttl_s)
-        """Its time in seconds. After the grant, the time that the cluster has granted."""
+        """Time to live in seconds. Once the lease is granted, this is the TTL that the cluster chose."""
         self.uses: dict[bytes, LeaseUser] = {}
-        """The holds that use it, by the names of their locks."""
+        """The holds that use this lease, by lock name."""
         self.protects = True
-        """Whether work may rely on it. Then its loss is reported."""
+        """Whether work may depend on this lease, in which case its loss is reported."""
         self._core = core
         self._timeout_s = timeout_s
         self._requested = False
@@ -104,8 +103,9 @@ class AsyncLease(KeptAlive):
     async def grant(self, *, timeout_s: float | None = None) -> Self:
         """Grants the lease and starts to keep it alive. Called by ``async with``.
 
-        Raises InvalidArgument if its number is taken or its time is too long. After UnknownOutcome or a cancellation
-        the client revokes the lease when it learns that this call has granted it. Otherwise it may be another client's.
+        Raises InvalidArgument if the ID is in use or the TTL is too long. After UnknownOutcome or a cancellation, the
+        client revokes the lease only if it learns that this call granted it, because the ID might belong to another
+        client.
         """
         if self._requested:
             raise InvalidArgument(f"lease {self.id:x} was granted before; create a new one")
@@ -143,7 +143,8 @@ class AsyncLease(KeptAlive):
     async def revoke(self, *, timeout_s: float | None = None) -> None:
         """Ends the lease and deletes its keys. Called at the end of ``async with``.
 
-        A cancelled caller does not stop the revocation. After an error it is repeated, or the lease expires.
+        Cancelling the caller does not stop the revocation. After an error, the revocation is retried or the lease
+        expires.
         """
         timeout_s = self._timeout(timeout_s)
         if self._requested and not self._over:
@@ -153,7 +154,7 @@ class AsyncLease(KeptAlive):
                 open_result(await revoked, "lease_revoke")
 
     def abandon(self, timeout_s: float = UNDO_S) -> "asyncio.Future[bytes] | None":
-        """Queues its revocation. Returns a future for the result, or None if there is nothing to revoke."""
+        """Queues the revocation. Returns a future for the result, or None if there is nothing to revoke."""
         if not self._requested or self._over:
             return None
         self.forget()
@@ -178,7 +179,7 @@ class AsyncLease(KeptAlive):
         return answer
 
     def closed(self) -> None:
-        """The client is being closed."""
+        """Called when the client is being closed."""
         if self.protects:
             self._lose("the client was closed", logging.INFO)
         for hold in list(self.uses.values()):

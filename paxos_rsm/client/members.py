@@ -48,7 +48,7 @@ Changed: TypeAlias = pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.Memb
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A member, as the other members know it."""
+    """A member, as recorded in the cluster's configuration."""
 
     id: int
     name: str
@@ -56,12 +56,12 @@ class Member:
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...]
     learner: bool = False
-    """Whether it receives the log without a vote."""
+    """Whether the member is a learner, which receives the log but does not vote."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class Ballot:
-    """Identifies a leadership. Ballots are ordered, and each is used once."""
+    """Identifies one term of leadership. Ballots are ordered, and each is used once."""
 
     round: int
     node: int
@@ -70,17 +70,17 @@ class Ballot:
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """Status of a member, as it reports it; with ``error``, a member that did not answer."""
+    """The status that a member reports. If the member did not answer, ``error`` is set."""
 
     name: str
-    """Empty if it never answered and no other server named it."""
+    """Empty if the member never answered and no other server reported its name."""
     member_id: int
     endpoint: str
     """Address that was asked, ``host:port``."""
     role: str = ""
-    """``leader``, ``candidate``, ``follower`` or ``forming``; empty with ``error``."""
+    """``leader``, ``candidate``, ``follower`` or ``forming``. Empty if ``error`` is set."""
     leader: str = ""
-    """Name of the leader that it knows; empty if there is none."""
+    """Name of the leader known to this member, or empty if there is none."""
     ballot: Ballot = Ballot(0, 0)
     decided_slot: int = 0
     applied_slot: int = 0
@@ -93,22 +93,22 @@ class MemberStatus:
     version: str = ""
     """Version of paxos_rsm on that server."""
     leader_age_ms: int = 0
-    """Milliseconds since it last heard from a leader."""
+    """Milliseconds since the member last heard from a leader."""
     sessions: int = 0
     snapshot_slot: int = 0
     """Slot of the newest snapshot on its disk; 0 if it has none."""
     learner: bool = False
-    """Whether it receives the log without a vote."""
+    """Whether the member is a learner, which receives the log but does not vote."""
     error: str = ""
-    """Why it did not answer; empty if it did."""
+    """Why the member did not answer. Empty if it did."""
     incarnation: int = 0
-    """Random number of its data directory."""
+    """Random ID of the member's data directory."""
     voters: int = 0
     """Number of members that vote; 0 while the cluster is forming, or if the server runs an earlier release."""
     connected_voters: int = 0
-    """Number of voters that it has heard lately, itself included."""
+    """Number of voters that the member has heard from recently, including itself."""
     hides_members: bool = False
-    """Whether it names no other member, because access control is on and this client is not logged in as a user."""
+    """Whether the other members are hidden, because access control is on and this client is not logged in."""
 
 
 class Moved(NamedTuple):

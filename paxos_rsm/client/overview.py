@@ -106,15 +106,15 @@ class ServerOverview:
 
     status: MemberStatus
     hears: tuple[str, ...] = ()
-    """Names of the members that it has heard lately, itself included."""
+    """Names of the members that this server has heard from recently, including itself."""
     samples: Samples = Samples()
     at_ms: int = 0
-    """The time by its clock. All times here are in milliseconds since 1970."""
+    """Current time on the server's clock. All timestamps here are in milliseconds since 1970."""
     started_at_ms: int = 0
     backup_at_ms: int = 0
-    """When a client last read a whole backup from it; 0: not since its start."""
+    """When a client last downloaded a complete backup from this server, or 0 if none has since startup."""
     certificate_ends_at_ms: int = 0
-    """When its first certificate expires; 0: it has none."""
+    """Earliest expiry time of the server's certificates, or 0 if it has none."""
     keys: int = 0
     leases: int = 0
     watches: int = 0
@@ -126,22 +126,22 @@ class ServerOverview:
     disk_bytes: int = 0
     """Size of the disk with its data; 0: not known yet."""
     disk_full: bool = False
-    """Whether its log waits for disk space."""
+    """Whether the server is waiting for disk space to write its log."""
     descriptors: int = 0
     descriptors_max: int = 0
     voters: int = 0
     spare_voters: int = 0
-    """Further voters that may fail before there is no quorum, as this server sees it."""
+    """Number of additional voters that can fail without losing quorum, as seen by this server."""
     divergent: tuple[int, ...] = ()
     """Ids of members whose state differs from that of a majority."""
     sync_p99_us: int = 0
-    """Time of the log's syncs in the last minute."""
+    """99th percentile of log sync latency over the last minute, in microseconds."""
     slow_requests: tuple[SlowRequest, ...] = ()
-    """The latest first."""
+    """Recent slow requests, newest first."""
     leader_changes: int = 0
-    """How often it has seen a new leader in the last minute."""
+    """Number of leader changes that the server saw in the last minute."""
     oldest_write_ms: int = 0
-    """For how long the oldest command of its clients has waited."""
+    """Milliseconds that the oldest pending client command has been waiting."""
     certificate_file: str = ""
     """The certificate that expires first."""
     revision: int = 0
@@ -149,31 +149,31 @@ class ServerOverview:
     busy_keys: tuple[BusyKey, ...] = ()
     """The busiest keys of the last minute that this client may read."""
     busy_clients: tuple[BusyClient, ...] = ()
-    """The busiest clients of the last minute, then those with most watches."""
+    """The busiest clients of the last minute, then those with the most watches."""
     old_bytes: int = 0
     """The part of ``state_bytes`` that a compaction at ``revision`` frees."""
     clock_is_synchronised: bool = False
     """Whether NTP or a similar service is known to synchronise its clock."""
     file_lost_at_ms: int = 0
-    """When it last found a file of its data directory deleted or changed; 0: not since its start."""
+    """When the server last found a data file deleted or modified, or 0 if it has found none since startup."""
     lost_file: str = ""
     repair_error: str = ""
-    """Why it cannot write lost files anew. Meanwhile it neither votes nor leads."""
+    """Why the server cannot rewrite lost files. Until it can, it neither votes nor leads."""
     round_trips_us: tuple[tuple[str, int], ...] = ()
-    """The name of each member that it is connected to, and the shortest round trip of the last seconds."""
+    """The name of each connected member, with the shortest round-trip time of the last few seconds."""
     election_timeout_ms: int = 0
-    """The election time-out in effect, which follows the round trips; 0: an earlier release."""
+    """The effective election timeout, which adapts to round-trip times. 0 if the server runs an earlier release."""
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something that needs an operator."""
+    """A problem that needs an operator's attention."""
 
     alert: str
-    """Name of the same alert for Prometheus."""
+    """Name of the corresponding Prometheus alert."""
     critical: bool
     member: str
-    """Name of the member that has it; empty: the whole cluster."""
+    """Name of the affected member, or empty if the whole cluster is affected."""
     text: str
     remedy: str
     """What to do."""
@@ -223,16 +223,16 @@ class ObjectOverview:
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """All members of a cluster, and what an operator should know."""
+    """The state of a cluster and all its members, for operators."""
 
     asked: str
     """Name of the server that answered."""
     servers: tuple[ServerOverview, ...]
-    """One for each member, by name."""
+    """One entry per member, sorted by name."""
     problems: tuple[Problem, ...] = ()
-    """The worst first."""
+    """Current problems, most severe first."""
     queues: tuple[QueueOverview, ...] = ()
-    """Locks and elections whose keys this client may read, those with most waiters first."""
+    """Locks and elections whose keys this client may read, those with the most waiters first."""
     more_queues: int = 0
     """Number of queues that are left out."""
     objects: tuple[ObjectOverview, ...] = ()

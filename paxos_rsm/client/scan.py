@@ -30,7 +30,7 @@ class AsyncScan:
         page: int,
         namespace: Namespace,
     ) -> None:
-        """``request`` is the one for the whole range. It changes from page to page."""
+        """``request`` covers the whole range, and is updated for each page."""
         if type(page) is not int or page < 1:
             raise InvalidArgument(f"page={page!r} is not a number of keys")
         self._query = query
@@ -44,11 +44,11 @@ class AsyncScan:
 
     @property
     def revision(self) -> int:
-        """Revision of the store that is read; 0 before the first page."""
+        """Store revision that the scan reads, or 0 before the first page."""
         return self._request.revision
 
     async def next_page(self) -> tuple[KeyValue, ...]:
-        """Returns the next keys, or none at the end. Raises Compacted if the revision was compacted meanwhile."""
+        """Returns the next page, which is empty at the end. Raises Compacted if the revision has been compacted."""
         if self._unread:
             rest = tuple(self._unread)
             self._unread.clear()

@@ -29,13 +29,13 @@ BYTES_MAX = 8 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class WatchEvent:
-    """A change of one key. With ``progress``, also the message that there was no change up to ``revision``."""
+    """A change to one key, or a progress notification that nothing changed up to ``revision``."""
 
     kind: Literal["put", "delete", "progress"]
     kv: KeyValue
     """The key after the change. After a deletion only ``key`` and ``mod_revision`` are set."""
     revision: int
-    """Revision of the store that made the change. Changes of one transaction share it."""
+    """Store revision of the change. All changes in one transaction have the same revision."""
     prev_kv: KeyValue | None = None
     """The key before the change, if the watch set ``prev_kv``. None if the key did not exist or is compacted."""
 

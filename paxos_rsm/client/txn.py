@@ -74,7 +74,7 @@ _RELATIONS: dict[str, pb.Compare.CompareResult.ValueType] = {
 class Compare:
     """A condition on one key or, with :meth:`up_to` or :meth:`for_prefix`, on every key of a range.
 
-    A missing key has no value, and 0 for every number. A condition on an empty range holds.
+    A missing key has no value, and its version, revisions and lease are 0. A condition on an empty range holds.
     """
 
     message: pb.Compare
@@ -117,7 +117,7 @@ class Compare:
         return _compare(key, relation, pb.Compare(target=pb.Compare.LEASE, lease=lease_id(lease)))
 
     def up_to(self, end: StrOrBytes) -> "Compare":
-        """The same condition on every key from this one to ``end`` (exclusive); ``b"\\0"`` means no end."""
+        """The same condition on every key from this one to ``end`` (exclusive); ``b"\\0"`` means no upper bound."""
         return self._over(to_bytes(end, "the end of a range"))
 
     def for_prefix(self) -> "Compare":
@@ -166,7 +166,7 @@ class Op:
     single: bool = False
     """Whether the result is a GetResult, not a RangeResult."""
     branches: tuple[tuple["Op", ...], tuple["Op", ...]] | None = None
-    """Of a nested transaction: the operations if its conditions hold, and those if not."""
+    """For a nested transaction, the operations of its success and failure branches."""
     called: "tuple[Method, bytes] | None" = None
     """The method and the encoded call of a replicated object."""
 
@@ -186,7 +186,7 @@ class Op:
 
     @staticmethod
     def get(key: StrOrBytes) -> "Op":
-        """Reads a key after the operations before this one. The result is a GetResult."""
+        """Reads a key, seeing the transaction's earlier operations. The result is a GetResult."""
         return Op(pb.RequestOp(request_range=pb.RangeRequest(key=to_bytes(key))), single=True)
 
     @staticmethod
@@ -267,7 +267,7 @@ def _required(bounds: tuple[bytes, bytes] | None) -> tuple[bytes, bytes]:
 
 @dataclass(frozen=True, slots=True)
 class TxnResult:
-    """The result of a transaction. True if its conditions held."""
+    """The result of a transaction. Truthy if its conditions held."""
 
     succeeded: bool
     """Whether all conditions held, so that ``success`` was executed."""
@@ -283,8 +283,8 @@ class TxnResult:
 class TxnBuilder(Generic[R]):
     """Builds a transaction step by step. Nothing is sent before :meth:`commit`.
 
-    Each step adds to this builder, and each :meth:`commit` executes all that was added. A builder that is dropped with
-    operations that were never committed gives a RuntimeWarning.
+    Each step modifies this builder, and each :meth:`commit` executes everything added so far. Discarding a builder with
+    uncommitted operations triggers a RuntimeWarning.
 
     ``R`` is the type that :meth:`commit` returns: an awaitable with an AsyncClient, a TxnResult with a Client.
     """
@@ -310,13 +310,13 @@ class TxnBuilder(Generic[R]):
         return self
 
     def then(self, *ops: Op) -> Self:
-        """Adds operations for the case that all conditions hold."""
+        """Adds operations to execute if all conditions hold."""
         self._success += _checked(ops, Op)
         self._has_unsent_ops |= bool(ops)
         return self
 
     def otherwise(self, *ops: Op) -> Self:
-        """Adds operations for the case that a condition does not hold."""
+        """Adds operations to execute if any condition fails."""
         self._failure += _checked(ops, Op)
         self._has_unsent_ops |= bool(ops)
         return self

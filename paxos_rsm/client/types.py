@@ -35,9 +35,9 @@ class KeyValue:
     version: int
     """Number of writes since the key was created, including this one."""
     create_revision: int
-    """Revision of the store that created the key."""
+    """Store revision at which the key was created."""
     mod_revision: int
-    """Revision of the store that wrote this version."""
+    """Store revision at which this version was written."""
     lease: int = 0
     """Lease that the key is attached to; 0 for none."""
 
@@ -47,7 +47,7 @@ class PutResult:
     """The result of a put."""
 
     revision: int
-    """Revision of the store that this write made."""
+    """Store revision that this write created."""
     prev: KeyValue | None = None
     """With ``prev_kv``: the previous version; None if the key did not exist."""
 
@@ -56,7 +56,7 @@ class DeleteResult(int):
     """The number of deleted keys, as an int with attributes."""
 
     revision: int
-    """Revision of the store after the deletion. A deletion of nothing makes no new revision."""
+    """Store revision after the deletion. Deleting nothing does not create a new revision."""
     prev_kvs: tuple[KeyValue, ...]
     """With ``prev_kv``: the deleted keys, in order."""
 
@@ -73,7 +73,7 @@ class DeleteResult(int):
 
 @dataclass(frozen=True, slots=True)
 class GetResult:
-    """The result of reading one key. True if the key exists, even with an empty value."""
+    """The result of reading one key. Truthy if the key exists, even with an empty value."""
 
     key: bytes
     value: bytes | None
@@ -87,7 +87,7 @@ class GetResult:
     revision: int
     """Revision of the store at the time of the answer, even if an older one was read."""
     applied_slot: int = 0
-    """Last slot of the log in the state that was read; 0 in a transaction that also writes."""
+    """Last log slot applied to the state that was read, or 0 in a transaction that also writes."""
     leader_age_ms: int | None = None
     """Milliseconds since the server last heard from a leader. A serializable read may be stale by at least this much.
     None in a transaction that also writes."""
@@ -100,13 +100,13 @@ class GetResult:
 
 @dataclass(frozen=True, slots=True)
 class RangeResult:
-    """The keys of a range: supports iteration, indexing and ``len``. False if there are none."""
+    """The keys in a range. Supports iteration, indexing and ``len``, and is falsy if empty."""
 
     kvs: tuple[KeyValue, ...]
     count: int
-    """Number of keys in the whole range, without ``limit``."""
+    """Number of keys in the whole range, ignoring ``limit``."""
     more: bool
-    """Whether ``limit`` has left out keys."""
+    """Whether more keys exist beyond ``limit``."""
     revision: int
     """Revision of the store at the time of the answer."""
     applied_slot: int = 0

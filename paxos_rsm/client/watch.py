@@ -31,9 +31,9 @@ def filters_of(leave_out: Leave | Iterable[Leave]) -> list[pb.WatchCreateRequest
 class AsyncWatch:
     """Reports the changes of a key or a range, in order, each once; see :meth:`AsyncClient.watch`.
 
-    It reports every change that is made after the block was entered. Failures of servers only delay events. It ends by
-    :meth:`close` or with an error: Compacted if the next events were compacted before a server could send them, and
-    Unavailable if the client is closed.
+    The watch reports every change made after you enter its block. Server failures only delay events. The watch ends
+    when you call :meth:`close`, or with an error. It raises Compacted if the next events were compacted before a server
+    could send them, and Unavailable if the client is closed.
     """
 
     def __init__(self, stream: WatchStream, subscription: Subscription, timeout_s: float) -> None:
@@ -61,7 +61,7 @@ class AsyncWatch:
     def resume_revision(self) -> int:
         """Revision at which another watch has to start to continue this one; 0 if it is not known yet.
 
-        In the middle of a revision it is that revision, whose events are then reported again.
+        If a revision has been only partly delivered, this is that revision, so the new watch repeats some events.
         """
         return self._subscription.resume_revision
 
@@ -105,7 +105,7 @@ class AsyncWatch:
         return events[0] if events else None
 
     async def next_batch(self, events_max: int = 1_000, timeout_s: float | None = None) -> list[WatchEvent]:
-        """Waits for an event and returns it with those behind it. Returns none if the watch is closed."""
+        """Waits for an event, and returns it with any others already queued. The result is empty after a close."""
         checked_number("events_max", events_max, 1)
         checked_wait(timeout_s)
         await self.start()
@@ -125,7 +125,7 @@ class AsyncWatch:
         return events
 
     async def request_progress(self) -> None:
-        """Asks for an event of kind ``"progress"``, if the watch has ``progress`` and the store has moved on."""
+        """Asks for an event of kind ``"progress"``, if the watch has ``progress`` and the revision has advanced."""
         await self.start()
         self._stream.request_progress()
 
@@ -139,7 +139,7 @@ class AsyncWatch:
         return event
 
     async def close(self) -> None:
-        """Ends the watch and the iteration over it. May be called twice."""
+        """Ends the watch and the iteration over it. Safe to call more than once."""
         self._follow_fork()
         self._started = True
         self._stream.remove(self._subscription)

@@ -68,20 +68,20 @@ class StateMachine(Protocol):
         """Executes one command, deterministically, and returns its result."""
 
     def query(self, request: bytes) -> bytes:
-        """Answers from the state without changing it."""
+        """Answers a query without changing the state."""
 
     def snapshot(self) -> Iterable[bytes]:
-        """Returns the whole state, in slices that later applies do not change.
+        """Returns the whole state as slices that later commands do not modify.
 
-        The call itself must capture the state, not the request for the first slice. If this method is a generator (with
-        ``yield`` in it), the server runs it to its end at once.
+        The state must be captured during this call, not when the first slice is requested. If this method is a
+        generator, the server therefore runs it to completion immediately.
 
-        An empty slice is not part of the state. It lets the server do other work before a slice that takes long. If the
-        iterator has a ``close``, the server calls it at the end.
+        An empty slice is not part of the state. It lets the server do other work before a slice that is slow to
+        produce. If the iterator has a ``close`` method, the server calls it at the end.
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        """Replaces the state by one from :meth:`snapshot`, given in the same slices.
+        """Replaces the state with one from :meth:`snapshot`, delivered in the same slices.
 
         It must read all of ``chunks``. If it raises an exception, the server stops.
         """
@@ -95,9 +95,10 @@ class BatchStateMachine(StateMachine, Protocol):
     """A state machine that applies the commands of a frame in one call and encodes results later."""
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[Any]:
-        """Executes ``commands`` in order, at the positions from ``at`` on.
+        """Executes ``commands`` in order, at consecutive positions starting from ``at``.
 
-        Returns a new list with one immutable result for each: the final bytes, or an input of :meth:`encode_result`.
+        Returns a new list with one immutable result per command. A result is either the final bytes or a value to pass
+        to :meth:`encode_result`.
         """
 
     def encode_result(self, result: Any) -> bytes:
@@ -110,13 +111,13 @@ class Caller(NamedTuple):
     user: str
     """Empty if the client did not identify itself."""
     revision: int
-    """The revision of the access control at which a server identified the user. 0: unknown user."""
+    """The auth revision at which a server authenticated the user, or 0 for an unknown user."""
     is_relayed: bool = False
-    """Whether the commands are in a session of the server, which executes those of many users."""
+    """Whether the commands arrive through a server's own session, which carries commands from many users."""
 
     @property
     def is_server(self) -> bool:
-        """Whether the server sends the commands by itself."""
+        """Whether the server itself issued the commands."""
         return self.is_relayed and not self.user and self.revision > 0
 
 
@@ -125,69 +126,73 @@ class GuardedStateMachine(BatchStateMachine, Protocol):
     """A state machine that checks what the user of a command may do."""
 
     def apply_as(self, caller: Caller, commands: Sequence[bytes], at: Position) -> list[Any]:
-        """Does the work of ``apply_batch`` for commands with a caller. Only the server itself sends others."""
+        """Like ``apply_batch``, for commands that have a caller. Only the server itself sends commands without one."""
 
 
 @runtime_checkable
 class CheckedStateMachine(StateMachine, Protocol):
-    """A state machine whose changes the servers compare all the time."""
+    """A state machine whose changes the servers compare continuously."""
 
     def running_digest(self) -> bytes:
         """Returns a hash of the changes to the state since the last call. Equal logs must give equal hashes.
 
-        It is called at the same slots on every server, and must be fast. Changes that it has not covered yet are part
-        of the snapshot, but not of :meth:`StateMachine.digest`.
+        It is called at the same slots on every server, and must be fast. Changes that have not been hashed yet belong
+        in the snapshot, but not in :meth:`StateMachine.digest`.
         """
 
 
 class Timer(NamedTuple):
     """A deadline that a machine has set, such as the end of a lease.
 
-    Each new leader gives it its whole duration again, because the earlier one may have renewed it in its memory.
+    A new leader restarts the timer with its full duration, because the previous leader may have renewed it in memory
+    only.
     """
 
     timer: int
-    """The machine's own number for the timer: 64 bits, signed."""
+    """The machine's own ID for the timer, a signed 64-bit integer."""
     armed: int
-    """The number of this arming, never used again. By it the machine recognises a late time-out."""
+    """A unique number for this arming of the timer, which lets the machine recognise a stale timeout."""
     duration_ms: int
 
 
 class OneShot(NamedTuple):
-    """A timer that is never renewed, so a change of the leader does not delay it."""
+    """A timer that is never renewed, so a leader change does not delay it."""
 
     timer: int
     armed: int
     due_ms: int
-    """The time of day at which it ends, in milliseconds since 1970. The log gets a later CLOCK before the time-out."""
+    """Wall-clock expiry time in milliseconds since 1970. A later CLOCK value is logged before the timeout."""
     duration_ms: int | None = None
-    """If given, it ends when this time has passed since the server has applied the arming or was started."""
+    """If set, the timer expires after this duration, counted from when the server armed it or last restarted."""
 
 
 class Timeout(NamedTuple):
-    """The log entry for a timer that has run out."""
+    """The log entry for a timer that has expired."""
 
     timer: int
     armed: int
-    """The arming that ran out. The machine ignores the time-out if the timer was armed again."""
+    """The arming that expired. The machine ignores the timeout if the timer has been armed again since."""
 
 
 @runtime_checkable
 class TimedStateMachine(StateMachine, Protocol):
-    """A state machine with timers. The leader measures them, and a time-out is executed at its place in the log.
+    """A state machine with timers. The leader tracks them, and each timeout is executed in log order.
 
-    A time-out is never early. Each change of the leader delays that of a :class:`Timer` by at most its duration, or by
-    a second if that is longer. Only a :class:`VersionedStateMachine` can set a :class:`OneShot`.
+    A timeout never fires early. Each leader change delays a :class:`Timer` by at most its duration, or by a second if
+    that is longer. Only a :class:`VersionedStateMachine` can set a :class:`OneShot`.
     """
 
     def take_timers(self) -> Sequence[Timer | OneShot]:
-        """Returns the timers armed since the last call, in order, or all after ``restore``. Not part of the state."""
+        """Returns the timers armed since the last call, in order, or all timers after ``restore``.
+
+        This list is not part of the state.
+        """
 
     def is_armed(self, timer: int) -> bool:
         """Whether there is such a timer and it is running."""
 
     def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
-        """Executes time-outs in order, deterministically. Ignores outdated ones (see :class:`Timeout`)."""
+        """Executes timeouts in order, deterministically. Ignores outdated ones (see :class:`Timeout`)."""
 
 
 # Time-outs also carry the time of day and the version of the code. Their timers are numbers that no machine can set.
@@ -210,9 +215,9 @@ class TimedStateMachine(StateMachine, Protocol):
 # each object has its own timer in the place of VERSION (objects/machine/with_objects.py).
 
 CLOCK = -1
-"""The timer whose time-outs have the time of day in ``armed``; see :class:`VersionedStateMachine`."""
+"""The timer whose timeouts carry the wall-clock time in ``armed``; see :class:`VersionedStateMachine`."""
 VERSION = -2
-"""The timer whose time-outs have the lowest version of all members in ``armed``."""
+"""The timer whose timeouts carry the lowest version among all members in ``armed``."""
 NO_VERSION = 0
 """Instead of a version: a member is not connected, or does not have the machine. Versions start at 1."""
 NO_FORM = 0
@@ -229,23 +234,25 @@ FOR_TWIN, NOT_FOR_TWIN = 1 << 63, 1 << 62
 class VersionedStateMachine(TimedStateMachine, Protocol):
     """A state machine whose code changes between releases, or that needs the time of day.
 
-    A server puts time-outs of these timers into the log, before its commands:
+    A server writes timeouts for the following timers to the log ahead of its commands:
 
     - CLOCK: ``armed`` is the server's time in milliseconds since 1970. Clocks differ, so keep the highest one.
-    - Each timer in :attr:`versions`: ``armed`` is the lowest version of all members, or NO_VERSION (0) while one is not
-      connected. After version n, all members can execute what version n has introduced.
+    - Each timer in :attr:`versions`: ``armed`` is the lowest version of all members, or NO_VERSION (0) while any member
+      is disconnected. After version n, all members can execute what version n has introduced.
     """
 
     versions: Mapping[int, int]
-    """The version of this code, from 1, by the timer that reports it: ``{VERSION: 2}``. The code must execute commands
-    of earlier versions as before."""
+    """The version of this code, starting at 1, keyed by the timer that reports it: ``{VERSION: 2}``.
+
+    The code must execute commands of earlier versions as before.
+    """
 
 
 class NewForm(Timeout):
-    """A time-out of a timer in ``versions``, at which all members begin to execute another form of their code."""
+    """A timeout of a timer in ``versions``, at which all members switch to a new form of their code."""
 
     form: bytes
-    """Everything that a member must know to execute it."""
+    """Everything that a member must know to execute the new form."""
 
     def __new__(cls, timer: int, armed: int, form: bytes) -> "NewForm":
         made = super().__new__(cls, timer, armed)
@@ -258,15 +265,15 @@ class FormedStateMachine(VersionedStateMachine, Protocol):
     """A VersionedStateMachine that compares its code with that of the other members."""
 
     forms: Mapping[int, int]
-    """A hash of the form of this code, by the timer that reports it. Never NO_FORM."""
+    """A hash of the form of this code, keyed by the timer that reports it. Never NO_FORM."""
 
     def announcements(
         self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
     ) -> Sequence[Timeout]:
-        """Returns the time-outs to put before a server's commands: a version, or a new form if all members have it.
+        """Returns the timeouts to log ahead of a server's commands: a version, or a new form if all members have it.
 
-        ``versions`` are the lowest ones of all members. ``others`` returns the hashes of the other members: NO_FORM (0)
-        from one without forms, and None while one is not connected.
+        ``versions`` holds the lowest versions among all members. ``others`` returns the form hashes of the other
+        members. A member without forms reports NO_FORM (0), and None means that a member is disconnected.
         """
 
 
@@ -286,7 +293,7 @@ class StrictStateMachine(Protocol):
 class ClockStateMachine(VersionedStateMachine, Protocol):
     """A VersionedStateMachine whose queries read the time that came with CLOCK.
 
-    If it was old, the server puts its time into the log, and repeats the query.
+    If that time is stale, the server writes its current time to the log and repeats the query.
     """
 
     @property
@@ -294,14 +301,14 @@ class ClockStateMachine(VersionedStateMachine, Protocol):
         """The highest CLOCK so far."""
 
     def has_read_time(self) -> bool:
-        """Whether a query has read it since the last call."""
+        """Whether a query has read the time since the last call."""
 
 
 @runtime_checkable
 class ObservableStateMachine(StateMachine, Protocol):
     """A state machine whose queries can wait: ``client.query(request, wait_s=10)``.
 
-    While the answer is empty, the server repeats the query after each change, until the time is over.
+    While the answer is empty, the server repeats the query after each change, until the wait times out.
     """
 
     def has_changed(self) -> bool:
@@ -310,10 +317,10 @@ class ObservableStateMachine(StateMachine, Protocol):
 
 @runtime_checkable
 class DividedStateMachine(ObservableStateMachine, Protocol):
-    """A state machine in parts. A query that waits is only repeated after a change of its part."""
+    """A state machine divided into parts. A waiting query is repeated only when its part changes."""
 
     def part_of(self, request: bytes) -> object:
-        """Returns the state of the part that a query reads. After a change, it is unequal."""
+        """Returns a value for the state of the part that a query reads. The value differs after each change."""
 
 
 class SimpleMachine(ABC):
@@ -329,7 +336,7 @@ class SimpleMachine(ABC):
 
     @abstractmethod
     def query(self, request: bytes) -> bytes:
-        """Answers from the state without changing it."""
+        """Answers a query without changing the state."""
 
     @abstractmethod
     def dump(self) -> bytes:
@@ -337,7 +344,7 @@ class SimpleMachine(ABC):
 
     @abstractmethod
     def load(self, state: bytes) -> None:
-        """Replaces the state by one from :meth:`dump`."""
+        """Replaces the state with one from :meth:`dump`."""
 
     def snapshot(self) -> Iterator[bytes]:
         """Returns the result of :meth:`dump` in slices."""
@@ -348,5 +355,5 @@ class SimpleMachine(ABC):
         self.load(b"".join(chunks))
 
     def digest(self) -> bytes:
-        """Returns a hash of :meth:`dump`, 16 bytes."""
+        """Returns a 16-byte hash of :meth:`dump`."""
         return blake2b(self.dump(), digest_size=16).digest()

@@ -33,7 +33,7 @@ class Placed:
 
 
 class Folder(Replicated):
-    """The objects whose names begin with that of the folder.
+    """The objects whose names start with the folder's name.
 
     ::
 
@@ -46,13 +46,16 @@ class Folder(Replicated):
 
     @query
     def names(self, after: str = "", limit: Annotated[int, Meta(ge=1, le=NAMES_MAX)] = 1000) -> list[str]:
-        """Returns the next names after ``after``, in order, without the folder's name."""
+        """Returns the names that follow ``after``, in order and without the folder prefix."""
         in_order: SortedList = vars(self)["in_order"]
         return list(islice(in_order.irange(after, inclusive=(False, False)), limit))
 
     @command
     def delete(self, name: str) -> bool:
-        """Deletes an object, with its timers and leases. Later calls find a new one. Returns False if there is none."""
+        """Deletes an object with its timers and leases. Returns False if the object does not exist.
+
+        A later call to the same name starts with a fresh object.
+        """
         state = vars(self)
         placed: Placed | None = state["objects"].pop(name, None)
         if placed is not None:

@@ -35,11 +35,11 @@ class Leased(Generic[V]):
     """The result of a command that grants a lease."""
 
     id: int
-    """Its number. Later leases of the object have higher ones, so it can serve as a fencing token."""
+    """The lease ID. Later leases of the object have higher IDs, so it can serve as a fencing token."""
     seconds: float
-    """Time after which it ends without a keep-alive."""
+    """Seconds after which the lease expires without a keep-alive."""
     value: V = None  # type: ignore[assignment]  # V is None then
-    """What was leased."""
+    """The leased value."""
 
     def __post_init__(self) -> None:
         if self.value is None:
@@ -56,7 +56,7 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
     """A lease that keeps itself alive; see :meth:`AsyncObject.lease`."""
 
     value: V
-    """What was leased, as soon as the lease is granted."""
+    """The leased value, available once the lease is granted."""
 
     CONSEQUENCE = "The object has taken back what belonged to it, or will do so soon"
 
@@ -120,13 +120,13 @@ class AsyncObjectLease(KeptAlive, Generic[V]):
         return self
 
     async def revoke(self) -> None:
-        """Ends the lease, so that its command runs now. Called at the end of ``async with``."""
+        """Ends the lease, so that its expiry command runs now. Called at the end of ``async with``."""
         if self.id and not self._over:
             self.forget()
             self._existed(await self._clean_up.finish(partial(self._send_end, self.id), 0))
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
-        """Queues the command that ends it. Returns its answer, or None if there is nothing to end."""
+        """Queues the command that ends the lease. Returns its pending result, or None if there is nothing to end."""
         if not self.id or self._over:
             return None
         self.forget()

@@ -42,14 +42,16 @@ class Packing:
 
             packing = Packing(zlib.compress, zlib.decompress, computed={"ranking": ranked})
 
-    The server checks that it could restore what it writes. Otherwise it logs an error and writes the automatic form.
+    The server checks that it can restore what it writes. If it cannot, it logs an error and writes the default format.
 
     :param pack: encodes a part of a snapshot, which has up to 256 elements of a collection.
-    :param unpack: returns what ``pack`` was given. Both must not remember earlier parts.
-    :param computed: attributes to leave out. Their functions return the values, and may use all attributes that are not
-    left out. They must do the same on every server.
-    :param since: the version of the class in which this is new. Snapshots are automatic until all servers have it.
-    :param only_read: whether new snapshots are automatic. Use it before you remove the functions.
+    :param unpack: reverses ``pack``. Neither function may keep state between parts.
+    :param computed: attributes to omit, each with a function that recomputes it. The functions must be deterministic,
+    and may use any attribute that is not omitted.
+    :param since: the version of the class that introduces this packing. Snapshots use the default format until all
+    servers have that version.
+    :param only_read: if true, packed snapshots are still read, but new ones use the default format. Set it before you
+    remove the functions.
     """
 
     def __init__(
@@ -67,10 +69,10 @@ class Packing:
         self.since = since
         self.only_read = only_read
         self.title = ""
-        """Where it is declared, for messages."""
+        """Where the packing is declared, for use in messages."""
 
     def pack(self, part: bytes) -> bytes:
-        """Returns an automatic part in this form. Raises PackingFailed if it could not be restored."""
+        """Packs a part that is in the default format. Raises PackingFailed if the result could not be restored."""
         if self._pack is None:
             return part
         packed: bytes = PACKED + _hash([part]) + self._run(self._pack, part, _joined)
@@ -93,7 +95,7 @@ class Packing:
     ) -> dict[str, bytes]:
         """Returns the hashes of computed attributes. Raises PackingFailed if they could not be restored.
 
-        ``names``: the attributes that all servers can compute. By default, all that this class can.
+        ``names`` lists the attributes that all servers can compute. The default is all that this class can compute.
         """
         state = vars(replicated)
         journal: Journal = state["_journal"]
@@ -115,7 +117,7 @@ class Packing:
         return hashes
 
     def compute(self, name: str, shape: Shape, others: Any, expected: bytes) -> list[bytes]:
-        """Returns the automatic parts of an attribute that was left out. ``others`` has the other attributes."""
+        """Recomputes an omitted attribute from ``others``, and returns its parts in the default format."""
         if name not in self.computed:
             raise self._missing(f"function that computes {name}")
         journal, scratch = vars(others)["_journal"], Journal()

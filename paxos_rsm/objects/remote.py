@@ -68,8 +68,8 @@ class ReadResult(Generic[R]):
 class AsyncObject(Generic[T]):
     """An object of class ``T`` on the servers.
 
-    ``inventory.call(Inventory.add, "bolt", 3)`` and ``inventory.add("bolt", 3)`` do the same. Type checkers understand
-    the short form only on the object that :attr:`methods` returns.
+    ``inventory.call(Inventory.add, "bolt", 3)`` and ``inventory.add("bolt", 3)`` are equivalent. Type checkers
+    understand the short form only on the object that :attr:`methods` returns.
     """
 
     def __init__(
@@ -112,9 +112,9 @@ class AsyncObject(Generic[T]):
     async def call(
         self, method: Callable[Concatenate[T, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> R:
-        """Calls a command, exactly once, or a query. Returns what it returns, and raises what it declares to raise.
+        """Calls a command (exactly once) or a query. Returns its result, or raises an exception that it declares.
 
-        Raises CommandFailed if the method raised another exception. Its changes were undone then.
+        Raises CommandFailed if the method raised any other exception. In that case its changes are rolled back.
         """
         called = self._methods.get(getattr(method, "__name__", "")) or self._renamed(method)
         request = self._prefix + called.call(arguments, named)
@@ -130,7 +130,7 @@ class AsyncObject(Generic[T]):
     async def read(
         self, method: Callable[Concatenate[T, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> ReadResult[R]:
-        """Calls a query. The result says how old it may be.
+        """Calls a query, and returns its result along with how stale it may be.
 
         ::
 
@@ -153,7 +153,7 @@ class AsyncObject(Generic[T]):
             await barrier.wait_for(Barrier.has_ended, round)
 
         A server repeats the query when the object has changed. Raises DeadlineExceeded if the object was given a
-        ``timeout_s`` and it is over.
+        ``timeout_s`` and that time has elapsed.
         """
         called, request = self._query(method, *arguments, **named)
         lease = self._lease_behind(called, request)
@@ -208,7 +208,7 @@ class AsyncObject(Generic[T]):
             answer = await self._calls.query(waiting, wait_s=wait_s, timeout_s=math.inf)
 
     def watch(self, events: Events[E], *, after: int | None = None) -> AsyncEventWatch[E]:
-        """Watches events of the object: those that are sent from now on, or those after a position.
+        """Watches the object's events, starting now or after a given position.
 
         ::
 
@@ -283,7 +283,7 @@ class AsyncObject(Generic[T]):
     def encoded(
         self, method: Callable[Concatenate[T, P], R], /, *arguments: P.args, **named: P.kwargs
     ) -> tuple[Method, bytes]:
-        """Returns the method and an encoded call. Raises InvalidArgument if an argument has another type."""
+        """Returns the method and an encoded call. Raises InvalidArgument if an argument has the wrong type."""
         called = self._methods.get(getattr(method, "__name__", "")) or self._renamed(method)
         return called, self._prefix + called.call(arguments, named)
 

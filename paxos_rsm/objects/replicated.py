@@ -63,7 +63,7 @@ class Scheduled(NamedTuple):
 
 
 class Replicated:
-    """Base class of objects that all servers keep in the same state.
+    """Base class for objects whose state is replicated on all servers.
 
     ::
 
@@ -79,8 +79,8 @@ class Replicated:
             def count(self, item: str) -> int:
                 return self.stock.get(item, 0)
 
-    The state consists of the attributes with a type, in the class or in ``__init__``. Collections without a value are
-    empty. In a test, the object can be used like any other.
+    The state consists of the attributes that have a type annotation, in the class body or in ``__init__``. Collections
+    without an initial value start empty. In a test, the object can be used like any other.
     """
 
     __leases: dict[int, int]
@@ -135,7 +135,7 @@ class Replicated:
 
     @property
     def now(self) -> datetime:
-        """The time of the cluster, the same on every server. It never goes back."""
+        """The cluster's time, which is the same on every server and never goes backwards."""
         journal = self._own_journal()
         if journal.changes is READ_ONLY:
             journal.has_read_time = True
@@ -149,14 +149,14 @@ class Replicated:
     def after(
         self, seconds: float, method: Callable[P, object], /, *arguments: P.args, **named: P.kwargs
     ) -> int:
-        """Calls a command of this object later, once. Returns the number of the timer, for :meth:`cancel`.
+        """Schedules a single call to a command of this object. Returns the timer ID, for :meth:`cancel`.
 
         ::
 
             self.after(30, self.give_back, job.id)
 
-        It is never early. Changes of the leader do not delay it, but a server that was restarted measures the whole
-        time again. Raises ValueError if the time is negative or more than SECONDS_MAX.
+        The timer never fires early. Leader changes do not delay it, but a restarted server counts the full delay again.
+        Raises ValueError if the time is negative or more than SECONDS_MAX.
         """
         if not 0 <= seconds <= SECONDS_MAX:
             raise ValueError(f"{seconds} is no time for a timer: use 0 to {SECONDS_MAX} seconds")
@@ -165,14 +165,14 @@ class Replicated:
     def at(
         self, moment: datetime, method: Callable[P, object], /, *arguments: P.args, **named: P.kwargs
     ) -> int:
-        """Calls a command of this object at a time of the cluster, once. Returns the number of the timer.
+        """Schedules a single call to a command of this object at a given cluster time. Returns the timer ID.
 
         ::
 
             self.at(self.now + timedelta(days=1), self.remind, user)
 
-        In that call, ``self.now`` is this time or later. No change or restart of servers delays it. Raises ValueError
-        if ``moment`` has no time zone.
+        In that call, ``self.now`` is this time or later. Leader changes and server restarts do not delay the timer.
+        Raises ValueError if ``moment`` has no time zone.
         """
         if moment.tzinfo is None:
             raise advice(ValueError("a moment for a timer needs a time zone: calculate it from self.now"))
@@ -208,7 +208,7 @@ class Replicated:
             )
 
     def cancel(self, timer: int) -> bool:
-        """Stops a timer or a lease. Returns False if it has run out or was stopped before."""
+        """Cancels a timer or a lease. Returns False if it has already expired or been cancelled."""
         self.__leases.pop(timer, None)
         return self._timers.pop(timer, None) is not None
 
@@ -228,7 +228,7 @@ class Replicated:
     def lease(  # type: ignore[misc]  # mypy does not compare *Ts
         self, seconds: float, method: Any, /, *arguments: Any, **named: Any
     ) -> Any:
-        """Calls a command of this object when the calling program dies or leaves. Return the result to the program.
+        """Grants a lease, and calls a command of this object when the holder dies or releases it.
 
         ::
 
@@ -239,9 +239,11 @@ class Replicated:
             async with inventory.lease(Inventory.reserve, "bolt") as lease:
                 print(lease.value)
 
-        The client restarts this timer while the program lives. See :meth:`after` for the arguments, and :meth:`cancel`.
+        Return the result from your command. The client then renews the lease for as long as the program runs. See
+        :meth:`after` for the arguments, and :meth:`cancel` to cancel the lease.
 
-        :param value: what the program gets with the lease. An argument of ``method`` with this name comes first.
+        :param value: the value that the program receives with the lease. If ``method`` has a parameter named ``value``,
+        the argument goes to that method instead.
         """
         value = None
         if "value" in named and not self.__called(method).has("value"):
@@ -252,9 +254,10 @@ class Replicated:
         return Leased(timer, seconds, value)
 
     def delete_object(self) -> None:
-        """Deletes this object at the end of the command, with its timers and leases. Later calls find a new one.
+        """Deletes this object, with its timers and leases, at the end of the command.
 
-        Only possible for one of many objects (``--object carts/=shop:Cart``). A program can call :meth:`Folder.delete`.
+        A later call to the same name starts with a fresh object. Only objects in a folder
+        (``--object carts/=shop:Cart``) can be deleted. From a client, use :meth:`Folder.delete`.
         """
         journal = self._own_journal()
         if journal.is_locked and journal.deletes is None:
@@ -342,15 +345,16 @@ def command(
 def command(function: Any = None, /, *, raises: Raises = (), since: int = 1, name: str = "") -> Any:
     """Declares a method that changes the state. It is executed on every server, exactly once for each call.
 
-    An exception leaves the state as it was. The caller gets those of ``raises``, and CommandFailed for
-    others.
+    An exception leaves the state as it was. Exceptions listed in ``raises`` reach the caller unchanged, and all others
+    become CommandFailed.
 
-    The method must do the same on every server, so it must not use clocks, files or the order of a ``set``.
-    ``now`` and ``random`` of the object are safe.
+    The method must be deterministic, so it must not use clocks, files or the order of a ``set``. ``self.now`` and
+    ``self.random`` are safe.
 
-    :param since: the version of the class in which this method is new or changed. It is refused until all servers have
-    that version.
-    :param name: for the old form of a changed method: the name of that method. Older programs still call this form.
+    :param since: the version of the class in which this method is new or changed. Calls are refused until all servers
+    have that version.
+    :param name: marks this method as the old form of the named method, which has changed. Older programs still call
+    this form.
     """
     if function is not None:
         return _marked(function, True)

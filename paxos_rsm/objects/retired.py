@@ -13,8 +13,9 @@ class Retired:
             @command
             def paint(self, item: str, colour: str) -> None: ...
 
-    As soon as all servers have the class, clients cannot call these commands any more, and snapshots do not have these
-    attributes. Then remove them from the class, with this line. Timers that call such a command still do so.
+    Once all servers have this version of the class, clients can no longer call these commands, and snapshots omit these
+    attributes. You can then remove them from the class, along with the ``Retired`` line. Existing timers still call a
+    retired command.
     """
 
     def __init__(self, *names: str) -> None:

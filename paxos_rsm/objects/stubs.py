@@ -12,7 +12,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class AsyncStub:
-    """Says that the methods of a class must be awaited, because they are called through an AsyncClient or a Server.
+    """Tells type checkers that a class's methods must be awaited, as they are through an AsyncClient or a Server.
 
     ::
 

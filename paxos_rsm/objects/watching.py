@@ -42,7 +42,7 @@ class EventQuery(Method):
 class AsyncEventWatch(Generic[E]):
     """Reports each event once, in order; see :meth:`AsyncObject.watch`.
 
-    It reports every event that is sent after the block was entered. Failures of servers only delay events.
+    The watch reports every event emitted after you enter its block. Server failures only delay events.
     """
 
     def __init__(
@@ -61,7 +61,7 @@ class AsyncEventWatch(Generic[E]):
 
     @property
     def position(self) -> int:
-        """Position of the last event that was returned. Another watch can go on after it. 0 before the start."""
+        """Position of the last event returned, after which a new watch can resume. 0 before the watch starts."""
         return (self._after or 0) - len(self._events)
 
     async def __aenter__(self) -> Self:
@@ -72,7 +72,7 @@ class AsyncEventWatch(Generic[E]):
         """Nothing to do: a watch costs something only while it waits."""
 
     async def start(self) -> None:
-        """Determines the first event. Called by ``async with`` and by the first :meth:`next`."""
+        """Fixes the starting position. Called by ``async with`` and by the first :meth:`next`."""
         if self._is_started:
             return
         last, _ = await self._ask(None, None)

@@ -21,7 +21,7 @@ SWEPT_AT_ONCE = 2_000
 
 
 class Semaphore(Replicated):
-    """At most ``LIMIT`` holders at a time.
+    """A semaphore that admits at most ``LIMIT`` holders at a time.
 
     ::
 
@@ -36,16 +36,16 @@ class Semaphore(Replicated):
 
     LIMIT: ClassVar[int] = 1
     SECONDS: ClassVar[float] = 10
-    """Time after which the place of a program that has died is free."""
+    """Seconds after which a dead program's place is freed."""
 
     holders: dict[str, int]
-    """The timer of each holder. After the first ``LIMIT`` follow those who wait."""
+    """The timer of each holder. Entries after the first ``LIMIT`` are waiters."""
 
     @command
     def queue(self, holder: str) -> Leased:
-        """Waits for a place, and keeps it, for as long as the program lives.
+        """Joins the queue, and keeps the place for as long as the calling program runs.
 
-        Refuses a name that is in the queue. ``lease`` then waits until it has left.
+        Refuses a name that is already in the queue. ``lease`` then waits until that name has left.
         """
         if self._has_edition(Edition.PLAIN_PYTHON):
             self.__refuse_if_queued(holder)
@@ -65,7 +65,7 @@ class Semaphore(Replicated):
 
     @command
     def acquire(self, holder: str, seconds: Seconds) -> bool:
-        """Takes a place for some time, or renews it. Returns False if all are taken, or if a lease has the name."""
+        """Takes or renews a place for ``seconds``. Returns False if none is free, or if a lease uses the name."""
         if self._has_edition(Edition.PLAIN_PYTHON):  # noqa: SIM102  # must be the whole condition
             if self._is_lease(self.holders.get(holder, 0)):
                 return False
@@ -77,7 +77,7 @@ class Semaphore(Replicated):
 
     @command
     def release(self, holder: str) -> bool:
-        """Frees a place. Returns False if its time was over."""
+        """Frees a place. Returns False if it had already expired."""
         timer = self.holders.pop(holder, None)
         return timer is not None and self.cancel(timer)
 
@@ -87,7 +87,7 @@ class Semaphore(Replicated):
 
     @query
     def held_by(self) -> list[str]:
-        """Returns the holders, the oldest one first."""
+        """Returns the holders, oldest first."""
         return list(islice(self.holders, self.LIMIT))
 
 
@@ -102,14 +102,14 @@ class Barrier(Replicated):
 
     SIZE: ClassVar[int] = 2
     SECONDS: ClassVar[float] = 10
-    """Time after which a caller of :meth:`attend` that has died no longer counts."""
+    """Seconds after which a dead caller of :meth:`attend` no longer counts."""
 
     arrived: set[str]
     round: int = 1
 
     @command(since=2)
     def attend(self, name: str) -> Leased[int]:
-        """Arrives, and counts until the caller leaves or dies. The value of the lease is the round."""
+        """Arrives at the barrier, and counts until the caller leaves or dies. The lease's value is the round."""
         if name in self.arrived:
             raise CallRefused(f"{name!r} {IN_USE}")
         round = self.arrive(name)
@@ -129,7 +129,7 @@ class Barrier(Replicated):
 
     @command
     def arrive(self, name: str) -> int:
-        """Returns the round. The caller counts even if it gives up or dies, so prefer :meth:`attend`."""
+        """Arrives and returns the round. The caller counts even if it gives up or dies, so prefer :meth:`attend`."""
         this = self.round
         self.arrived.add(name)
         if len(self.arrived) >= self.SIZE:
@@ -139,21 +139,21 @@ class Barrier(Replicated):
 
     @query
     def has_ended(self, round: int) -> bool:
-        """Whether all have arrived in a round."""
+        """Whether all parties have arrived in a round."""
         return self.round > round
 
 
 class RateLimiter(Replicated):
     """Allows ``PER_SECOND`` calls for each name on average, and ``BURST`` at once.
 
-    It forgets a name that has all its calls left again, which changes no answer.
+    A name is forgotten once its full allowance is available again, which does not affect any answer.
     """
 
     PER_SECOND: ClassVar[float] = 10.0
     BURST: ClassVar[float] = 10.0
 
     left: dict[str, tuple[float, float]]
-    """Calls that a name had left, and the time of its last call."""
+    """Each name's remaining allowance, and the time of its last call."""
     __is_sweeping: bool = False
 
     @command
@@ -191,7 +191,7 @@ class RateLimiter(Replicated):
 
 
 class Schedule(Replicated):
-    """Runs something once in each interval, on one of many machines."""
+    """Runs a job once per interval, on one of many machines."""
 
     done: dict[str, int]
     """The last interval of each job."""
@@ -202,7 +202,7 @@ class Schedule(Replicated):
     def claim(self, job: str, every_s: Interval) -> bool:
         """Returns True to the first caller in each interval. Intervals are counted from 1970.
 
-        After a change of ``every_s``, a job is due if its last claim was before the present interval.
+        If ``every_s`` changes, a job is due if its last claim was before the current interval.
         """
         if self._has_edition(Edition.PLAIN_PYTHON):
             return self.__claim_by_time(job, every_s)

@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class Counter(Replicated):
-    """A number, which also makes ids: ``add(10)`` reserves ten, and returns the last of them."""
+    """A counter that can also allocate IDs: ``add(10)`` reserves ten IDs and returns the last one."""
 
     value: int = 0
 
@@ -31,20 +31,20 @@ class Counter(Replicated):
 
 
 class Map(Replicated, Generic[K, V]):
-    """A dict."""
+    """A replicated dict."""
 
     items: dict[K, V]
 
     @command
     def put(self, key: K, value: V) -> V | None:
-        """Sets a value, and returns the one before."""
+        """Sets a value, and returns the previous one."""
         before = self.items.get(key)
         self.items[key] = value
         return before
 
     @command
     def swap(self, key: K, expected: V | None, value: V) -> bool:
-        """Sets a value if the present one is ``expected``; None: if there is none. Returns whether it did."""
+        """Sets a value if the current one is ``expected`` (None for a missing key). Returns whether it did."""
         if self.items.get(key) != expected:
             return False
         self.items[key] = value
@@ -62,32 +62,32 @@ class Map(Replicated, Generic[K, V]):
 
     @query
     def all(self) -> dict[K, V]:
-        """Returns everything, in the order in which the keys were added."""
+        """Returns all items in insertion order."""
         return self.items
 
 
 class Unique(Replicated, Generic[T]):
-    """A set."""
+    """A replicated set."""
 
     elements: set[T]
 
     @command
     def add(self, element: T) -> bool:
-        """Adds an element. Returns False if it was there."""
+        """Adds an element. Returns False if it was already present."""
         is_new = element not in self.elements
         self.elements.add(element)
         return is_new
 
     @command
     def discard(self, element: T) -> bool:
-        """Removes an element. Returns False if it was not there."""
+        """Removes an element. Returns False if it was not present."""
         was_there = element in self.elements
         self.elements.discard(element)
         return was_there
 
     @query
     def has(self, element: T) -> bool:
-        """Whether an element is there."""
+        """Whether an element is present."""
         return element in self.elements
 
     @query
@@ -103,7 +103,7 @@ class Ranking(Replicated, Generic[T]):
 
     @command
     def add(self, name: T, points: float) -> float:
-        """Adds points, and returns the score. Refuses a score of NaN, which has no place in an order."""
+        """Adds points, and returns the score. Refuses a score of NaN, which cannot be ranked."""
         if self._has_edition(Edition.PLAIN_PYTHON):  # noqa: SIM102  # must be the whole condition
             if isnan(self.scores.get(name, 0.0) + points):
                 raise CallRefused("the score would be NaN")
@@ -117,11 +117,11 @@ class Ranking(Replicated, Generic[T]):
 
     @query
     def top(self, count: int = 10) -> list[tuple[T, float]]:
-        """Returns the highest scores. Of equal ones, the older is first."""
+        """Returns the highest scores. In a tie, the older entry comes first."""
         return nlargest(count, self.scores.items(), key=lambda item: item[1])
 
     @query
     def place(self, name: T) -> int | None:
-        """Returns 1 for the highest score."""
+        """Returns the rank of a name, where 1 is the highest score."""
         score = self.scores.get(name)
         return None if score is None else 1 + sum(other > score for other in self.scores.values())

@@ -16,13 +16,13 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class Taken(Generic[T]):
-    """An item in the hands of a worker."""
+    """An item that a worker has taken."""
 
     id: int
     item: T
     priority: int = 0
     attempt: int = 0
-    """How often the item was taken. A worker that was too slow has a lower number."""
+    """Number of times that the item has been taken. A worker that timed out holds a lower number."""
 
 
 def _are_delays(delays: Any) -> bool:
@@ -46,27 +46,28 @@ class Queue(Replicated, Generic[T]):
                 do(job.item)
                 await queue.call(Jobs.done, job.id, job.attempt)
 
-    An item may be taken twice: if its worker is slower than it said, another one gets it. Only one of them is told that
-    it is done. If work may take long, keep the item for as long as the worker lives::
+    An item may be processed twice, because it goes to another worker if the first exceeds its time limit. ``done``
+    returns True for only one of them. For long jobs, use a lease to keep the item for as long as the worker runs::
 
         async with queue.lease(Jobs.work_on, job.id, job.attempt):
             await do_for_hours(job.item)
             await queue.call(Jobs.done, job.id, job.attempt)
 
-    An unfinished item waits for a delay, and then gets its old place. After ``ATTEMPTS_MAX`` attempts it is dead.
+    An unfinished item returns to its old place in the queue after a delay. After ``ATTEMPTS_MAX`` attempts, it moves to
+    the dead items.
     """
 
     SECONDS: ClassVar[float] = 10
-    """Time after which an item of :meth:`work_on` comes back if its worker has died."""
+    """Seconds after which an item held with :meth:`work_on` returns to the queue if its worker has died."""
     RETRY_DELAYS_S: ClassVar[tuple[float, ...]] = (0, 1, 5, 30, 60, 300)
     """Seconds before the second attempt, the third, and so on. The last delay repeats."""
     ATTEMPTS_MAX: ClassVar[float] = 20
     """Number of attempts after which an item is dead; ``math.inf``: no limit."""
 
     waiting: dict[int, deque[Taken[T]]]
-    """By priority."""
+    """Waiting items, by priority."""
     taken: dict[int, tuple[Taken[T], int]]
-    """By id, with the timer that gives the item back."""
+    """Taken items by ID, each with the timer that returns it to the queue."""
     made: int = 0
     __delayed_by_id: dict[int, Taken[T]]
     __dead_by_id: dict[int, Taken[T]]
@@ -87,7 +88,7 @@ class Queue(Replicated, Generic[T]):
 
     @command
     def take(self, seconds: Seconds) -> Taken[T] | None:
-        """Takes the next item for some time. Returns None if there is none."""
+        """Takes the next item for a limited time. Returns None if there is none."""
         if not self.waiting:
             return None
         priority = max(self.waiting)
@@ -111,7 +112,7 @@ class Queue(Replicated, Generic[T]):
 
     @command
     def done(self, id: int, attempt: int) -> bool:
-        """Removes a taken item. Returns False if the time was over, so that another worker does the same."""
+        """Removes a taken item. Returns False if the attempt had timed out, so another worker may repeat it."""
         job, timer = self.taken.get(id, (None, 0))
         if job is None or job.attempt != attempt:
             return False
@@ -121,7 +122,7 @@ class Queue(Replicated, Generic[T]):
 
     @command(since=2)
     def fail(self, id: int, attempt: int) -> bool:
-        """Ends an attempt now, without finishing the item. Returns False if its time was over."""
+        """Ends an attempt now, without finishing the item. Returns False if it had already timed out."""
         job, timer = self.taken.get(id, (None, 0))
         if job is None or job.attempt != attempt:
             return False
@@ -157,12 +158,12 @@ class Queue(Replicated, Generic[T]):
 
     @query
     def dead_items(self, limit: int = 100) -> list[Taken[T]]:
-        """Returns the items that died first. They stay until they are retried or dropped."""
+        """Returns dead items, oldest first. They are kept until they are retried or dropped."""
         return list(islice(self.__dead_by_id.values(), max(limit, 0)))
 
     @command(since=2)
     def retry_dead(self, id: int) -> int | None:
-        """Adds a dead item again, and returns its new id. Returns None if there is no such item."""
+        """Requeues a dead item, and returns its new id. Returns None if there is no such item."""
         job = self.__dead_by_id.pop(id, None)
         return None if job is None else self.put(job.item, job.priority)
 

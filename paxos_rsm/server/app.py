@@ -106,7 +106,7 @@ class Server:
             await server.wait()
 
     ``machine`` is a new state machine or replicated object, of the same class on every member. By default it is the one
-    in the configuration, or else the key-value store. A Server can only be used once.
+    in the configuration, or else the key-value store. A Server can be used only once.
     """
 
     def __init__(
@@ -149,7 +149,7 @@ class Server:
     # ---- up ------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Starts the server until it accepts clients. The cluster may still be forming, or have no leader.
+        """Starts the server, and returns once it accepts clients. The cluster may still be forming, or have no leader.
 
         Raises ConfigError, StorageError, RefusedByCluster or MachineFailed. After an error, nothing is left running.
         """
@@ -381,9 +381,9 @@ class Server:
                 raise error
 
     def check_certificates(self) -> None:
-        """Reads the certificates now, and logs until when they are valid, or what is wrong with them.
+        """Reads the certificates now, and logs when they expire or what is wrong with them.
 
-        A server does this every hour. New connections use new files in any case.
+        A server does this every hour. New connections pick up replaced files even without this call.
         """
         if self._certificates is not None:
             self._certificates.cancel()
@@ -402,9 +402,9 @@ class Server:
     # ---- down ----------------------------------------------------------------------------------------------
 
     async def stop(self, grace_s: float | None = None) -> None:
-        """Stops the server in order. Requests in flight get ``grace_s`` seconds (default: ``shutdown_grace_ms``).
+        """Stops the server gracefully. Requests in flight get ``grace_s`` seconds (default: ``shutdown_grace_ms``).
 
-        All calls wait for the same stop. It ends a start that is in progress.
+        Concurrent calls all wait for the same shutdown. A start that is in progress is aborted.
         """
         if self._stopping is None:
             grace = self.config.tuning.shutdown_grace_ms / 1000 if grace_s is None else grace_s

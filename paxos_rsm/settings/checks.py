@@ -98,7 +98,7 @@ def ports_of(urls: Iterable[str]) -> list[Port]:
 
 
 def parse_initial_cluster(text: str) -> dict[str, str]:
-    """Parses ``n1=http://host:port,n2=...`` to peer URLs by name. Raises ConfigError if it is invalid."""
+    """Parses ``n1=http://host:port,n2=...`` into peer URLs by name. Raises ConfigError if it is invalid."""
     members: dict[str, str] = {}
     for part in (each.strip() for each in text.split(",")):
         name, equals, url = part.partition("=")
@@ -153,7 +153,7 @@ def check_objects(values: tuple[str, ...]) -> None:
 
 
 def auth_token_options(value: str) -> tuple[str, dict[str, str]]:
-    """Parses ``simple`` or ``jwt,name=value,...`` to the kind of token and its options. Raises ConfigError."""
+    """Parses ``simple`` or ``jwt,name=value,...`` into the kind of token and its options. Raises ConfigError."""
     kind, *parts = value.split(",")
     options: dict[str, str] = {}
     for name, equals, text in (part.partition("=") for part in parts):

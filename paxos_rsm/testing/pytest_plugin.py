@@ -73,7 +73,7 @@ def _marked(request: pytest.FixtureRequest, cluster: type) -> tuple[int, Any, di
 
 @pytest.fixture
 def paxos_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> "Iterator[LocalCluster]":
-    """A running cluster of server processes that all follow one leader. The mark configures it.
+    """A running cluster of server processes that all follow one leader. Configure it with the pytest marker.
 
     It is a :class:`paxos_rsm.testing.LocalCluster` with ``endpoints``, ``cluster["n1"].kill()``, ``stop()``, ``cont()``
     and ``restart()``. Its ``client()`` returns a :class:`paxos_rsm.Client`. If the test fails, the last lines of the
@@ -100,7 +100,7 @@ def paxos_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> "Iterator[L
 
 @pytest.fixture
 def paxos_cluster_inprocess(request: pytest.FixtureRequest, tmp_path: Path) -> "Iterator[InProcessCluster]":
-    """A cluster in this process, which the test starts with ``async with``. The mark configures it.
+    """A cluster in this process, which the test starts with ``async with``. Configure it with the pytest marker.
 
     It is a :class:`paxos_rsm.testing.InProcessCluster` with ``endpoints``, ``client()``, ``cluster["n1"].machine``,
     ``await cluster["n1"].stop()``, ``start()`` and ``restart()``.

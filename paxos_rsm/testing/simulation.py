@@ -75,42 +75,38 @@ QUIET = (" hears n", " on disk", " written")
 
 
 class CommandWorkload(Protocol):
-    """Commands and queries of the clients. Only ``command`` is required. A function ``(Random) -> bytes`` also works.
+    """Generates the clients' requests. Only ``command`` is required. A function ``(Random) -> bytes`` also works.
 
     Optional methods and attributes:
 
-    ``query(rnd) -> bytes``
-        Draws a query. Without it clients ask ``b""``, which the machine may refuse.
-    ``answered(command, result)``
-        Called once for every command, in the order of the log. Any exception fails the seed.
-    ``queried(request, result)``
-        The same for queries that were answered from the newest state.
-    ``model`` and ``operation(request, result, is_query)``
-        A model of ``paxos_rsm.checker``, and a method that describes a request for it: ``(op, key, input, output)``, or
-        None to leave the request out. ``result`` is None if the client never learned it. The checker then verifies that
-        the history of the clients is linearizable.
+    ``query(rnd) -> bytes`` Generates a query. Without it, clients send ``b""``, which the machine may refuse.
+    ``answered(command, result)`` Called once for every command, in the order of the log. Any exception fails the seed.
+    ``queried(request, result)`` The same for queries that were answered from the newest state. ``model`` and
+    ``operation(request, result, is_query)`` A model of ``paxos_rsm.checker``, and a method that describes a request for
+    it: ``(op, key, input, output)``, or None to leave the request out. ``result`` is None if the client never learned
+    it. The checker then verifies that the history of the clients is linearizable.
 
     Each seed has a separate workload: a class is instantiated, an object is copied.
     """
 
     def command(self, rnd: Random, client: int, number: int) -> bytes:
-        """Returns the ``number``-th command of a client. Must draw everything from ``rnd``."""
+        """Returns a client's ``number``-th command. All randomness must come from ``rnd``."""
 
 
 class SimulationFailed(PaxosRsmError):
-    """A machine or a workload is wrong. The message says what broke, what to do and how to repeat it."""
+    """A state machine or workload has a bug. The message says what broke, what to do and how to reproduce it."""
 
     def __init__(self, message: str, *, seed: int | None, check: str, told: str, at: Position | None) -> None:
         super().__init__(message)
         self.seed = seed
         """None if the error needs no seed."""
         self.check = check
-        """The broken rule, in fixed words: ``not deterministic``, ``query changed the state``."""
+        """A fixed phrase for the broken rule, such as ``not deterministic`` or ``query changed the state``."""
         self.told = told
         self.at = at
-        """Position in the log of the command that showed the error."""
+        """Position in the log of the command that exposed the error."""
         self.commands: list[bytes] = []
-        """The fewest commands found that show the error. Empty if commands alone do not show it."""
+        """The shortest command sequence found that reproduces the error. Empty if commands alone do not."""
         self.trace: list[str] = []
         """Everything that happened in the seed: messages, and the commands that each server executed."""
 
@@ -152,11 +148,11 @@ def simulate(
     """Looks for errors in a state machine.
 
     :param machine: a class or function that makes a new machine.
-    :param workload: a function ``(Random) -> bytes``, a :class:`CommandWorkload`, or a class of them. None: calls all
-    methods of a replicated object.
+    :param workload: a function ``(Random) -> bytes``, a :class:`CommandWorkload`, or a class of them. With None, the
+    simulation calls all methods of a replicated object.
     :param seeds: the seeds to simulate. A number n means 0 to n-1.
-    :param events: length of each simulation: messages delivered, disk writes completed, calls of clients.
-    :param changes: values that replace what the seed draws, as in ``paxos-rsm sim --set``: ``{"servers": 5}``.
+    :param events: length of each simulation, counted in message deliveries, completed disk writes and client calls.
+    :param changes: overrides for values that the seed would choose, as in ``paxos-rsm sim --set``: ``{"servers": 5}``.
     :param hash_seeds: values of PYTHONHASHSEED to compare. Machine and workload must then be importable.
     :param trace: file for the complete trace of a failed seed.
     :raises SimulationFailed: if the machine or the workload is wrong.

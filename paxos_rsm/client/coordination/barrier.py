@@ -47,7 +47,7 @@ KEY_NOT_FOUND = "etcdserver: key not found"
 
 
 class AsyncBarrier:
-    """A barrier of the cluster; see :meth:`AsyncClient.barrier`. Each call of :meth:`wait` is one party."""
+    """A distributed barrier; see :meth:`AsyncClient.barrier`. Each call of :meth:`wait` is one party."""
 
     def __init__(self, client: QueueClient, name: StrOrBytes, parties: int, ttl_s: int) -> None:
         self._name = to_bytes(name, "a name")
@@ -65,10 +65,11 @@ class AsyncBarrier:
         return self._parties
 
     async def wait(self, timeout_s: float | None = None) -> int:
-        """Waits until all parties are there. Returns this one's index, from 0, in the order of arrival.
+        """Waits until all parties have arrived. Returns the caller's zero-based index in order of arrival.
 
-        After DeadlineExceeded and Unavailable this party has not counted. After UnknownOutcome it may have: it could
-        not reach a server when its time was over. Raises InvalidArgument if earlier parties wait for another number.
+        After DeadlineExceeded or Unavailable, this party was not counted. UnknownOutcome means that it may have been
+        counted, because no server was reachable when it timed out. Raises InvalidArgument if earlier parties are
+        waiting for a different number of parties.
         """
         loop = asyncio.get_running_loop()
         timeout_s = checked_wait(timeout_s)
@@ -220,7 +221,7 @@ def _index(value: bytes) -> int | None:
 
 
 class Barrier:
-    """A barrier of the cluster, for threads; see :meth:`Client.barrier`. Each call of :meth:`wait` is one party."""
+    """A distributed barrier for threads; see :meth:`Client.barrier`. Each call of :meth:`wait` is one party."""
 
     def __init__(self, background: Background, barrier: AsyncBarrier) -> None:
         self._background = background

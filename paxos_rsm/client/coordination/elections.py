@@ -31,7 +31,7 @@ class Leader:
 
 
 class AsyncElection(Contender):
-    """An election of the cluster; see :meth:`AsyncClient.election`.
+    """A leader election; see :meth:`AsyncClient.election`.
 
     ::
 
@@ -39,7 +39,7 @@ class AsyncElection(Contender):
             await election.campaign("host-7")
             await election.guard(lead(fence=election.fencing_token))
 
-    One object is one candidate. Leaving the block resigns.
+    Each object represents one candidate, which resigns when you leave the block.
     """
 
     def __init__(self, claim: HoldRequest, raise_if_lost: bool = False) -> None:
@@ -62,7 +62,8 @@ class AsyncElection(Contender):
         """Waits until this candidate leads, at most ``timeout_s`` seconds, and returns the fencing token.
 
         Other clients see ``value``. Raises Busy, DeadlineExceeded, LeaseLost if the given lease is lost, and
-        InvalidArgument if this object is already a candidate. After an error or a cancellation its key is deleted.
+        InvalidArgument if this object is already a candidate. After an error or a cancellation, the candidate's key is
+        deleted.
         """
         wait_s, hold = checked_lock_wait(timeout_s), self._new_hold(to_bytes(value, "a value"))
         if self._candidacy is not None:
@@ -72,7 +73,7 @@ class AsyncElection(Contender):
         return await hold._acquire(wait_s)
 
     async def resign(self, *, timeout_s: float | None = None) -> None:
-        """Gives up the leadership or the candidacy. The next candidate leads. Does nothing if this is no candidate."""
+        """Gives up leadership or candidacy, so that the next candidate can lead. Does nothing if not campaigning."""
         if self._candidacy is not None:
             await self._candidacy._release(timeout_s)
 
@@ -99,9 +100,9 @@ class AsyncElection(Contender):
         return None if first is None else _leader(first, revision)
 
     async def observe(self) -> AsyncGenerator[Leader, None]:
-        """Yields the present leader, each later one, and each value that they proclaim, without end.
+        """Yields the current leader, each later leader, and each value that they proclaim. Never ends.
 
-        It may skip a leader that leads for a short time only. Raises Unavailable if no server answers in time.
+        A short-lived leader may be skipped. Raises Unavailable if no server answers in time.
         """
         async with aclosing(LockQueue(RemoteKv(self._claim.client), self._claim.name).leaders()) as leaders:
             async for first, revision in leaders:

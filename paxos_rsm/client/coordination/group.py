@@ -83,13 +83,13 @@ class AsyncGroup:
 
     @property
     def members(self) -> dict[str, bytes]:
-        """The members and their values, in the order of joining, from local memory. An outage keeps the last ones."""
+        """The members and their values in join order, cached locally. An outage leaves the last known list."""
         self._followed.resume()
         return _members(self._followed)
 
     @property
     def age_s(self) -> float:
-        """Seconds since a server last confirmed :attr:`members`. Below two, unless there is an outage."""
+        """Seconds since a server last confirmed :attr:`members`. Under two seconds, except during an outage."""
         self._followed.resume()
         return self._followed.age_s
 
@@ -127,12 +127,12 @@ class AsyncGroup:
         self._keeper = asyncio.create_task(self._stay(), name="paxos_rsm client group")
 
     async def leave(self) -> None:
-        """Leaves the group. Called at the end of ``async with``. Without a server, the key expires instead."""
+        """Leaves the group. Called at the end of ``async with``. If no server is reachable, the key expires instead."""
         if (removed := self.abandon()) is not None:
             await asyncio.wait([removed], timeout=LEAVE_S)
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
-        """Queues the removal of its key. Returns the result, or None if there is nothing to remove."""
+        """Queues the removal of the member's key. Returns the pending result, or None if there is no key."""
         self._client._core.closers.pop(self.abandon, None)
         if self._keeper is not None:
             self._keeper.cancel()

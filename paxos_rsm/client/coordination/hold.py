@@ -102,21 +102,21 @@ def owner_value(owner: StrOrBytes | None) -> bytes:
 
 
 class AsyncHold:
-    """One acquisition of a lock. It never shows the state or the token of another one."""
+    """One acquisition of a lock. Its state and token never reflect any other acquisition."""
 
     def __init__(self, claim: HoldRequest, value: bytes) -> None:
         self.lost: asyncio.Event = LossEvent(self._is_overdue)
         """Set when the work must stop. Not set by a release."""
         self.key = b""
-        """Its key, NAME/LEASE; empty if it is not in the queue."""
+        """The hold's key, NAME/LEASE. Empty if it is not in the lock's queue."""
         self.lease = claim.lease
-        """The lease of its key; None if it has none."""
+        """The lease that the hold's key is attached to, or None."""
         self.loss: LeaseLost | None = None
-        """Why it was lost."""
+        """The reason why the hold was lost."""
         self.was_admitted = False
         self.is_released = False
         self.in_block = False
-        """Whether it belongs to a ``with`` block that has not ended."""
+        """Whether the hold belongs to a ``with`` block that has not ended."""
         self._lost_for_threads = threading.Event()
         self._claim = claim
         self._value = value
@@ -138,7 +138,7 @@ class AsyncHold:
 
     @property
     def held(self) -> bool:
-        """Whether it holds the lock, according to the local clock and the last news of its key.
+        """Whether the lock is held, according to the local clock and the last known state of its key.
 
         False as soon as ``lost`` is set. In a planned hand-over, :meth:`check` and the token stay valid after that.
         """
@@ -150,14 +150,14 @@ class AsyncHold:
         return is_admitted and self.lease is not None and self.lease.alive
 
     def check(self) -> None:
-        """Raises LeaseLost if it is not held."""
+        """Raises LeaseLost if the lock is not held."""
         if not self._is_valid:
             is_lost = self.loss is not None and (self._is_inherited or not self.is_released)
             raise LeaseLost(str(self.loss) if is_lost else f"{self._claim} is not held")
 
     @property
     def fencing_token(self) -> int:
-        """Create revision of its key. Each later holder has a higher one. Raises LeaseLost if it is not held."""
+        """Create revision of the hold's key, which is higher for each later holder. Raises LeaseLost if not held."""
         self.check()
         return self._token
 

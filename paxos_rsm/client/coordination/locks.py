@@ -61,7 +61,7 @@ class Contender(abc.ABC):
 
     @property
     def fencing_token(self) -> int:
-        """Create revision of its key. Each later holder or leader has a higher one. Raises LeaseLost if not held."""
+        """Create revision of the holder's key, which is higher for each later holder. Raises LeaseLost if not held."""
         return self._hold().fencing_token
 
     @property
@@ -77,7 +77,7 @@ class Contender(abc.ABC):
     def lost(self) -> asyncio.Event:
         """Set when the lock or the leadership is lost, but not when it is given up.
 
-        Without a hold, it is the event of the last one if that was lost, and otherwise that of the next one.
+        Between holds, this is the previous hold's event if that hold was lost, and the next hold's event otherwise.
         """
         if self._claim.lease is not None and self._at_risk() in self._upcoming:
             return self._claim.lease.lost
@@ -99,7 +99,7 @@ class Contender(abc.ABC):
 
     @property
     def lease(self) -> AsyncLease | None:
-        """The lease of its key; None if it has none yet."""
+        """The lease that this contender's key is attached to, or None if there is none yet."""
         return self._claim.lease if (hold := self._current()) is None else hold.lease
 
     async def guard(self, work: Awaitable[T]) -> T:
@@ -107,7 +107,7 @@ class Contender(abc.ABC):
         return await (self._current() or AsyncHold(self._claim, b"")).guard(work)
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
-        """Queues the removal of its key. Returns the result, or None if there is nothing to remove."""
+        """Queues the removal of this contender's key. Returns the pending result, or None if there is no key."""
         return None if (hold := self._current()) is None else hold._abandon()
 
     def _refuse_second(self, hold: AsyncHold) -> None:
@@ -120,10 +120,10 @@ class Contender(abc.ABC):
 
 
 class AsyncLock(Contender):
-    """A lock of the cluster; see :meth:`AsyncClient.lock`.
+    """A distributed lock; see :meth:`AsyncClient.lock`.
 
-    Tasks may share it. Each block, decorated call or ``acquire`` has its own hold, and its task sees only that one.
-    A task inherits the hold of the task that started it.
+    Tasks may share the lock object. Each block, decorated call or ``acquire`` has its own hold, and its task sees only
+    that one. A task inherits the hold of the task that started it.
 
     A thread without a hold sees the oldest one, so it can monitor or release a lock that another thread has acquired.
     If that hold is lost, the thread sees the loss until the owner acquires again. After a normal release it sees the
@@ -131,11 +131,12 @@ class AsyncLock(Contender):
     pass it the ``lock`` of ``with semaphore as lock``. Once threads have competed for the object, a thread that failed
     to acquire, or has already released, cannot release another thread's hold.
 
-    Without a hold, ``lost`` is the event of the last hold if that was lost, and otherwise of the next one. ``lease``
-    may then be None, and ``put(..., lease=None)`` writes a key that never expires. A lease has one place in each queue,
-    so callers that share a lease take turns, even at a semaphore.
+    Between holds, ``lost`` is the previous hold's event if that hold was lost, and the next hold's event otherwise.
+    ``lease`` may then be None, and ``put(..., lease=None)`` writes a key that never expires. A lease has one place in
+    each queue, so callers that share a lease take turns, even at a semaphore.
 
-    As a decorator of a ``Client``, the lock rejects generators. Above ``@contextmanager``, it covers the whole block.
+    A ``Client`` lock cannot decorate a generator. Placed above ``@contextmanager``, the decorator holds the lock for
+    the whole block.
     """
 
     def __init__(
@@ -185,11 +186,11 @@ class AsyncLock(Contender):
     def acquire(self, *, timeout_s: float | None = None) -> Coroutine[Any, Any, int]:
         """Waits for the lock, at most ``timeout_s`` seconds, and returns the fencing token. First come, first served.
 
-        The default is the ``timeout_s`` of the lock. 0 takes the lock only if it is free. If no server answers at
-        first, it fails after the timeout of the client. Once it has queued, it outlasts any outage.
+        ``timeout_s`` defaults to that of the lock, and 0 takes the lock only if it is free. If no server answers
+        initially, the call fails after the client's timeout. Once queued, it keeps waiting through any outage.
 
         Raises Busy, DeadlineExceeded, Unavailable, LeaseLost if the given lease is lost, and InvalidArgument if the
-        caller already holds the lock. After an error or a cancellation its key is deleted.
+        caller already holds the lock. After an error or a cancellation, the caller's key is deleted.
         """
         return self._acquire(this_caller(), self._own_hold(), timeout_s)
 
@@ -208,7 +209,7 @@ class AsyncLock(Contender):
 
     @property
     def held(self) -> bool:
-        """Whether the caller holds the lock, according to the local clock and the last news of its key."""
+        """Whether the caller holds the lock, according to the local clock and the last known state of its key."""
         return self._is_held
 
     def _own_hold(self) -> AsyncHold:
@@ -299,7 +300,7 @@ class AsyncReadWriteLock:
     """Admits any number of readers or one writer, in the order of arrival; see :meth:`AsyncClient.read_write_lock`."""
 
     def __init__(self, plain: AsyncLock) -> None:
-        """``plain`` has the name and the options."""
+        """``plain`` is the ordinary lock that supplies the name and the options."""
         self._plain = plain
         self._readers, self._writers = HoldsByCaller(), HoldsByCaller()
 

@@ -61,7 +61,7 @@ class ViewSnapshot(Mapping[str, T]):
     def __init__(self, entries: Mapping[str, _ViewEntry], revision: int) -> None:
         self._entries = entries
         self.revision = revision
-        """Revision of the store that it shows."""
+        """Store revision that this snapshot reflects."""
 
     def __getitem__(self, key: str) -> T:
         value: T = self._entries[key].read()
@@ -115,12 +115,12 @@ class _LiveMapping(Mapping[str, T]):
 
     @property
     def revision(self) -> int:
-        """Revision of the store that it shows. Only a restore from a backup lowers it."""
+        """Store revision that the view reflects. It decreases only after a restore from a backup."""
         return self.snapshot().revision
 
     @property
     def age_s(self) -> float:
-        """Seconds since a server last confirmed the values. Below two, unless there is an outage."""
+        """Seconds since a server last confirmed the values. Under two seconds, except during an outage."""
         self.snapshot()
         return self._follower.age_s
 
@@ -137,15 +137,15 @@ class _LiveMapping(Mapping[str, T]):
         return len(self.snapshot())
 
     def keys(self) -> KeysView[str]:
-        """Returns the keys of the present snapshot."""
+        """Returns the keys of the current snapshot."""
         return self.snapshot().keys()
 
     def values(self) -> ValuesView[T]:
-        """Returns the values of the present snapshot."""
+        """Returns the values of the current snapshot."""
         return self.snapshot().values()
 
     def items(self) -> ItemsView[str, T]:
-        """Returns the items of the present snapshot."""
+        """Returns the items of the current snapshot."""
         return self.snapshot().items()
 
     def __repr__(self) -> str:
@@ -155,8 +155,8 @@ class _LiveMapping(Mapping[str, T]):
         """Calls ``callback(change)`` after changes, until the view is closed. Returns a function that removes it.
 
         The callbacks of a view run one after the other, and may use the client. Client runs them in a separate thread.
-        AsyncClient runs them in a task, and also takes coroutine functions. Changes that arrive meanwhile are combined.
-        An exception is logged.
+        AsyncClient runs them in a task, and also accepts coroutine functions. Changes that arrive meanwhile are
+        combined. Exceptions from callbacks are logged.
         """
         check_callback("callback", callback, "change")
         if inspect.iscoroutinefunction(callback) and not self._AWAITS_CALLBACKS:
@@ -183,7 +183,8 @@ class _LiveMapping(Mapping[str, T]):
 class AsyncLiveView(_LiveMapping[T]):
     """A read-only mapping that follows a prefix; see :meth:`AsyncClient.view`. Any thread may read it.
 
-    It follows until it or its client is closed, or until it is garbage-collected. Then it keeps its last values.
+    The view updates until it or its client is closed, or until it is garbage-collected. After that, it keeps its last
+    values.
     """
 
     _AWAITS_CALLBACKS = True
@@ -215,15 +216,16 @@ class AsyncLiveView(_LiveMapping[T]):
         await self._write(Op.put(self._key(key), data), timeout_s)
 
     async def delete(self, key: StrOrBytes, *, timeout_s: float | None = None) -> bool:
-        """Deletes a key, and returns when this view shows that. Returns whether the key existed."""
+        """Deletes a key, and waits until this view reflects the deletion. Returns whether the key existed."""
         return bool(await self._write(Op.delete(self._key(key)), timeout_s))
 
     async def wait(
         self, known: ViewSnapshot[T] | None = None, *, timeout_s: float | None = None
     ) -> ViewChange[T]:
-        """Waits until the view differs from the snapshot ``known``, or from its present state.
+        """Waits until the view differs from the snapshot ``known``, or from its current state.
 
-        To miss nothing, pass ``after`` of the last change. Raises DeadlineExceeded, or Unavailable if it is closed.
+        To avoid missing a change, pass the previous change's ``after`` snapshot. Raises DeadlineExceeded, or
+        Unavailable if the view is closed.
         """
         present = self.snapshot()
         before = present if known is None else known

@@ -97,9 +97,9 @@ class InProcessServer:
 class InProcessCluster:
     """Servers ``n1``, ``n2``, ... in this process.
 
-    ``machine`` is a class or function that makes a new machine, or its name, ``module:Class``. The default is the
-    key-value store, with ``objects``: classes of replicated objects, by name. The data is in ``directory``, or in a
-    temporary directory that :meth:`close` removes.
+    ``machine`` is a class or function that creates a state machine, or its name as ``module:Class``. The default is the
+    key-value store. ``objects`` maps names to the classes of replicated objects that run alongside the store. The data
+    is in ``directory``, or in a temporary directory that :meth:`close` removes.
     """
 
     def __init__(
@@ -149,15 +149,15 @@ class InProcessCluster:
 
     @property
     def endpoints(self) -> list[str]:
-        """Addresses for clients of all servers, running or not, each ``host:port``."""
+        """Client addresses (``host:port``) of all servers, running or not."""
         return [server.endpoint for server in self]
 
     def client(self, **options: Any) -> AsyncClient:
-        """Returns a client of all servers, which the caller must close. ``options`` are those of AsyncClient."""
+        """Returns a client for all servers, which the caller must close. ``options`` are those of AsyncClient."""
         return AsyncClient(self.endpoints, **options)
 
     async def start(self, *, wait: bool = True, timeout_s: float = 30.0) -> None:
-        """Starts every server that does not run. With ``wait``, waits until all of them follow one leader."""
+        """Starts every server that is not running. With ``wait``, waits until all of them follow one leader."""
         async with asyncio.TaskGroup() as group:
             for server in self:
                 if not server.running:
@@ -166,7 +166,7 @@ class InProcessCluster:
             await self.wait_for_leader(timeout_s, everyone=True)
 
     async def wait_for_leader(self, timeout_s: float = 30.0, *, everyone: bool = False) -> str:
-        """Waits for a leader that a majority, or with ``everyone`` all servers, follow. Returns its name."""
+        """Waits for a leader that a majority follows (all servers, with ``everyone``), and returns its name."""
         followers = len(self) if everyone else len(self) // 2 + 1
         return await wait_for_leader(self.endpoints, followers, timeout_s)
 

@@ -35,7 +35,7 @@ from paxos_rsm.lab.local.ports import PortHolder
 from paxos_rsm.util.interpreter import module_command, python, runs_modules_itself
 
 CLIENTS = "clients"
-"""Name of all clients together, as one end of a link."""
+"""The name that stands for all clients at one end of a link."""
 
 END_TIMEOUT_S = 5.0
 
@@ -102,7 +102,7 @@ class _Proxy:
 
 
 class Links:
-    """All directed links of a cluster. A way is held if and only if the present cuts require it."""
+    """All directed links of a cluster. Traffic in a direction is held exactly when the current cuts require it."""
 
     def __init__(
         self,
@@ -112,7 +112,7 @@ class Links:
         client_ports: Mapping[str, int] | None = None,
         seed: int | None = None,
     ) -> None:
-        """``peer_ports`` and ``client_ports`` have the port of each server. ``seed`` makes the jitter reproducible."""
+        """``peer_ports`` and ``client_ports`` give the port of each server. ``seed`` makes the jitter reproducible."""
         self.names = list(peer_ports)
         targets = {(a, b): peer_ports[b] for a, b in permutations(self.names, 2)}
         targets |= {(CLIENTS, name): port for name, port in (client_ports or {}).items()}
@@ -155,7 +155,7 @@ class Links:
         return self._proxy.process.pid
 
     def close(self) -> None:
-        """Ends the proxy and all its connections. May be called twice."""
+        """Stops the proxy and closes all its connections. Safe to call more than once."""
         self._proxy.close()
 
     # ---- one link ----------------------------------------------------------------------------------------
@@ -169,18 +169,18 @@ class Links:
         self._cut([(a, b)], mode)
 
     def sever(self, a: str, b: str, *, mode: Mode = "hold") -> None:
-        """Cuts both ways between ``a`` and ``b``."""
+        """Cuts both directions between ``a`` and ``b``."""
         self._cut([(a, b), (b, a)], mode)
 
     def heal(self, a: str, b: str, *, held: Held = "resume") -> None:
-        """Restores the link from ``a`` to ``b``: not cut, delayed, throttled or flapping. Does not change b to a.
+        """Clears any cut, delay, throttle or flapping on the link from ``a`` to ``b``, in that direction only.
 
         ``resume`` delivers the data that was held. ``drop`` closes the connections, so that it is lost.
         """
         self._heal([(a, b)], held)
 
     def mend(self, a: str, b: str, *, held: Held = "resume") -> None:
-        """Heals both ways between ``a`` and ``b``."""
+        """Heals both directions between ``a`` and ``b``."""
         self._heal([(a, b), (b, a)], held)
 
     def heal_all(self, *, held: Held = "resume") -> None:
@@ -188,7 +188,7 @@ class Links:
         self._heal(self._pairs, held)
 
     def drop(self, a: str, b: str) -> None:
-        """Closes the connections that ``a`` has dialed to ``b``. New ones work."""
+        """Closes the connections that ``a`` has dialed to ``b``. New connections still succeed."""
         name, _ = self._way(a, b)
         self._proxy.ask({"changes": [{"do": "drop", "links": [name]}]})
 
@@ -204,7 +204,7 @@ class Links:
         self._set([(a, b)], bytes_per_s=bytes_per_s)
 
     def flap(self, *pairs: Pair, up_ms: float, down_ms: float, drop: bool = False) -> None:
-        """Holds these links for ``down_ms`` and frees them for ``up_ms``, all together, until they are healed.
+        """Takes these links down for ``down_ms`` and up for ``up_ms``, repeatedly and in unison, until healed.
 
         Starts with the links down. With ``drop``, their connections are closed each time the links go down.
         """
@@ -257,9 +257,10 @@ class Links:
         self.only(*((hub, other) for other in self.names if other != hub))
 
     def constrained(self, hub: str, leader: str) -> None:
-        """Cuts ``leader`` from all servers, and connects the others only to ``hub``, the only one with a quorum.
+        """Isolates ``leader``, and connects the other servers only to ``hub``, so that only the hub has a quorum.
 
-        In the OmniPaxos paper, the log of the hub is behind: first ``isolate`` the hub and write to the others.
+        In the OmniPaxos paper, the hub's log is also behind. To reproduce that, first ``isolate`` the hub and write to
+        the others.
         """
         if hub == leader:
             raise LocalClusterError(f"{hub} cannot be both the isolated leader and the hub")

@@ -73,9 +73,10 @@ class World(Scene):
     ) -> PlayedCluster:
         """Starts servers, each on its own machine, and waits for a leader.
 
-        ``machine`` is a class or function that makes a new machine, or its name, ``module:Class``. The default is the
-        key-value store, with ``objects``: classes of replicated objects, by name. With ``tls``, servers and clients
-        need certificates. ``cluster.endpoints`` and ``cluster.client()`` use one for the user ``root``.
+        ``machine`` is a class or function that creates a state machine, or its name as ``module:Class``. The default is
+        the key-value store. ``objects`` maps names to the classes of replicated objects that run alongside the store.
+        With ``tls``, servers and clients need certificates. ``cluster.endpoints`` and ``cluster.client()`` use a
+        certificate for the user ``root``.
         """
         tuning = tuning or Tuning(log_segment_bytes=SEGMENT_BYTES)
         cluster = PlayedCluster(self, self.supervise, size, maker(machine, objects or {}), tuning, tls=tls)
@@ -94,14 +95,14 @@ class World(Scene):
         return self.supervise(self.network.add_machine(name), main, *arguments)
 
     def supervise(self, machine: Machine, main: Main | str, *arguments: Any) -> Supervised:
-        """Does the same on an existing machine."""
+        """Like :meth:`process`, but runs on an existing machine."""
         self._faults.prepare(machine)
         supervised = Supervised(self, machine, main, arguments)
         self.processes.append(supervised)
         return supervised
 
     async def sleep(self, seconds: float) -> None:
-        """Waits for this time on the simulated clock."""
+        """Sleeps for the given time on the simulated clock."""
         await asyncio.sleep(seconds)
 
     async def heal(self) -> None:
@@ -111,7 +112,7 @@ class World(Scene):
 
     @property
     def faults_begun(self) -> Mapping[str, float]:
-        """The kinds of faults that happened, with the times of their last start."""
+        """The kinds of faults that have occurred, each with the time when it last started."""
         return self._faults.begun
 
 
@@ -126,12 +127,12 @@ def simulate_program(
 ) -> None:
     """Runs ``program(world)`` once for each seed, in a separate operating-system process.
 
-    ``seeds`` is their number, or a list of them. ``faults`` has the names of the faults that may happen, by default all
-    (``paxos-rsm sim --faults``). ``()`` means none. No fault starts after ``faults_end_s`` of simulated time. A program
-    fails if it takes longer than ``timeout_s`` of simulated time.
+    ``seeds`` is a number of seeds or a list of seeds. ``faults`` names the faults that may occur, and ``()`` disables
+    them. The default is every fault that ``paxos-rsm sim --faults`` lists. No fault starts after ``faults_end_s`` of
+    simulated time. A program fails if it takes longer than ``timeout_s`` of simulated time.
 
-    Raises ProgramFailed for the first seed that fails. Before that, it looks for fewer faults that cause the same
-    failure, for up to ``minimize_s`` of real time. Raises ConfigError for an unknown fault.
+    Raises ProgramFailed for the first seed that fails. Before raising, it spends up to ``minimize_s`` of real time
+    looking for a smaller set of faults that causes the same failure. Raises ConfigError for an unknown fault.
     """
     name = getattr(program, "__name__", "program")
     first = ProgramRun(0, program_faults(faults), faults_end_s, timeout_s, name)

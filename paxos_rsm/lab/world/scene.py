@@ -18,7 +18,7 @@ class Scene:
         self.random = drawn
         """Random numbers for the program, drawn from the seed."""
         self.failed: asyncio.Future[None] = loop.create_future()
-        """Gets the exception of a server that has failed."""
+        """Receives the exception of a server that has failed."""
         self.events = Timeline(loop.network)
 
     def certificate(
@@ -32,7 +32,8 @@ class Scene:
     ) -> Tls:
         """Makes a simulated certificate with the common name ``name``. Returns settings that use it and trust ``ca``.
 
-        If its file exists, it is replaced, and new connections use it. The default file is ``NAME.crt``.
+        An existing certificate file is replaced, and new connections use the new certificate. The default file is
+        ``NAME.crt``.
         """
         now_s = EPOCH_S + self.loop.now
         return self.loop.certificates.issue(name, hosts, authority, days, file or f"{name}.crt", now_s)

@@ -98,7 +98,7 @@ class KeptAlive(abc.ABC):
 
     def __init__(self) -> None:
         self.lost = LossEvent(self._is_overdue)
-        """Set when the lease has expired or may have. Not set if its holder ends it."""
+        """Set when the lease has expired or may have expired. Not set if its holder revokes it."""
         self._calls_when_lost: list[Callable[[], None]] = []
         self._calls_when_renewed: list[Callable[[float], None]] = []
         self._why = ""
@@ -168,7 +168,7 @@ class KeptAlive(abc.ABC):
 
     @property
     def alive(self) -> bool:
-        """Whether the lease still exists, according to the local clock. Time in which the machine slept counts."""
+        """Whether the lease still exists, according to the local clock. Time spent suspended counts too."""
         if self._over or self._deadline == -math.inf or self.lost.was_set:
             return False
         if self._loop is not None and self._loop.is_closed():
@@ -186,23 +186,23 @@ class KeptAlive(abc.ABC):
         return self._is_inherited or self._loop.is_closed() or steady_s() >= self._deadline
 
     def when_lost(self, call: Callable[[], None]) -> None:
-        """Calls ``call`` on the event loop when the lease is lost, or at once if it is."""
+        """Calls ``call`` on the event loop when the lease is lost, or at once if it is already lost."""
         self._calls_when_lost.append(call)
         if self.lost.was_set:
             call()
 
     def when_renewed(self, call: Callable[[float], None]) -> None:
-        """Calls ``call`` now and after each renewal, with the time of ``steady_s`` before which it cannot expire."""
+        """Calls ``call`` now and after each renewal, passing the earliest possible expiry on the ``steady_s`` clock."""
         self._calls_when_renewed.append(call)
         call(self._deadline)
 
     def check(self) -> None:
-        """Raises LeaseLost if it is not alive."""
+        """Raises LeaseLost if the lease is not alive."""
         if not self.alive:
             raise self.loss()
 
     def loss(self) -> LeaseLost:
-        """Returns the error that explains why it is not alive."""
+        """Returns the error that explains why the lease is not alive."""
         if self._is_inherited:
             return LeaseLost(f"lease {self.id:x} belongs to the parent process; this process is a fork of it")
         if self._why:
@@ -216,7 +216,7 @@ class KeptAlive(abc.ABC):
         return await guarded(work, self.alive, self.lost, self.loss)
 
     def forget(self) -> None:
-        """Stops keeping it alive, without ending it."""
+        """Stops renewing the lease, without revoking it."""
         self._over = True
         self._stop()
 

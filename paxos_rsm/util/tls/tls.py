@@ -87,29 +87,30 @@ HTTP_REFUSAL = (
 
 @dataclass(frozen=True)
 class Tls:
-    """Files and rules of TLS connections. Certificates and keys are PEM files.
+    """Settings for TLS connections. Certificates and keys are PEM files.
 
-    For a client, usually the authority that signed the servers' certificates, and a certificate if they ask for one::
+    A client usually needs the CA that signed the servers' certificates, plus its own certificate if the servers require
+    one::
 
         AsyncClient("https://db1:2379", tls=Tls(ca_file="ca.crt", cert_file="app.crt", key_file="app.key"))
     """
 
     ca_file: str | os.PathLike[str] = ""
-    """Authorities that are trusted. Empty: a client trusts those of the system, a server asks for no certificate."""
+    """Trusted CAs. If empty, a client trusts the system's CAs, and a server does not ask for a certificate."""
     cert_file: str | os.PathLike[str] = ""
     """Our certificate, followed by the intermediate certificates."""
     key_file: str | os.PathLike[str] = ""
-    """The private key of our certificate. Empty: it is in ``cert_file``."""
+    """The private key of our certificate. If empty, the key is read from ``cert_file``."""
     insecure_skip_verify: bool = False
-    """Accept any certificate: the connection is encrypted, but the other end may be anybody."""
+    """Accept any certificate. The connection is encrypted, but the other end is not authenticated."""
     crl_file: str | os.PathLike[str] = ""
-    """Lists of revoked certificates, as text (PEM) or binary (DER)."""
+    """Certificate revocation lists, in PEM or DER format."""
     min_version: str = "TLS1.2"
     """Oldest version that is accepted: ``TLS1.2`` or ``TLS1.3``."""
     max_version: str = ""
-    """Newest version that is accepted. Empty: the newest that OpenSSL has."""
+    """Newest version that is accepted. If empty, the newest that OpenSSL supports."""
     cipher_suites: tuple[str, ...] = ()
-    """Names in the standard, or those of Go. Empty: OpenSSL's choice. With only suites of TLS 1.3, it is required."""
+    """IANA or Go names of cipher suites. If empty, OpenSSL chooses. Listing only TLS 1.3 suites requires TLS 1.3."""
 
     def for_client(self) -> ssl.SSLContext:
         """Returns a context for outgoing connections. Raises ConfigError if a file cannot be used."""
