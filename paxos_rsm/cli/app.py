@@ -189,8 +189,8 @@ def cli(ctx: click.Context) -> None:
 
     Every option can also be set as an environment variable, such as PAXOS_RSM_ENDPOINTS or PAXOS_RSM_BENCH_IN_FLIGHT.
 
-    Exit codes: 0 success; 1 error; 2 no server could be reached; 3 invalid input;
-    4 a check without a verdict; 5 interrupted; 6 warnings of `doctor`; 75 a lock is held; 128 invalid usage.
+    Exit codes: 0 success; 1 error; 2 no server could be reached; 3 invalid input; 4 an inconclusive check; 5
+    interrupted; 6 `doctor` found warnings; 75 a lock is held; 128 invalid usage.
     """
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help())

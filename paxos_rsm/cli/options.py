@@ -485,7 +485,7 @@ def global_options(*, connects: bool = True, root: bool = False) -> tuple[click.
         ),
         declare(
             "--hex",
-            "Print IDs in hexadecimal. With -w simple and -w table, also keys and values, as \\x61\\x62.",
+            "Print IDs in hexadecimal. With -w simple or -w table, also print keys and values as \\x61\\x62.",
         ),
         declare(
             "--command-timeout",
@@ -505,23 +505,27 @@ def global_options(*, connects: bool = True, root: bool = False) -> tuple[click.
             FILE,
             name="ca_file",
         ),
-        declare("--cert FILE", "Certificate of this client. Uses TLS.", FILE, name="cert_file"),
-        declare("--key FILE", "Key of this client's certificate.", FILE, name="key_file"),
-        declare("--insecure-skip-tls-verify", "Accept any certificate of a server. For tests only."),
+        declare("--cert FILE", "Client certificate. Enables TLS.", FILE, name="cert_file"),
+        declare("--key FILE", "Private key of the client certificate.", FILE, name="key_file"),
+        declare("--insecure-skip-tls-verify", "Accept any server certificate. For tests only."),
         declare(
             "--insecure-transport",
-            "false: use TLS for addresses without http://, too. [default: true]",
+            "If false, use TLS for every address that does not start with http://. [default: true]",
             click.BOOL,
         ),
-        declare("--user NAME[:PASSWORD]", "User, if the cluster has access control. [default: none]", str),
-        declare("--password TEXT", "Password of the user. Prompted for on a terminal.", str),
+        declare(
+            "--user NAME[:PASSWORD]", "User to log in as, if access control is enabled. [default: none]", str
+        ),
+        declare(
+            "--password TEXT", "Password of the user. If omitted, you are prompted for it on a terminal.", str
+        ),
         debug,
     )
 
 
 consistency_option = option(
     "--consistency",
-    "l: linearizable. s: serializable, answered at once but possibly stale.",
+    "Read consistency: l (linearizable) or s (serializable: answered locally, possibly stale).",
     click.Choice(["l", "s"]),
     default="l",
 )

@@ -143,11 +143,11 @@ def _warnings(config: ServerConfig) -> Iterator[str]:
         yield auto.format(
             "members do not",
             "peer-",
-            "whoever reaches the peer port can take part. Use --peer-cert-file instead",
+            "anyone who reaches the peer port can take part. Use --peer-cert-file instead",
         )
     elif any(map(is_secure, config.listen_peer_urls)) and not config.peer_trusted_ca_file:
         yield (
-            "peers need no certificate, so whoever reaches the peer port can take part in the cluster: set "
+            "peers need no certificate, so anyone who reaches the peer port can take part in the cluster: set "
             "--peer-trusted-ca-file"
         )
     if config.cert_file and not any(map(is_secure, _client_side_urls(config))):
@@ -295,8 +295,8 @@ async def watch_revocation_lists(config: ServerConfig, ends: dict[str, float]) -
                         f"the revocation list {file} expired on {end:%Y-%m-%d}. It still counts: replace it"
                     )
             found.update(
-                f"no authority in {ca_file} has signed the revocation list of {issuer} in {file}. The list revokes "
-                "nothing, unless it is that of an intermediate authority"
+                f"no CA in {ca_file} has signed the revocation list of {issuer} in {file}. The list revokes "
+                "nothing, unless it is that of an intermediate CA"
                 for issuer in unknown
             )
         for sentence in sorted(found - told):

@@ -93,7 +93,7 @@ class Tuning:
         50,
         1,
         10_000,
-        "milliseconds between heartbeats while there is no leader; up to twice as long while there is one",
+        "milliseconds between heartbeats; the interval may double while the cluster has a leader",
         "heartbeat-interval",
     )
     election_timeout_ms: int = number(
@@ -112,34 +112,34 @@ class Tuning:
         128 * MIB,
         "maximum size of an entry in the log in bytes; a larger request gets a separate entry",
     )
-    log_segment_bytes: int = number(64 * MIB, 64 * KIB, GIB, "size of the log's files in bytes")
+    log_segment_bytes: int = number(64 * MIB, 64 * KIB, GIB, "size of each write-ahead log file in bytes")
     window_entries: int = number(
-        8, 1, 4_096, "maximum number of entries that the leader has proposed and that are not decided"
+        8, 1, 4_096, "maximum number of proposed but undecided entries that the leader keeps in flight"
     )
     pending_bytes_max: int = number(
         64 * MIB,
         MIB,
         4 * GIB,
-        "maximum size of requests that wait at this server, in bytes; a sixteenth of it is executed at once",
+        "maximum bytes of requests queued at this server; large requests may use a sixteenth of this at a time",
     )
     results_bytes_max: int = number(
         16 * MIB,
         64 * KIB,
         GIB,
-        "maximum size of results that a client has not read, for each stream, in bytes",
+        "maximum bytes of unread results buffered per client stream",
     )
     unary_in_flight_max: int = number(8_192, 1, 1_000_000, "maximum number of unary requests in progress")
     watch_stream_bytes_max: int = number(
         4 * MIB,
         64 * KIB,
         GIB,
-        "maximum size of events that a client has not read, for each watch stream, in bytes",
+        "maximum bytes of unread events buffered per watch stream",
     )
     watch_stall_ms: int = number(
         DAY_MS,
         100,
         7 * DAY_MS,
-        "milliseconds after which a full watch stream ends if its client reads nothing",
+        "milliseconds before a watch stream with a full buffer is closed if its client reads nothing",
     )
     watch_fragment_bytes: int = number(
         2 * MIB, 4 * KIB, GIB, "maximum size of a response to a watch that accepts fragments, in bytes"
@@ -151,7 +151,7 @@ class Tuning:
         256 * MIB,
         64 * KIB,
         64 * GIB,
-        "maximum size of the keys of all watches of this server, plus 1 KiB for each, in bytes",
+        "maximum bytes for all watches on this server; each watch counts as the size of its keys plus 1 KiB",
     )
     peer_queue_bytes_max: int = number(
         64 * MIB, MIB, 4 * GIB, "maximum size of messages queued for one peer, in bytes"
@@ -169,7 +169,7 @@ class Tuning:
         64 * MIB,
         64 * KIB,
         64 * GIB,
-        "size of the log in bytes at which a snapshot is taken; at least a quarter of the last snapshot",
+        "log size in bytes that triggers a snapshot; raised to a quarter of the last snapshot's size if that is larger",
     )
     snapshot_rate_bytes_per_s: int = number(
         128 * MIB,
@@ -178,7 +178,10 @@ class Tuning:
         "maximum rate at which a snapshot is sent to another server, in bytes per second",
     )
     quota_backend_bytes: int = number(
-        0, -1, 1_024 * GIB, "maximum size of the key-value store in bytes; 0: keep the quota, -1: no limit"
+        0,
+        -1,
+        1_024 * GIB,
+        "maximum size of the key-value store in bytes; 0: keep the current quota, -1: no limit",
     )
     auto_compaction_mode: str = setting(
         "periodic",
@@ -188,43 +191,42 @@ class Tuning:
     auto_compaction_retention: str = setting(
         "0",
         check_retention,
-        "history that automatic compaction keeps: hours, 10m or 1h30m, or a number of revisions; 0: no compaction",
+        "history that automatic compaction keeps, as a number of hours, a duration such as 1h30m, or a number of "
+        "revisions; 0: no compaction",
     )
     read_lease_ms: int = number(
         0,
         0,
         10_000,
-        "milliseconds for which one quorum confirmation lets the leader serve reads; 0 confirms every read",
+        "milliseconds for which the leader may serve reads after a quorum has confirmed it; 0: confirm every read",
     )
     read_lease_drift_percent: int = number(
         10,
         0,
         1_000,
-        "percent by which a member's clock may run faster than another's; matters with --read-lease-ms",
+        "percent by which a member's clock may run faster than another's; used only with --read-lease-ms",
     )
     quorum_reads: int = number(
-        0, 0, 1, "1: followers confirm reads with a quorum of members instead of the leader"
+        0, 0, 1, "if 1, followers confirm reads with a quorum of members instead of the leader"
     )
     phase2_quorum: int = number(
-        0, 0, 127, "number of members that decide an entry (Flexible Paxos); 0: a majority"
+        0, 0, 127, "number of votes needed to decide an entry (Flexible Paxos); 0: a majority"
     )
-    auth_token_ttl: int = number(
-        300, 1, 31_536_000, "seconds after its last use at which a login token expires"
-    )
+    auth_token_ttl: int = number(300, 1, 31_536_000, "seconds until an unused login token expires")
     bcrypt_cost: int = number(
         10, 4, 31, "bcrypt cost factor for hashing passwords (log2 of the number of rounds)"
     )
     auth_token: str = setting(
         "simple",
         auth_token_options,
-        "type of login tokens: simple, or signed: jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m",
+        "type of login token: simple, or a signed JWT such as jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m",
     )
     max_txn_ops: int = number(
-        128, 1, 2**31 - 1, "maximum number of conditions, or of operations in a branch, of a transaction"
+        128, 1, 2**31 - 1, "maximum number of conditions in a transaction, and of operations in each branch"
     )
 
     def validate(self) -> None:
-        """Raises ConfigError if a value or a relation is invalid. The message names the flag."""
+        """Raises ConfigError if a value or a combination of values is invalid. The message names the flag."""
         _check_fields(self)
         if self.tick_ms > self.heartbeat_ms:
             raise ConfigError(
@@ -283,7 +285,7 @@ class Tuning:
 class ServerConfig:
     """Settings of one server: its name, addresses, data directory and peers.
 
-    :attr:`directory`, :attr:`client_urls` and :attr:`members` replace empty values by their defaults.
+    :attr:`directory`, :attr:`client_urls` and :attr:`members` replace empty values with their defaults.
     """
 
     name: str = setting("default", check_name, "name of this member")
@@ -300,7 +302,7 @@ class ServerConfig:
     listen_http_urls: tuple[str, ...] = setting(
         (),
         check_urls,
-        "additional URLs for HTTP (health, metrics, etcd's JSON API), which the client port serves, too",
+        "additional URLs for the HTTP endpoints (health, metrics, etcd's JSON API) that the client port also serves",
     )
     cors: tuple[str, ...] = setting(
         (),
@@ -311,23 +313,23 @@ class ServerConfig:
         (), check_peer_urls, "URL at which peers reach this member; default: the one in --initial-cluster"
     )
     initial_cluster: str = setting(
-        "", check_initial_cluster, "initial members, n1=http://host:2380,...; default: only this member"
+        "", check_initial_cluster, "initial members, as n1=http://host:2380,...; default: only this member"
     )
     peer_dial_urls: str = setting(
         "",
         check_initial_cluster,
-        "other URLs at which this member connects to peers (NAT, a proxy), n2=http://host:port,...",
+        "alternative URLs for reaching peers through NAT or a proxy, as n2=http://host:port,...",
     )
     initial_cluster_token: str = setting(
         "paxos-cluster", check_text, "distinguishes clusters with the same initial members"
     )
     initial_cluster_state: str = setting(
-        "new", OneOf("new", "existing"), "kind of cluster: new, or existing to join a running one"
+        "new", OneOf("new", "existing"), "`new` to create a cluster, or `existing` to join a running one"
     )
     machine: str | None = setting(
         None,
         check_machine,
-        "state machine that replaces the key-value store, package.module:Class; --object keeps the store",
+        "state machine to run instead of the key-value store, as package.module:Class; use --object to keep the store",
     )
     log_level: str = setting(
         "info",
@@ -348,38 +350,46 @@ class ServerConfig:
         "additional URLs for monitoring only (health and metrics), for probes without a certificate",
     )
     host_whitelist: tuple[str, ...] = setting(
-        (), check_hosts, "hosts that HTTP requests without TLS may name, separated by commas; default: all"
+        (),
+        check_hosts,
+        "host names accepted in the Host header of plain HTTP requests, separated by commas; default: all",
     )
     cert_file: str = tls_file(
-        "certificate of this server for clients, followed by any intermediate certificates (PEM)"
+        "certificate that this server presents to clients, followed by any intermediate certificates (PEM)"
     )
     key_file: str = tls_file("private key of --cert-file; default: it is in the same file")
     trusted_ca_file: str = tls_file("CAs that sign client certificates; clients then need a certificate")
-    client_cert_auth: bool = tls_switch("require certificates of clients; --trusted-ca-file does that, too")
-    client_cert_allowed_hostname: tuple[str, ...] = tls_setting(
-        (), check_hosts, "hosts; a client's certificate must contain one of them; default: any"
+    client_cert_auth: bool = tls_switch(
+        "require clients to present a certificate; implied by --trusted-ca-file"
     )
-    client_crl_file: str = tls_file("revoked certificates of clients")
+    client_cert_allowed_hostname: tuple[str, ...] = tls_setting(
+        (), check_hosts, "host names, one of which a client's certificate must contain; default: any"
+    )
+    client_crl_file: str = tls_file("certificate revocation list (CRL) for clients")
     auto_tls: bool = tls_switch(
-        "encrypt connections of clients with a self-signed certificate made at the start, without authentication"
+        "encrypt client connections with a self-signed certificate generated at startup, without authentication"
     )
     peer_cert_file: str = tls_file(
-        "certificate of this member for its peers; it must have the host of its peer URL"
+        "certificate that this member presents to peers; it must cover the host in the member's peer URL"
     )
     peer_key_file: str = tls_file("private key of --peer-cert-file; default: it is in the same file")
     peer_trusted_ca_file: str = tls_file("CAs that sign member certificates; peers then need a certificate")
     peer_client_cert_auth: bool = tls_switch(
-        "require certificates of peers; --peer-trusted-ca-file does that, too"
+        "require peers to present a certificate; implied by --peer-trusted-ca-file"
     )
     peer_cert_allowed_cn: tuple[str, ...] = tls_setting(
-        (), check_text, "common names; a peer's certificate must have one of them; default: any"
+        (), check_text, "common names allowed in peer certificates; default: any"
     )
     peer_cert_allowed_hostname: tuple[str, ...] = tls_setting(
-        (), check_hosts, "hosts; a peer's certificate must contain one of them besides its own; default: any"
+        (),
+        check_hosts,
+        "host names, one of which a peer's certificate must contain in addition to the peer's own host; default: "
+        "any",
     )
-    peer_crl_file: str = tls_file("revoked certificates of members")
+    peer_crl_file: str = tls_file("certificate revocation list (CRL) for peers")
     peer_auto_tls: bool = tls_switch(
-        "encrypt connections between members with self-signed certificates made at the start, without authentication"
+        "encrypt connections between members with self-signed certificates generated at startup, without "
+        "authentication"
     )
     self_signed_cert_validity: int = number(
         1, 1, 100, "years for which the certificates of --auto-tls and --peer-auto-tls are valid", tls=True
@@ -393,23 +403,23 @@ class ServerConfig:
     cipher_suites: tuple[str, ...] = tls_setting(
         (),
         check_cipher_suites,
-        "cipher suites for TLS 1.2, by their standard names or those of Go; default: OpenSSL's choice",
+        "cipher suites for TLS 1.2, by their IANA or Go names; default: OpenSSL's choice",
     )
-    insecure: bool = tls_switch("do not warn about ports that other machines reach without TLS")
+    insecure: bool = tls_switch("do not warn about ports that other machines can reach without TLS")
     audit_log: str = setting(
         "",
         check_text,
-        "file for the audit log: what each user did to which key, as JSON lines; default: none",
+        "file for the audit log, which records each user's operations on keys as JSON lines; default: none",
     )
     warning_unary_request_ms: int = number(
         300,
         0,
         DAY_MS,
-        "milliseconds after which the log reports a request as slow, and where its time went; 0: never",
+        "milliseconds after which a request is logged as slow, with a timing breakdown; 0: never",
         "warning-unary-request-duration",
     )
     enable_distributed_tracing: bool = switch(
-        "send spans of requests to an OpenTelemetry collector (extra `otel`)"
+        "send request spans to an OpenTelemetry collector (requires the `otel` extra)"
     )
     distributed_tracing_address: str = setting(
         "",
@@ -420,17 +430,20 @@ class ServerConfig:
         "", check_text, "name of the service in the spans; default: OTEL_SERVICE_NAME, or paxos-rsm"
     )
     distributed_tracing_sampling_rate: int = number(
-        0, 0, 1_000_000, "new traces per million requests; requests of clients that trace are always traced"
+        0,
+        0,
+        1_000_000,
+        "number of requests per million to trace; requests that the client is tracing are always included",
     )
     objects: tuple[str, ...] = setting(
         (),
         check_objects,
-        "replicated objects next to the key-value store, NAME=package.module:Class, separated by commas; NAME/=... for "
-        "any number of objects NAME/...",
+        "replicated objects to serve alongside the key-value store, as comma-separated NAME=package.module:Class; a "
+        "NAME that ends in / declares a folder of objects",
         "object",
     )
     first_name: str = field(default="", repr=False)
-    """Name in the data directory, which stays if the server gets another one. Empty if there is no directory yet."""
+    """Name recorded in the data directory, which a later rename does not change. Empty if there is no directory yet."""
     log_outputs: tuple[str, ...] = setting(
         ("stderr",), check_text, "where the log goes: stderr, stdout or files, separated by commas"
     )
@@ -442,7 +455,7 @@ class ServerConfig:
         10_000,
         0,
         7 * DAY_MS,
-        "milliseconds of silence after which a client gets a ping; 0: never",
+        "milliseconds of inactivity before the server pings a client; 0: never",
         "grpc-keepalive-interval",
     )
     keepalive_timeout_ms: int = number(
@@ -462,10 +475,10 @@ class ServerConfig:
         "private key of --peer-client-cert-file; default: it is in the same file"
     )
     ancestors: tuple[int, ...] = field(default=(), repr=False)
-    """Ids of the clusters that this one was restored or forced from, the latest first. The server sets it."""
+    """Ids of the clusters that this one was restored or forced from, newest first. The server sets it."""
 
     def validate(self) -> None:
-        """Raises ConfigError if a value or a relation is invalid. The message names the flag."""
+        """Raises ConfigError if a value or a combination of values is invalid. The message names the flag."""
         _check_fields(self)
         self.tuning.validate()
         listening = {
@@ -482,7 +495,7 @@ class ServerConfig:
             if both:
                 raise ConfigError(
                     f"{one} and {other} both name {', '.join(sorted(both))}; "
-                    "clients, peers and HTTP need ports of their own"
+                    "clients, peers and HTTP need separate ports"
                 )
         store_alone = {
             "--object": self.objects,
@@ -523,12 +536,12 @@ class ServerConfig:
             for name in names:
                 if getattr(self, name) and not ca_file:
                     raise ConfigError(
-                        f"--{name.replace('_', '-')} needs --{prefix}trusted-ca-file, the authority that signs the "
+                        f"--{name.replace('_', '-')} needs --{prefix}trusted-ca-file, the CA that signs the "
                         "certificates. Without it, the server asks for no certificate"
                     )
         if self.peer_auto_tls and self.peer_trusted_ca_file and not self.peer_cert_file:
             raise ConfigError(
-                "--peer-auto-tls makes certificates that no authority has signed, and --peer-trusted-ca-file requires "
+                "--peer-auto-tls makes certificates that no CA has signed, and --peer-trusted-ca-file requires "
                 "signed ones: give --peer-cert-file and --peer-key-file instead"
             )
         if self.tls_max_version and self.tls_max_version < self.tls_min_version:
@@ -565,7 +578,8 @@ class ServerConfig:
     def directory(self) -> Path:
         """The data directory: ``data_dir``, or ``NAME.paxos`` in the working directory.
 
-        Earlier releases kept quotes around the value, so their data is in a folder with quotes in its name.
+        Earlier releases kept quotes around the value, so a data directory that they created may have quotes in its
+        name.
         """
         path = with_home(self.data_dir or f"{self.name}.paxos")
         if not self.data_dir or os.path.exists(path / IDENTITY):
@@ -583,7 +597,7 @@ class ServerConfig:
 
     @cached_property
     def peer_dial(self) -> Mapping[str, str]:
-        """URLs by name for peers, also future ones, that this server reaches at another address than their peer URL."""
+        """Alternative URLs for reaching current or future peers, keyed by member name."""
         return parse_initial_cluster(self.peer_dial_urls) if self.peer_dial_urls else {}
 
     def dial_url(self, name: str, peer_url: str) -> str:
@@ -623,7 +637,7 @@ class ServerConfig:
 
     @cached_property
     def cluster_id(self) -> int:
-        """Id of the cluster, which all initial members compute alike."""
+        """ID of the cluster. All initial members compute the same value."""
         if self.joined_ids is not None:
             return self.joined_ids[0]
         named = [f"{name}={url}" for name, url in sorted(self.members.items())]
@@ -724,7 +738,7 @@ class Option:
 
     @property
     def kind(self) -> type:
-        """Type of the value: ``int``, ``str``, ``bool``, or ``tuple`` for texts separated by commas."""
+        """Type of the value: ``int``, ``str``, ``bool``, or ``tuple`` for comma-separated strings."""
         return str if self.default is None else type(self.default)
 
     @property

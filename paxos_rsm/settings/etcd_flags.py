@@ -72,7 +72,7 @@ RENAMED = {
 # In the lists below, "?" follows a switch.
 
 WITHOUT_EFFECT = {
-    "snapshot-count snapshot-catchup-entries": "snapshots follow the size of the log (--snapshot-log-bytes)",
+    "snapshot-count snapshot-catchup-entries": "snapshots are triggered by log size (--snapshot-log-bytes)",
     "max-snapshots max-wals": "old files are deleted after each snapshot",
     "wal-dir": "the log is in --data-dir",
     "unsafe-no-fsync?": "the log is always synced",
@@ -86,21 +86,21 @@ WITHOUT_EFFECT = {
     "experimental-enable-lease-checkpoint? experimental-enable-lease-checkpoint-persist?": (
         "leases have no checkpoints"
     ),
-    "feature-gates": "the gates switch parts of etcd; servers always check their files and compare their states",
-    "pre-vote? initial-election-tick-advance?": "elections always begin with a pre-vote and depose no healthy leader",
-    "strict-reconfig-check? max-learners": "changes of members are always checked, and allow one learner",
+    "feature-gates": "the gates control etcd's internals; servers always check their files and compare their states",
+    "pre-vote? initial-election-tick-advance?": "elections always use a pre-vote and never depose a healthy leader",
+    "strict-reconfig-check? max-learners": "membership changes are always checked, and one learner is allowed",
     "force-new-cluster?": "a recovery needs --force-new-cluster --yes on the command line",
     "downgrade-check-time next-cluster-version-compatible?": "members agree on a protocol level when they connect",
     "raft-read-timeout raft-write-timeout grpc-keepalive-min-time socket-reuse-address? socket-reuse-port?": (
-        "these properties of connections are fixed"
+        "these connection settings are fixed"
     ),
     "client-cert-file client-key-file": "the JSON API needs no connection to the server's client port",
-    "peer-skip-client-san-verification?": "a peer's certificate must have the host of its peer URL",
+    "peer-skip-client-san-verification?": "a peer's certificate must cover the host in its peer URL",
     "logger log-package-levels debug?": "use --log-level and --log-format",
     "enable-log-rotation? log-rotation-config-json": "use logrotate; the server reopens a log file that was moved",
     "warning-apply-duration": "use --warning-unary-request-duration",
-    "metrics": "/metrics always has all series",
-    "enable-pprof?": "only programs in Go have pprof",
+    "metrics": "/metrics always includes all series",
+    "enable-pprof?": "pprof exists only for Go programs",
     "enable-v2? experimental-enable-v2v3 v2-deprecation proxy-dial-timeout proxy-failure-wait proxy-read-timeout "
     "proxy-refresh-interval proxy-write-timeout": "version 2 of etcd's API is not served",
     "discovery-fallback discovery-proxy discovery-srv-name discovery-token discovery-user discovery-password "
@@ -126,7 +126,7 @@ REFUSED = {
         FlagRefusal.UNLESS_OFF,
         "a server is not a proxy and would store the writes; let clients connect to the members",
     ),
-    "config?": (FlagRefusal.UNLESS_OFF, "the settings in that file would not count; use --config-file"),
+    "config?": (FlagRefusal.UNLESS_OFF, "the settings in that file would be ignored; use --config-file"),
 }
 """Flags that may stop the server, with the condition and the reason."""
 

@@ -14,9 +14,9 @@ NAME_IN_LINE = re.compile(
     r"(?![ \t]*[#;])(?:[^=]*?|Environment=\W?)\b((?:PAXOS(?:.?RSM)?|ETCD)[_-][\w-]+)", re.IGNORECASE
 )
 SLIPS = {
-    r"\s#|#\s|[\"']#": "a comment, which needs a line of its own",
+    r"\s#|#\s|[\"']#": "a comment, which must be on a separate line",
     r"\$[\w{(]|%\w+%": "a reference to a variable, which is not expanded",
-    r"(PAXOS_RSM|ETCD)_\w+=": "another assignment, which needs a line of its own",
+    r"(PAXOS_RSM|ETCD)_\w+=": "another assignment, which must be on a separate line",
     r"^[^\"]*\"[^\"]*\Z|^'[^']*\Z|;\Z": "a stray quote or semicolon",
 }
 """Patterns in a value, with what they probably are."""

@@ -8,17 +8,15 @@ import ssl
 
 SPEAKS_TLS = "it speaks TLS; connect with https:// in front of its address"
 
-UNTRUSTED = (
-    "no trusted authority has signed its certificate; name the certificate of its authority as CA file"
-)
+UNTRUSTED = "no trusted CA has signed its certificate; pass the certificate of its CA as the CA file"
 OTHER_NAME = "its certificate is not valid for {host}; connect to a name that it has, or issue one for {host}"
-NO_CRL = "the CRL file has no valid list of its authority; update it, or install paxos-rsm[tls]"
+NO_CRL = "the CRL file has no valid list from its CA; update it, or install paxos-rsm[tls]"
 
 OF_VERIFICATION = {
     2: UNTRUSTED,
     3: NO_CRL,
     9: "its certificate is not valid yet; check the clocks of both machines",
-    10: "its certificate has expired, or that of its authority; it needs a new one",
+    10: "its certificate has expired, or that of its CA; it needs a new one",
     12: NO_CRL,
     18: "its certificate is self-signed; name it as CA file to trust it",
     19: UNTRUSTED,
@@ -34,7 +32,7 @@ OF_VERIFICATION = {
 OF_REASON = {
     "CERTIFICATE_REQUIRED": "it accepts only clients with a certificate; give a certificate and its key",
     "HANDSHAKE_FAILURE": "it refuses our TLS settings; it may want a certificate and its key, or other cipher suites",
-    "UNKNOWN_CA": "it does not trust the authority of our certificate; use one of an authority that it trusts",
+    "UNKNOWN_CA": "it does not trust the CA of our certificate; use one from a CA that it trusts",
     "CERTIFICATE_EXPIRED": "our certificate has expired; get a new one",
     "CERTIFICATE_REVOKED": "our certificate is revoked; get a new one",
     "UNSUPPORTED_CERTIFICATE": "it does not accept our certificate, which may not be one for clients",

@@ -33,7 +33,7 @@ OF_REASON = {
     "WRONG_VERSION_NUMBER": "it does not use TLS, and this port does: it must connect with https://",
     "UNSUPPORTED_PROTOCOL": "it offers no version of TLS that this server accepts (--tls-min-version)",
     "NO_SHARED_CIPHER": "it offers no cipher suite that this server accepts (--cipher-suites)",
-    "ALERT_UNKNOWN_CA": "it does not trust the authority of this server's certificate: give it the CA file",
+    "ALERT_UNKNOWN_CA": "it does not trust the CA of this server's certificate: give it the CA file",
     "ALERT_BAD_CERTIFICATE": "it does not accept this server's certificate: give it the CA file, and connect to a "
     "name that the certificate has",
     "ALERT_CERTIFICATE_UNKNOWN": "it does not accept this server's certificate: give it the CA file, and connect to "

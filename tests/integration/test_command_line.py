@@ -171,7 +171,7 @@ def test_a_cluster_in_the_foreground_takes_its_servers_with_it(tmp_path):
             assert client("get", "SIGKILL", "--print-value-only", "--cacert", authority) == "here\n"
             log = (tmp_path / "n1.log").read_text().rpartition("msg=serving")[2]
             assert "refused a client's" not in log, "a command closed its connection during a handshake"
-            assert "no trusted authority has signed its certificate" in client("get", "k", scheme="https://")
+            assert "no trusted CA has signed its certificate" in client("get", "k", scheme="https://")
             assert "it speaks TLS; connect with https://" in client("get", "k")
             assert command.end(number) == code
         eventually(

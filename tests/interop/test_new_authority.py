@@ -225,7 +225,7 @@ def test_no_client_sees_an_error(cluster, tmp_path, tell):
             replace(ca, new_certs / "ca.crt")
             for server in cluster:
                 restart(server)
-    refuses(leaver, "does not trust the authority of our certificate")
+    refuses(leaver, "does not trust the CA of our certificate")
     written = {
         name: len(loads.of(name)) for loads, names in ((load, OURS), (others, OTHERS)) for name in names
     }

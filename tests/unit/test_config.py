@@ -186,7 +186,7 @@ def test_invalid_flags_are_named():
         ({"client_crl_file": "crl"}, ["--client-crl-file needs --trusted-ca-file"]),
         (
             {"peer_auto_tls": "1", "peer_trusted_ca_file": "ca.crt"},
-            ["no authority has signed", "--peer-cert-file"],
+            ["no CA has signed", "--peer-cert-file"],
         ),
         ({"client_cert_auth": "maybe"}, ["--client-cert-auth", "'maybe' is neither on nor off"]),
         ({"client_cert_allowed_hostname": "a b"}, ["'a b' is not a host"]),

@@ -43,16 +43,16 @@ RETRY_S = 60.0
 )
 @option(
     "--every",
-    "Save the next backup this long after the newest one in DIR, until Ctrl-C. [default: save one now]",
+    "Save backups at this interval until Ctrl-C, counting from the newest backup in DIR. [default: save one now]",
     INTERVAL,
     name="every_s",
 )
 @option("--keep N", "Keep only the newest N backups of this cluster. [default: keep all]", WholeRange(1))
 def backup(settings: GlobalOptions, directory: Path, every_s: float | None, keep: int | None) -> None:
-    """Save a backup of the state in DIR, and test it by a restore into a temporary directory there.
+    """Save a backup of the state in DIR, and verify it with a test restore in a temporary subdirectory.
 
-    The file gets its name, with the time in UTC and the revision, after a successful test. Only then are older backups
-    removed. Backups of another cluster and other files in DIR stay. During the test, DIR needs space for one more
+    After a successful test, the file is named after the UTC time and the revision. Only then are older backups removed.
+    Backups of other clusters and unrelated files in DIR are left alone. During the test, DIR needs space for one more
     backup.
 
     Examples:
@@ -60,7 +60,7 @@ def backup(settings: GlobalOptions, directory: Path, every_s: float | None, keep
       paxos-rsm backup --to /var/backups/paxos --every 1h --keep 24
       paxos-rsm snapshot restore /var/backups/paxos/paxos-20261221T040000Z-r48211.db
 
-    With --every, a failure is reported on stderr, and the next attempt follows after a minute.
+    With --every, a failure is reported on stderr, and the backup is retried a minute later.
     """
     if every_s is None:
         _save_as_owner(settings, directory, keep)

@@ -13,14 +13,14 @@ from paxos_rsm.util.tls.certificates import AUTHORITY, check_names, issue, make_
 @click.argument("hosts", nargs=-1, metavar="[HOST]...")
 @option(
     "--user NAME",
-    "Also make a client's certificate for this user. May be given several times.",
+    "Also create a client certificate for this user. May be given several times.",
     str,
     name="users",
     multiple=True,
 )
 @option(
     "--to DIR",
-    "Directory for the files. An existing CA in it signs the new certificates.",
+    "Directory for the files. If it already contains a CA, that CA signs the new certificates.",
     UserPath(file_okay=False),
     name="directory",
     default=Path("certs"),
@@ -34,8 +34,9 @@ from paxos_rsm.util.tls.certificates import AUTHORITY, check_names, issue, make_
 def cert(hosts: tuple[str, ...], users: tuple[str, ...], directory: Path, days: int) -> None:
     """Create a CA, and a certificate for the server on each HOST.
 
-    A server uses its certificate for clients and for its peers. HOST is the name or the IP address in its URLs; several
-    names of one server are joined by commas. Keep ca.key away from the servers: it can sign new members.
+    A server uses its certificate for clients and for its peers. HOST is the host name or IP address in the server's
+    URLs. If a server has several names, join them with commas. Keep ca.key off the servers, because it can sign
+    certificates for new members.
 
     Examples:
       paxos-rsm cert db1 db2 db3                 certs/ca.crt, certs/db1.crt, certs/db1.key, ...

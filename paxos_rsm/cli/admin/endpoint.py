@@ -71,7 +71,7 @@ def cluster_option(function: F) -> F:
         if value:
             ctx.meta[IN_CLUSTER] = True
 
-    help_text = "Ask all members of the cluster instead of --endpoints."
+    help_text = "Contact all members of the cluster, not just --endpoints."
     return option("--cluster", help_text, expose_value=False, callback=note)(function)
 
 
@@ -124,8 +124,8 @@ def endpoint() -> None:
       paxos-rsm endpoint status --cluster -w table
       paxos-rsm endpoint hashkv --endpoints 127.0.0.1:2379,127.0.0.1:2381
 
-    As in etcdctl, "raft" means the log: the raft term is the round of the ballot, a raft index is a slot. Exits with 1
-    if an endpoint does not answer.
+    As in etcdctl, some columns have Raft's names. The raft term is the ballot's round, and a raft index is a log slot.
+    Exits with 1 if an endpoint does not answer.
     """
 
 
@@ -171,7 +171,7 @@ def health(settings: GlobalOptions) -> None:
 @subcommand("status", endpoint)
 @cluster_option
 def status(settings: GlobalOptions) -> None:
-    """Print the status of each server. It has ID, version, size, leader, term and slots.
+    """Print each server's ID, version, size, leader, term and slots.
 
     Examples:
       paxos-rsm endpoint status --cluster -w table
@@ -201,7 +201,7 @@ def status(settings: GlobalOptions) -> None:
 @cluster_option
 @option("--rev REV", "Hash up to this revision. [default: all]", WholeRange(0), default=0)
 def hashkv(settings: GlobalOptions, rev: int) -> None:
-    """Print a hash of each server's keys and history. At the same revision, all must be equal.
+    """Print a hash of each server's keys and history. Hashes at the same revision must match.
 
     Examples:
       paxos-rsm endpoint hashkv --cluster --rev 1000

@@ -13,13 +13,19 @@ USUAL = "usual"
 @click.argument(
     "level", type=click.Choice(["debug", "info", "warning", "error", USUAL], case_sensitive=False)
 )
-@option("--for", "Time after which the server logs as before.", DURATION, name="duration_s", default="10m")
+@option(
+    "--for",
+    "Time until the server returns to its configured level.",
+    DURATION,
+    name="duration_s",
+    default="10m",
+)
 @cluster_option
 def log_level(settings: GlobalOptions, level: str, duration_s: float) -> None:
-    """Change the log level of running servers for a while.
+    """Temporarily change the log level of running servers.
 
-    LEVEL is the lowest level that is logged. `usual` ends the change at once. Restart the server with --log-level to
-    change it permanently. With access control, this needs the role root.
+    LEVEL is the lowest level that is logged. `usual` restores the configured level immediately. Restart the server with
+    --log-level to change it permanently. With access control, this command requires the root role.
 
     Examples:
       paxos-rsm log-level debug --for 5m --endpoints 127.0.0.1:2381

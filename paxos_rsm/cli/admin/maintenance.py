@@ -37,7 +37,8 @@ one_call(alarm, "list", "Maintenance/Alarm", "List the active alarms. Prints not
 def disarm_alarms(settings: GlobalOptions) -> None:
     """Clear alarms that were set manually through etcd's API.
 
-    Alarms of the servers end automatically when their cause is gone. The command names those that are still active.
+    Alarms raised by the servers clear automatically once the cause is gone. The command lists any that are still
+    active.
 
     Examples:
       paxos-rsm alarm disarm

@@ -64,9 +64,9 @@ def member() -> None:
       paxos-rsm member replace n2
       paxos-rsm member remove n2
 
-    `member list` prints for each member its ID in hexadecimal, whether it was ever started, its name, its peer and
-    client addresses, and whether it is a learner. For the state of the servers see paxos-rsm status and paxos-rsm
-    endpoint status --cluster.
+    For each member, `member list` prints its ID in hexadecimal, whether it was ever started, its name, its peer and
+    client addresses, and whether it is a learner. For the state of the servers, use `paxos-rsm status` or `paxos-rsm
+    endpoint status --cluster`.
     """
 
 
@@ -83,8 +83,8 @@ def list_members(settings: GlobalOptions) -> None:
 
 @subcommand("add", member)
 @click.argument("name")
-@option("--peer-urls URL", "Address at which the other servers reach it.", URL, required=True)
-@option("--learner", "Keep it a learner, without a vote, until it is promoted.")
+@option("--peer-urls URL", "Peer URL of the new member.", URL, required=True)
+@option("--learner", "Keep the member a non-voting learner until you promote it.")
 def add(settings: GlobalOptions, name: str, peer_urls: str, learner: bool) -> None:
     """Add a member and print the environment for its server.
 
@@ -92,8 +92,8 @@ def add(settings: GlobalOptions, name: str, peer_urls: str, learner: bool) -> No
       paxos-rsm member add n4 --peer-urls http://10.0.0.4:2380
       env $(paxos-rsm member add n4 --peer-urls http://10.0.0.4:2380 | grep =) paxos-rsm server ...
 
-    Then start the server with an empty data directory and the printed environment variables. It becomes a voter as soon
-    as it has caught up, or with --learner when you run `member promote`.
+    Then start the server with an empty data directory and the printed environment variables. The member becomes a voter
+    as soon as it has caught up. With --learner, it waits for `member promote` instead.
     """
     from paxos_rsm.client.members import add_member, list_members
     from paxos_rsm.settings.checks import check_name
@@ -138,15 +138,15 @@ def _initial_cluster(
 @subcommand("replace", member)
 @click.argument("which", metavar="MEMBER")
 def replace(settings: GlobalOptions, which: str) -> None:
-    """Let a server whose data is lost, old or damaged return as a new member.
+    """Let a server with lost, stale or damaged data rejoin as a new member.
 
     Examples:
       paxos-rsm member replace n2 --endpoints 10.0.0.1:2379
       paxos-rsm member replace 8e9e05c52164694d
 
-    Then start the server with the settings that it has. It moves its old data to set-aside/ in its data directory,
-    fetches the state from the others, and votes again when it has caught up. The member must be down, and a quorum of
-    the others must run. The command may be repeated.
+    Then start the server with its existing settings. It moves its old data to set-aside/ in its data directory, fetches
+    the state from the others, and votes again when it has caught up. The member must be down, and a quorum of the
+    others must be running. The command is safe to repeat.
     """
     from paxos_rsm.client.members import ask_members, member_names, replace_member
 
@@ -185,7 +185,7 @@ def remove(settings: GlobalOptions, which: str) -> None:
 
 @subcommand("update", member)
 @click.argument("which", metavar="MEMBER")
-@option("--peer-urls URL", "New address at which the other servers reach it.", URL, required=True)
+@option("--peer-urls URL", "New peer URL of the member.", URL, required=True)
 def update(settings: GlobalOptions, which: str, peer_urls: str) -> None:
     """Change the address at which the other servers reach a member.
 

@@ -84,20 +84,21 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
 @server_options(lambda option: True, environment=False)
 @option(
     "--config-file",
-    "File with any of these settings: TOML, variables as in /etc/default/paxos-rsm, or etcd's YAML.",
+    "Configuration file, containing TOML, environment variables (like /etc/default/paxos-rsm) or etcd's YAML.",
     InputPath(exists=False, dir_okay=True),
     allow_from_autoenv=False,
 )
 @option(
     "--force-new-cluster",
-    "If a majority of the members is permanently lost: continue as a cluster of one with this server's data. "
-    "Without --yes, only shows what would be lost. Without other settings, uses those of the service.",
+    "Recover from the permanent loss of a majority by continuing as a single-member cluster with this server's data. "
+    "Without --yes, only show what would be lost. If no other settings are given, those of the systemd service are "
+    "used.",
     allow_from_autoenv=False,
 )
 @option("--yes", "Confirm --force-new-cluster.", allow_from_autoenv=False)
 @option(
     "--require-initial-cluster",
-    "Refuse the first start without --initial-cluster, instead of creating a cluster of one.",
+    "On the first start, fail if --initial-cluster is missing instead of creating a single-member cluster.",
     allow_from_autoenv=False,
 )
 @option(
@@ -117,7 +118,7 @@ def server(
     yes: bool,
     **flags: Any,
 ) -> None:
-    """Run one server in the foreground. Without options, it is a cluster of one.
+    """Run one server in the foreground. Without options, it forms a single-member cluster.
 
     The server listens for clients and for its peers on separate addresses. SIGTERM and Ctrl-C shut it down gracefully:
     it completes the requests in progress, and the other members continue.

@@ -40,7 +40,7 @@ DAYS = WholeRange(1, 36_500)
 @click.argument("machines", nargs=-1, metavar="[[NAME=]ADDRESS]...")
 @option(
     "--user NAME",
-    "Also make a client's certificate for this user. May be given several times.",
+    "Also create a client certificate for this user. May be given several times.",
     str,
     name="users",
     multiple=True,
@@ -49,13 +49,19 @@ DAYS = WholeRange(1, 36_500)
     "--to DIR", "Directory for the files.", UserPath(file_okay=False), name="directory", default=Path("paxos")
 )
 @option(
-    "--remove NAME", "Forget this machine. May be given several times.", str, name="removed", multiple=True
+    "--remove NAME",
+    "Remove this machine from the setup. May be given several times.",
+    str,
+    name="removed",
+    multiple=True,
 )
-@option("--new", "Forget all machines of earlier runs, and create a new cluster. Keeps the CA and the users.")
+@option(
+    "--new", "Discard the machines from earlier runs, and create a new cluster. Keeps the CA and the users."
+)
 @option("--existing", "Let servers with an empty disk join the cluster, as after --force-new-cluster.")
 @option(
     "--package WHEEL",
-    "Install this package on the servers, and serve the objects of its entry points `paxos_rsm.objects`.",
+    "Install this package on the servers, and serve the objects listed in its entry point group `paxos_rsm.objects`.",
     UserPath(exists=True, dir_okay=False),
 )
 @option("--client-port PORT", "Port for clients. [default: 2379]", PORT)
@@ -75,10 +81,12 @@ def setup(
 ) -> None:
     """Write the settings, certificates and systemd unit for each machine.
 
-    DIR gets a folder for each server, one for backups and one for Prometheus, each with a script that installs it.
-    ADDRESS is an IP address or a host name. A certificate is valid for NAME, ADDRESS, and further hosts after commas.
+    The command creates a folder in DIR for each server, one for backups and one for Prometheus. Each folder contains an
+    install script. ADDRESS is an IP address or a host name. A server's certificate is valid for NAME, ADDRESS and any
+    extra hosts that you append with commas.
 
-    Each later run keeps the CA and the machines, and renews all certificates. Keep DIR secret and safe.
+    Running the command again keeps the CA and the list of machines, and renews all certificates. Keep DIR secret, and
+    do not lose it.
 
     Examples:
       paxos-rsm setup 10.0.0.1 10.0.0.2 10.0.0.3            the members n1, n2 and n3
@@ -124,8 +132,8 @@ def _remembered(directory: Path) -> ClusterPlan:
         return ClusterPlan()
     if not authority.exists():
         raise Failure(
-            f"{authority} is missing, and the servers would refuse certificates of another authority. "
-            "Bring it back, or start again with --new"
+            f"{authority} is missing, and the servers would refuse certificates of another CA. "
+            "Restore it, or start again with --new"
         )
     try:
         with open_text(file) as text:
@@ -174,7 +182,7 @@ def _check(plan: ClusterPlan) -> None:
     for user in plan.users:
         check_names(user, ())
     if AUTHORITY in plan.users:
-        raise Failure(f"{AUTHORITY!r} is the name of the authority's files; choose another user")
+        raise Failure(f"{AUTHORITY!r} is the name of the CA's files; choose another user")
     if plan.client_port == plan.peer_port:
         raise Failure(f"clients and peers cannot share the port {plan.peer_port}; choose another one")
     owners: dict[str, str] = {}

@@ -68,9 +68,9 @@ def snapshot() -> None:
 def save(settings: GlobalOptions, file: Path) -> None:
     """Save a backup of the state to FILE.
 
-    The backup comes from the first of --endpoints that answers and is consistent. --command-timeout limits the wait for
-    each part of it. FILE contains only the state, without sessions, members and votes, so any new cluster can start
-    with it (snapshot restore). The server may also be an etcd. FILE may be a pipe; - is standard output.
+    The backup is a consistent copy from the first endpoint that responds. --command-timeout applies to each chunk. FILE
+    contains only the state, without sessions, members and votes, so any new cluster can start from it (see `snapshot
+    restore`). The source may also be an etcd server. FILE may be a pipe, or - for standard output.
 
     Examples:
       paxos-rsm snapshot save backup.db
@@ -84,7 +84,7 @@ def save(settings: GlobalOptions, file: Path) -> None:
 
 @subcommand("take", snapshot)
 def take(settings: GlobalOptions) -> None:
-    """Make each of --endpoints take a snapshot on its own disk.
+    """Make each server in --endpoints write a snapshot to its disk.
 
     The server then drops the log before the snapshot. Servers also do this automatically, depending on
     --snapshot-log-bytes. Use this command before a planned restart.
@@ -218,8 +218,8 @@ def opened(path: Path) -> Iterator["File"]:
 def status(settings: GlobalOptions, file: Path) -> None:
     """Verify the backup FILE. Shows its hash, revision, number of keys and size.
 
-    Only backups of the key-value store have keys and a revision. FILE may also be a backup of etcd. Then the figures
-    are those of its etcdutl, which before 3.6 also counts old versions.
+    Only backups of the key-value store have keys and a revision. FILE may also be a backup of etcd. In that case the
+    figures match those of that release's etcdutl, which before 3.6 also counts old key versions.
 
     Examples:
       paxos-rsm snapshot status backup.db
@@ -274,7 +274,7 @@ def _show_status(
 @server_options(lambda option: option.field in MEMBER_OPTIONS, environment=False)
 @option(
     "--config-file",
-    "Settings of the server, such as /etc/default/paxos-rsm. Only those above are used.",
+    "The server's configuration file, such as /etc/default/paxos-rsm. Only the settings above are read from it.",
     InputPath(exists=False, dir_okay=True),
     allow_from_autoenv=False,
 )
@@ -285,7 +285,8 @@ def _show_status(
 )
 @option(
     "--mark-compacted",
-    "Compact the store at the increased revision, so that old watches end. Needs --bump-revision.",
+    "Compact the store at the increased revision, so that watches from before the restore are cancelled. Needs "
+    "--bump-revision.",
 )
 def restore(
     settings: GlobalOptions,
@@ -298,10 +299,10 @@ def restore(
 ) -> None:
     """Create the data directory of a new member from the backup FILE.
 
-    The member belongs to a new cluster, which starts with the state in FILE. Needs no running server. The directory
-    must be empty or must not exist. If FILE is damaged, nothing is changed. Run this command for every member of
-    --initial-cluster, with the same FILE and options, before you start any of them. As root, it writes as the
-    owner of the directory.
+    The member belongs to a new cluster, which starts with the state in FILE. No server needs to be running. The
+    directory must be empty or must not exist. If FILE is damaged, nothing is changed. Run this command for every member
+    of --initial-cluster, with the same FILE and options, before you start any of them. When run as root, the command
+    writes as the directory's owner.
 
     FILE may also be a backup of etcd 3.4 to 3.7, or the database of a stopped member, member/snap/db.
 
@@ -312,8 +313,8 @@ def restore(
       gunzip < backup.db.gz | paxos-rsm snapshot restore -
       paxos-rsm snapshot restore backup.db --bump-revision 1000000000 --mark-compacted
 
-    Then start the server with the same --name, --data-dir, --initial-cluster and --initial-cluster-token. A cluster of
-    one that uses another peer port than 2380 also needs the same --initial-advertise-peer-urls.
+    Then start the server with the same --name, --data-dir, --initial-cluster and --initial-cluster-token. A
+    single-member cluster with a peer port other than 2380 also needs the same --initial-advertise-peer-urls.
     """
     if (bump_revision is None) is mark_compacted:
         raise click.UsageError(

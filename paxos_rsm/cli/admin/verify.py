@@ -25,8 +25,8 @@ COLUMNS = ("file", "bytes", "content", "damage")
 def verify(ctx: click.Context, settings: GlobalOptions, directory: Path) -> None:
     """Check the data directory DIR without a server. Changes nothing.
 
-    Prints the content of every file, the place of the first damage, and what the damage means: nothing is lost, the
-    other members have the lost data, or a promise may be lost and the server will not start.
+    Prints what each file contains, where the first damage is, and what the damage means. There are three outcomes:
+    nothing is lost, the other members have the lost data, or a Paxos promise may be lost and the server will not start.
 
     Examples:
       paxos-rsm verify n1.paxos

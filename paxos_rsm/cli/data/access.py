@@ -39,7 +39,7 @@ def _new_password(name: str, interactive: bool) -> str:
 
 interactive_option = option(
     "--interactive",
-    "false: read the password from standard input, even on a terminal.",
+    "If false, read the password from standard input, even on a terminal.",
     click.BOOL,
     default=True,
 )
@@ -74,7 +74,7 @@ one_call(
     user,
     "revoke-role ann app",
     "Auth/UserRevokeRole",
-    "Take the permissions of ROLE from USER. This ends watches that need them.",
+    "Revoke ROLE from USER. This ends any watches that depend on the role.",
     "Role {role} is revoked from user {name}",
     name="USER",
     role="ROLE",
@@ -85,14 +85,16 @@ one_call(
 @click.argument("name", type=NAME, metavar="NAME[:PASSWORD]")
 @interactive_option
 @option("--new-user-password PASSWORD", "Password of the new user.", str)
-@option("--no-password", "The user has a client certificate with this common name.")
+@option(
+    "--no-password", "Create a user who logs in only with a client certificate whose common name is NAME."
+)
 def add_user(
     settings: GlobalOptions, name: str, interactive: bool, new_user_password: str | None, no_password: bool
 ) -> None:
     """Add a user.
 
-    Other users of this machine can see a password on the command line, and the shell may keep it. So let the command
-    ask for it, or write it to standard input.
+    A password on the command line is visible to other users of this machine, and may end up in the shell history. Enter
+    it at the prompt or pass it on standard input instead.
 
     Examples:
       paxos-rsm user add ann
@@ -138,7 +140,7 @@ def get_user(settings: GlobalOptions, name: str, detail: bool) -> None:
 @click.argument("name", type=NAME)
 @interactive_option
 def change_password(settings: GlobalOptions, name: str, interactive: bool) -> None:
-    """Change the password of a user. Tokens that were issued for the old one end at once.
+    """Change the password of a user. This invalidates the user's existing tokens immediately.
 
     Examples:
       paxos-rsm user passwd ann
@@ -172,7 +174,7 @@ one_call(
     role,
     "delete app",
     "Auth/RoleDelete",
-    "Delete a role, also from all users.",
+    "Delete a role and revoke it from all users.",
     "Role {role} deleted",
     role="NAME",
 )
@@ -265,7 +267,7 @@ def grant_permission(
 def revoke_permission(
     settings: GlobalOptions, name: str, key: str, end: str | None, prefix: bool, from_key: bool
 ) -> None:
-    """Take a permission from ROLE. Name the same key or range as when it was granted.
+    """Revoke a permission from ROLE. Specify the same key or range as in the grant.
 
     Examples:
       paxos-rsm role revoke-permission app app/ --prefix
@@ -299,7 +301,7 @@ one_call(
     auth,
     "status",
     "Auth/AuthStatus",
-    "Print whether access control is on, and its revision, which each change increments.",
+    "Print whether access control is enabled, and the auth revision, which increases with each change.",
     lambda it: (f"Authentication Status: {str(it.enabled).lower()}", f"AuthRevision: {it.authRevision}"),
 )
 
@@ -308,7 +310,7 @@ one_call(
 def enable(settings: GlobalOptions) -> None:
     """Enable access control, so that clients must log in. The user root must exist.
 
-    Gives root the role root if it is missing.
+    Also grants the root role to the root user, if necessary.
 
     Examples:
       paxos-rsm auth enable

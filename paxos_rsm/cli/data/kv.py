@@ -199,7 +199,8 @@ def get(settings: GlobalOptions, /, **flags: Any) -> None:
       paxos-rsm get greeting --consistency s          answered at once, possibly stale
       paxos-rsm get greeting -w json | jq -r '.kvs[].value_text'
 
-    In JSON, keys and values are in base64, as with etcdctl. If they are text, key_text and value_text show it.
+    In JSON, keys and values are in base64, as with etcdctl. If they are valid text, they also appear as key_text and
+    value_text.
     """
     if flags["keys_only"] and flags["print_value_only"]:
         raise click.UsageError("--keys-only and --print-value-only cannot be used together")
@@ -291,7 +292,7 @@ def delete(settings: GlobalOptions, /, **flags: Any) -> None:
 @subcommand("cas")
 @click.argument("key", shell_complete=complete_key)
 @click.argument("values", nargs=-1, metavar="[OLD] NEW")
-@option("--absent", "Write only if KEY does not exist; takes no OLD.")
+@option("--absent", "Write only if KEY does not exist. Omit OLD.")
 def cas(settings: GlobalOptions, key: str, values: tuple[str, ...], absent: bool) -> None:
     """Write NEW to KEY if its value is OLD (compare and swap).
 

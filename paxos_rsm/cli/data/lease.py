@@ -44,7 +44,7 @@ one_call(lease, "list", "Lease/LeaseLeases", "List all leases.")
 @click.argument("ttl", type=WholeRange(1, unit="s"), metavar="TTL")
 @option("--id", "Lease ID, in hexadecimal. [default: a random one]", LEASE_ID, name="number")
 def grant(settings: GlobalOptions, ttl: int, number: int | None) -> None:
-    """Create a lease with a time to live of TTL seconds. The server may grant more.
+    """Create a lease with a time to live of TTL seconds. The server may grant a longer TTL.
 
     Examples:
       paxos-rsm lease grant 60
@@ -95,7 +95,7 @@ def keep_alive(settings: GlobalOptions, lease_id: int, once: bool) -> None:
       paxos-rsm lease keep-alive 001d77aa9e38260f           until Ctrl-C or until the lease ends
       paxos-rsm lease keep-alive 001d77aa9e38260f --once
 
-    Exit codes: 0 also if the lease expires or is revoked; 1 with --once if there is no such lease.
+    Exits with 0 when the lease expires or is revoked. With --once, exits with 1 if the lease does not exist.
     """
     asyncio.run(_keep_alive(settings, lease_id, once))
 

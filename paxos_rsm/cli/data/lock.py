@@ -46,9 +46,13 @@ ATTEMPT_S_MIN = 1.0
     WholeRange(1, unit="s"),
     default=10,
 )
-@option("--timeout DURATION", "Wait this long for the lock and for the servers. 0 does not wait.", WAIT)
+@option(
+    "--timeout DURATION",
+    "Maximum time to wait for the lock and the servers. With 0, do not wait for the lock.",
+    WAIT,
+)
 @option("--every DURATION", "Run COMMAND only if no machine has run it in this interval.", INTERVAL)
-@option("--owner TEXT", "Name of the holder that others see. Default: host name and process id.", str)
+@option("--owner TEXT", "Holder name shown to other clients. Default: host name and process id.", str)
 @click.pass_context
 def lock(
     ctx: click.Context,
@@ -62,8 +66,8 @@ def lock(
 ) -> None:
     """Hold the lock NAME while COMMAND runs, or until Ctrl-C.
 
-    Waits until the lock is free, so every caller runs COMMAND in turn. COMMAND and its child processes end when the
-    lock is lost, and when this program is ended or killed. Details: docs/build/scripts.md.
+    Waits until the lock is free, so every caller runs COMMAND in turn. COMMAND and its child processes are terminated
+    if the lock is lost, or if this program is stopped or killed. See docs/build/scripts.md.
 
     Examples:
       paxos-rsm lock nightly-report ./report.sh       exits with the exit code of report.sh
@@ -75,8 +79,9 @@ def lock(
     COMMAND gets two environment variables. PAXOS_RSM_LOCK_KEY (also ETCD_LOCK_KEY) is the key that exists while the
     lock is held. PAXOS_RSM_LOCK_REV (also ETCD_LOCK_REV) is the fencing token, which is higher for each new holder.
 
-    Exit codes: that of COMMAND; 0 also if --every skipped it; 1 also if the lock was lost, which ends COMMAND;
-    2 no server could be reached; 5 interrupted, lock released; 75 the lock was still held after --timeout.
+    Exits with the exit code of COMMAND. Other exit codes: 0 --every skipped the run; 1 the lock was lost and COMMAND
+    was terminated; 2 no server could be reached; 5 interrupted, lock released; 75 the lock was still held after
+    --timeout.
     """
     if every is not None and not command:
         raise click.UsageError("--every needs a COMMAND")
@@ -168,7 +173,7 @@ def elect(settings: GlobalOptions, name: str, proposal: str | None, listen: bool
       paxos-rsm elect worker                          prints the leader, and each new one
       paxos-rsm elect worker -l -w json
 
-    Exit codes: 1 also if the leadership was lost; 5 interrupted, leadership given up.
+    Exits with 1 if leadership is lost. If interrupted, resigns and exits with 5.
     """
     election = os.fsencode(name)
     if listen or proposal is None:

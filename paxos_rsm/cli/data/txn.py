@@ -52,22 +52,15 @@ def txn(settings: GlobalOptions, interactive: bool) -> None:
 
     Examples:
       paxos-rsm txn -i                                asks for each section
-      paxos-rsm txn <<'TXN'
-      value("owner") = "me"
-      mod("owner") > "0"
-
-      put owner you
-
-      get owner
-
-      TXN
+      paxos-rsm txn < transaction.txt
+      printf 'value("owner") = "me"\\n\\nput owner you\\n\\nget owner\\n\\n' | paxos-rsm txn
 
     The input has three sections, each ended by an empty line: comparisons, requests to execute if all comparisons are
     true, and requests to execute otherwise. A comparison has a target (value, version, create, mod or lease), a key, an
     operator (= != < >) and a value, with key and value in double quotes. Requests are get, put and del with their
     flags.
 
-    Exit codes: 0 also if a comparison is false (it prints FAILURE); 3 an invalid transaction.
+    Exits with 0 even if a comparison is false, and with 3 if the transaction is invalid.
     """
     request = read_txn(text_lines(), click.echo if interactive else lambda heading: None)
     show(settings, ask_store(settings, "txn", request))

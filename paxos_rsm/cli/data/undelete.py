@@ -54,24 +54,27 @@ class _Request:
 @click.argument("prefix", shell_complete=complete_key)
 @option(
     "--rev N",
-    "Bring back the keys that existed at this revision. [default: the one before the deletion]",
+    "Restore the keys that existed at this revision. [default: the one before the deletion]",
     REVISION,
     name="revision",
 )
 @option(
-    "--until N", "With --rev: the last revision of the mistake. Keys deleted later stay deleted.", REVISION
+    "--until N",
+    "With --rev, the last revision whose changes are undone. Keys deleted later stay deleted.",
+    REVISION,
 )
-@option("--overwritten", "With --rev and --until: also undo the values that were written between them.")
+@option("--overwritten", "Also revert values that were overwritten between --rev and --until.")
 @option(
-    "--leased", "Also bring back keys whose lease still exists, with that lease. Do not use it for locks."
+    "--leased",
+    "Also restore keys whose lease still exists, and reattach them to it. Do not use this for locks.",
 )
-@option("-y --yes", "Write the keys. Without it, the command only shows what it would do.")
+@option("-y --yes", "Write the keys. Without this flag, the command only shows what it would do.")
 def undelete(settings: GlobalOptions, /, prefix: str, **flags: Any) -> None:
-    """Bring back deleted keys that start with PREFIX, and keep what was written since.
+    """Restore deleted keys that start with PREFIX, without undoing later writes.
 
-    The command finds the deletion in the history, which reaches back to the last compaction. If there are several,
-    it lists them. The keys get their old values and new revisions, in several transactions. An interrupted run may
-    be repeated.
+    The command finds the deletion in the history, which reaches back to the last compaction. If there are several
+    deletions, the command lists them. Restored keys have their old values and new revisions. They are written in
+    several transactions, and an interrupted run is safe to repeat.
 
     Examples:
       paxos-rsm undelete app/                         show what would come back

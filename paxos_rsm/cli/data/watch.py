@@ -58,7 +58,7 @@ class WatchCommand(SectionCommand):
 @bounds_options
 @option("--rev REV", "Start with the changes of this revision.", WholeRange(0), default=0)
 @option("--prev-kv", "Also print the previous key-value pair.")
-@option("--progress-notify", "Also print from time to time which revision was reached.")
+@option("--progress-notify", "Also print the current revision periodically.")
 @option("-i --interactive", "Read watch requests from standard input.")
 @click.pass_context
 def watch(ctx: click.Context, settings: GlobalOptions, /, **flags: Any) -> None:
@@ -72,12 +72,12 @@ def watch(ctx: click.Context, settings: GlobalOptions, /, **flags: Any) -> None:
       paxos-rsm watch -i                              reads lines: watch KEY [flags] [-- COMMAND], or progress
 
     COMMAND gets the environment variables PAXOS_RSM_WATCH_EVENT_TYPE (PUT or DELETE), PAXOS_RSM_WATCH_KEY,
-    PAXOS_RSM_WATCH_VALUE and PAXOS_RSM_WATCH_REVISION. The same variables exist as ETCD_WATCH_..., with key, value and
-    type in quotes. A variable that would reach 128 KiB or contain a zero byte is left unset. If COMMAND fails, the
+    PAXOS_RSM_WATCH_VALUE and PAXOS_RSM_WATCH_REVISION. They are also set as ETCD_WATCH_..., where the key, value and
+    type are quoted. A variable that would reach 128 KiB or contain a zero byte is left unset. If COMMAND fails, the
     watch ends.
 
-    Exit codes: 1 also if the next revision has been compacted or COMMAND failed; 3 an invalid line with -i;
-    5 interrupted.
+    Exits with 1 if the next revision has been compacted or COMMAND failed, with 3 after an invalid line with -i, and
+    with 5 if interrupted.
     """
     if flags["interactive"]:
         if flags["key"] is not None:

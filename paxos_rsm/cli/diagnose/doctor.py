@@ -47,13 +47,13 @@ DISTANT_MS = 10
 )
 @option(
     "--bundle FILE.tar.gz",
-    "Also write a support bundle: problems, overview, metrics and settings of the servers, and versions. "
-    "It has no keys, values, passwords, tokens or private keys.",
+    "Also write a support bundle: problems, overview, metrics and settings of the servers, and versions. The bundle "
+    "contains no keys, values, passwords, tokens or private keys.",
     OutputPath(),
 )
 @option(
     "--log FILE",
-    "Add the log of a server to the bundle, without keys of slow requests. May be given several times.",
+    "Add a server log to the bundle, with the keys of slow requests removed. May be given several times.",
     InputPath(),
     name="logs",
     multiple=True,
@@ -70,8 +70,8 @@ def doctor(
 ) -> None:
     """List problems and their remedies, most urgent first.
 
-    Checks the cluster at --endpoints. With --data-dir, --machine or --certificate it checks these instead, and the
-    cluster only if --endpoints is given, too.
+    Checks the cluster at --endpoints. With --data-dir, --machine or --certificate, it runs only those checks, unless
+    you also pass --endpoints.
 
     Examples:
       paxos-rsm doctor                                  the cluster; any member that answers is enough
@@ -80,8 +80,8 @@ def doctor(
       paxos-rsm doctor --bundle case-7.tar.gz --log n1.log
       paxos-rsm doctor -w json | jq -r '.problems[].text'
 
-    Exit codes: 0 everything is well; 6 warnings only; 1 something is broken, or one step away from it; 2 no server
-    could be reached; 3 DIR is not a data directory.
+    Exit codes: 0 no problems; 6 warnings only; 1 something is broken or about to break; 2 no server could be reached; 3
+    DIR is not a data directory.
     """
     from paxos_rsm.cli.diagnose.machine_check import check_certificate, check_directory, check_machine
     from paxos_rsm.server.monitoring.distances import ReportedDistances

@@ -130,8 +130,8 @@ def _print_simple(rows: "list[MemberStatus]", digests: dict[str, str]) -> None:
 
 
 @subcommand("status")
-@option("--digest", "Also print a hash of each state. Slow for large states.")
-@option("--watch", "Repeat it every second until Ctrl-C.")
+@option("--digest", "Also print a hash of each server's state. Slow for large states.")
+@option("--watch", "Refresh every second until Ctrl-C.")
 def status(settings: GlobalOptions, digest: bool, watch: bool) -> None:
     """Show all members, including unreachable ones: role, ballot, slots, sizes, version, objects.
 
@@ -142,10 +142,10 @@ def status(settings: GlobalOptions, digest: bool, watch: bool) -> None:
       paxos-rsm status --digest                       members with equal applied slots must have equal digests
       paxos-rsm status --watch                        `paxos-rsm top` shows more
 
-    A narrow terminal shows fewer columns; -w json and -w fields show all.
-    Exits with 2 if no member answers, and with 1 if there is no quorum or the endpoints are of different clusters.
-    With --user or access control, it also exits with 1 if there is no leader. With access control, only users see all
-    members. Other callers see their endpoints, and how many members answer.
+    A narrow terminal shows fewer columns; -w json and -w fields show all. Exits with 2 if no member answers, and with 1
+    if there is no quorum or the endpoints belong to different clusters. With --user or access control, it also exits
+    with 1 if there is no leader. With access control, only authenticated users see all members. Other callers see only
+    the endpoints that they specified and the number of members that respond.
     """
     use_service(settings)
     if not watch:

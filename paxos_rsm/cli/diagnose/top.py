@@ -44,14 +44,15 @@ KEYS = "q: end, m: member"
     show_default=False,
 )
 def top(settings: GlobalOptions, once: bool, interval_s: float) -> None:
-    """Show the problems of the cluster, its members with their load, and who waits for locks.
+    """Show cluster problems, the load on each member, and lock waiters.
 
     The column `behind` counts decided slots that a member has not yet applied. `write p99` is the latency from a
-    command's arrival to its execution. `hears` shows whether a member hears all running members; `not n2` on only one
-    side means a one-way partition. Each column of a plot covers five seconds. `sessions` includes eight per server.
+    command's arrival to its execution. `hears` shows whether a member hears from all running members. An entry such as
+    `not n2` on only one side indicates a one-way partition. Each column of a plot covers five seconds. `sessions`
+    includes eight internal sessions per server.
 
-    Lock holders are shown by their key's value, or else by address and user. The busiest keys and clients are
-    estimated from one in a hundred requests of the last minute.
+    Lock holders are shown by their key's value, or else by address and user. The busiest keys and clients are estimated
+    from a 1% sample of the last minute's requests.
 
     Examples:
       paxos-rsm top                                   q ends it, m shows the next member, s sorts slow requests by time

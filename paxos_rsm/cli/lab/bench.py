@@ -186,7 +186,12 @@ async def _progress_bar(loads: Sequence[_Load], seconds: float) -> AsyncIterator
 
 @subcommand("bench")
 @click.argument("kind", type=click.Choice(["write", "read"]))
-@option("--in-flight N", "Concurrent operations, over all clients.", WholeRange(1, 1_000_000), default=1)
+@option(
+    "--in-flight N",
+    "Total number of concurrent operations across all clients.",
+    WholeRange(1, 1_000_000),
+    default=1,
+)
 @option("--clients N", "Number of client processes.", WholeRange(1, 256), default=1)
 @option("--value-bytes N", "Size of each value.", WholeRange(0, unit="bytes"), default=200)
 @option("--keys N", "Number of keys.", WholeRange(1), default=10_000)
@@ -194,11 +199,11 @@ async def _progress_bar(loads: Sequence[_Load], seconds: float) -> AsyncIterator
 @option("--warm-up", "Duration of the warm-up.", DURATION, name="warm_up_s", default="1s")
 @option(
     "--rate N",
-    "Operations per second, over all clients. [default: as fast as they are answered]",
+    "Total operations per second across all clients. [default: as fast as they are answered]",
     click.FloatRange(0),
     default=0.0,
 )
-@option("--serializable", "read: answered from the server's state, possibly stale.")
+@option("--serializable", "Use serializable reads, which are answered locally and may be stale.")
 def bench(settings: GlobalOptions, /, kind: str, duration_s: float, warm_up_s: float, **load: Any) -> None:
     """Measure the throughput and latency of writes or reads.
 
@@ -210,8 +215,8 @@ def bench(settings: GlobalOptions, /, kind: str, duration_s: float, warm_up_s: f
       paxos-rsm bench write --in-flight 512 --rate 5000
 
     Without --rate, each operation in flight starts when the one before it has been answered (a closed loop). With
-    --rate, each operation is due at a fixed time and its latency counts from then, so a stall counts for all operations
-    that it delayed. The warm-up is not measured. Failed operations are counted as errors only.
+    --rate, each operation is due at a fixed time and its latency is measured from that time, so a stall shows up in
+    every operation that it delays. The warm-up is not measured. Failed operations are counted as errors only.
     """
     if load["clients"] > load["in_flight"]:
         raise click.UsageError(

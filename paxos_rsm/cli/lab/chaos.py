@@ -83,7 +83,7 @@ def rates_of(rate: float | None, seconds: float) -> Rates:
 
 
 @subcommand("chaos", connects=False, epilog=EPILOG)
-@option("--seed N", "Seed of the plan. [default: a random one]", WholeRange(0))
+@option("--seed N", "Seed for the fault schedule. [default: a random one]", WholeRange(0))
 @option(
     "--minutes M",
     f"Length of the run in minutes, at most {MINUTES_MAX} (a day).",
@@ -96,7 +96,7 @@ def rates_of(rate: float | None, seconds: float) -> Rates:
 @option("--times N", "Inject each fault N times, however long that takes.", WholeRange(1, TIMES_MAX))
 @option(
     "--rate N",
-    "Operations per second, without the probes. [default: 310, less in runs longer than 15 minutes]",
+    "Operations per second, not counting probes. [default: 310, less in runs longer than 15 minutes]",
     FiniteRange(10, 20_000),
 )
 @option("--plan", "Print the schedule of faults and exit.", name="plan_only")
@@ -118,7 +118,7 @@ def chaos(
 ) -> None:
     """Inject faults into real servers and check every answer.
 
-    Kills and stops local servers, cuts their links, fills their disks and makes syncs fail, while clients write and
+    Kills and pauses local servers, cuts their links, fills their disks and makes syncs fail, while clients write and
     read through all of them. Then checks that the answers are linearizable, that no acknowledged write was lost, and
     that none was executed twice. Measures how long writes were interrupted, and writes the tables to report.txt.
     """

@@ -107,7 +107,7 @@ def check() -> None:
 @option("--key", "Key to draw. [default: the key with the violation]", str)
 @option(
     "--incomplete",
-    "With --model revisions: other clients wrote too, so a revision without an operation is not a violation.",
+    "With --model revisions, allow revisions that no recorded operation explains, because other clients also wrote.",
 )
 @option(
     "-w --write-out",
@@ -137,8 +137,8 @@ def history(
 
     FILE has one JSON object per line, as described in docs/reference/checker.md; - reads standard input.
 
-    Exit codes: 0 linearizable; 1 a violation; 4 no verdict, because the time ran out or there was nothing to check,
-    which is not a pass; 128 invalid usage or an invalid history.
+    Exit codes: 0 linearizable; 1 a violation; 4 inconclusive (timed out or nothing to check), which is not a pass; 128
+    invalid usage or an invalid history.
     """
     from paxos_rsm import checker
 

@@ -123,11 +123,11 @@ def _free_directory(wanted: Mapping[str, Any], objects: str | None) -> Path:
 )
 @option(
     "--data-dir",
-    "Directory for data and logs. The next start continues with it. [default: paxos-rsm-cluster, or one with a number "
-    "for other options]",
+    "Directory for data and logs, reused by the next start. [default: paxos-rsm-cluster, with a numeric suffix if "
+    "that cluster has different options]",
     UserPath(file_okay=False),
 )
-@option("--tls", "Use TLS, with certificates made in DATA_DIR/certs.")
+@option("--tls", "Use TLS, with certificates generated in DATA_DIR/certs.")
 @server_options(
     lambda option: option.tuning or option.field in ("machine", "objects", "log_level", "log_format"),
     environment=True,
@@ -148,7 +148,8 @@ def cluster(
       paxos-rsm cluster --tls                         with TLS; prints the --cacert option for clients
       paxos-rsm cluster --election-timeout 300 --log-level debug
 
-    Then, in another terminal: paxos-rsm put greeting hello; paxos-rsm status; kill -9 one server and check again.
+    In another terminal, try `paxos-rsm put greeting hello` and `paxos-rsm status`. Then kill one server and check the
+    status again.
     """
     if base_port + 2 * size - 1 > 65_535:
         raise click.BadParameter(f"{size} servers need the ports up to {base_port + 2 * size - 1}")

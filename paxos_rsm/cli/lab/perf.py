@@ -90,8 +90,8 @@ def perf(ctx: click.Context, settings: GlobalOptions, name: str, duration_s: flo
       paxos-rsm check perf --load l --duration 10s
       paxos-rsm check perf --load m -w json
 
-    The keys are written below --prefix, which should have no other keys, and deleted at the end.
-    Exit codes: 0 PASS; 1 FAIL.
+    The test writes keys under --prefix and deletes them afterwards, so choose a prefix that holds no other keys. Exit
+    codes: 0 PASS; 1 FAIL.
     """
     from paxos_rsm.cli.lab.bench import plan, run_bench
 

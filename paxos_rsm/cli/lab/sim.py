@@ -48,7 +48,7 @@ def parse_change(text: str) -> tuple[str, Any]:
 @subcommand("sim", logs_in=False)
 @option(
     "--program MODULE:FUNCTION",
-    "Run `await FUNCTION(world)` with whole servers and clients, as simulate_program does.",
+    "Run `await FUNCTION(world)` with complete servers and clients, as simulate_program does.",
     str,
 )
 @option("--seeds N", "Number of seeds to run.", WholeRange(1), default=200)
@@ -68,25 +68,25 @@ def parse_change(text: str) -> tuple[str, Any]:
 )
 @option(
     "--set NAME=VALUE",
-    "Override what the seed determines: a field of the scenario, or the rate of a fault. "
-    "With --program: FAULT=0, faults_end_s or timeout_s.",
+    "Override a scenario field or fault rate that the seed would choose. With --program, the choices are FAULT=0, "
+    "faults_end_s or timeout_s.",
     Parsed("name=value", parse_change),
     name="changes",
     multiple=True,
 )
 @option(
     "--coverage/--no-coverage",
-    "Fail if a fault or branch never occurred, or do not count them. "
+    "Fail if a fault or branch never occurred; --no-coverage skips counting. "
     f"[default: fail with {COVERAGE_SEEDS_MIN} seeds or more]",
     default=None,
 )
 @option("--seed N", "Run only this seed.", WholeRange(0))
 @option("--trace", "With --seed: print everything that happened.")
 @option("--minimize", "With --seed: find a smaller run with the same failure.", name="small")
-@option("--pin", "With --seed: keep a failing run as a file for the tests.", name="keep")
+@option("--pin", "With --seed: save a failing run as a regression test.", name="keep")
 @option(
     "--pin-dir DIR",
-    "Directory for the files of --pin.",
+    "Directory where --pin saves runs.",
     UserPath(file_okay=False),
     default=Path("tests/sim/pinned"),
 )
@@ -252,7 +252,7 @@ def _print_campaign(campaign: Campaign[Any], wall_s: float, *, covered: bool) ->
     if campaign.healed_in_ticks:
         longest = max(campaign.healed_in_ticks)
         click.echo(
-            f"recovered at most {longest} ticks ({longest / ELECTION_TICKS:.1f} election time-outs) after the faults"
+            f"recovered at most {longest} ticks ({longest / ELECTION_TICKS:.1f} election timeouts) after the faults"
         )
     if covered:
         for name in campaign.unreached:

@@ -13,12 +13,12 @@ from paxos_rsm.cli.options import FILE, GlobalOptions, Parsed, option, parse_end
 @click.argument("destination", type=Parsed("host:port,...", parse_endpoints))
 @option(
     "--refuse-writes",
-    "On Ctrl-C, first make the source refuse all changes, by the alarm CORRUPT. `alarm disarm` ends this.",
+    "On Ctrl-C, first block writes to the source by raising the CORRUPT alarm. Clear it with `alarm disarm`.",
 )
-@option("--dest-user NAME:PASSWORD", "User at the destination, who needs the role root.", str)
+@option("--dest-user NAME:PASSWORD", "User to log in as at the destination. Must have the root role.", str)
 @option("--dest-cacert FILE", "CA certificates for verifying the destination. Enables TLS.", FILE)
 @option("--dest-cert FILE", "Client certificate for the destination.", FILE)
-@option("--dest-key FILE", "Key of this certificate.", FILE)
+@option("--dest-key FILE", "Private key of --dest-cert.", FILE)
 def mirror(
     settings: GlobalOptions,
     /,
@@ -31,13 +31,13 @@ def mirror(
 ) -> None:
     """Copy every change of the cluster at --endpoints to DESTINATION, until Ctrl-C.
 
-    Both may be etcd or paxos_rsm. DESTINATION must start from a backup of the other cluster and get no other writes.
-    It gets the same keys, revisions and leases. Start this command before DESTINATION, because it keeps leases from
-    expiring there. Changes of users and roles are not copied. The source must not compact changes before they are
-    copied.
+    Either cluster may run etcd or paxos_rsm. DESTINATION must start from a backup of the source and receive no other
+    writes. It ends up with the same keys, revisions and leases. Start this command before you start DESTINATION, so
+    that it can keep leases from expiring there. Changes to users and roles are not copied. The source must not compact
+    changes before they are copied.
 
-    Ctrl-C ends the command when DESTINATION has all changes that were made until then. The exit status is 0 only if
-    all keys of both clusters were compared and are equal.
+    After Ctrl-C, the command exits once DESTINATION has every change made up to that point. The exit status is 0 only
+    if all keys of both clusters were compared and are equal.
 
     Examples:
       paxos-rsm mirror --endpoints 10.0.0.9:2379 10.0.0.1:2379,10.0.0.2:2379 --refuse-writes

@@ -496,7 +496,7 @@ class SessionCall:
         timeout_ms = message.session_timeout_ms
         if timeout_ms and not SESSION_TIMEOUT_MS_MIN <= timeout_ms <= SESSION_TIMEOUT_MS_MAX:
             raise InvalidArgument(
-                f"a session time-out of {timeout_ms} ms is not within "
+                f"a session timeout of {timeout_ms} ms is not within "
                 f"{SESSION_TIMEOUT_MS_MIN}..{SESSION_TIMEOUT_MS_MAX}; omit it to use the server's default"
             )
         self._handle = self._replica.attach(self, message.session, timeout_ms, caller)

@@ -69,6 +69,6 @@ class Settings:
                 raise ConfigError(f"{name} is {getattr(self, name)}; it must be at least {least}")
         if self.election_ticks < 3 * self.heartbeat_ticks:
             raise ConfigError(
-                f"an election time-out of {self.election_ticks} ticks is less than three heartbeats of "
+                f"an election timeout of {self.election_ticks} ticks is less than three heartbeats of "
                 f"{self.heartbeat_ticks}: one lost heartbeat would cost the leader its place"
             )

@@ -327,7 +327,7 @@ class ReplicaLoop:
             if self.rebuilds > REBUILDS_MAX:
                 raise MachineFailed(
                     f"the state of this server has gone wrong {self.rebuilds} times since the start. Its memory or "
-                    "processor may be faulty, or it runs another version of the state machine than the other members. "
+                    "CPU may be faulty, or it runs another version of the state machine than the other members. "
                     "Run the member on another machine, or remove it from the cluster"
                 )
         for member in self.network.arrived():

@@ -73,7 +73,7 @@ class Roster:
         node.distances.update({peer: math.ceil(ms / tick_ms) for peer, ms in distances_ms.items()})
         if before == node.settings.election_ticks < node.distances.election_ticks:
             log.info(
-                "round trips to a member take up to %d ms, so its election time-out is %d ms, above --election-timeout",
+                "round trips to a member take up to %d ms, so its election timeout is %d ms, above --election-timeout",
                 max(distances_ms.values()),
                 node.distances.election_ticks * tick_ms,
             )

@@ -116,7 +116,7 @@ class LocalServer:
 
     @property
     def endpoint(self) -> str:
-        """Address for clients, ``host:port`` or ``https://host:port``; with ``proxied_clients`` that of the proxy."""
+        """Client address, ``host:port`` or ``https://host:port``. With ``proxied_clients``, this is the proxy."""
         return Endpoint(f"{HOST}:{self._proxy_port or self.client_port}", self._tls)
 
     @property
@@ -131,7 +131,7 @@ class LocalServer:
 
     @property
     def faults(self) -> ServerFaults:
-        """Faults of disk and clock. Raises LocalClusterError unless the cluster was made with ``shim=True``."""
+        """Controls disk and clock faults. Raises LocalClusterError unless the cluster was made with ``shim=True``."""
         if self._faults is None:
             raise LocalClusterError(f"{self.name} runs without the shim: make the cluster with shim=True")
         return self._faults
@@ -194,7 +194,7 @@ class LocalServer:
         self.send_signal(signal.SIGCONT)
 
     def send_signal(self, number: signal.Signals) -> None:
-        """Sends a signal. Raises LocalClusterError if the process does not run."""
+        """Sends a signal. Raises LocalClusterError if the process is not running."""
         if self._process is None or not self.running:
             raise LocalClusterError(f"{self.name} is not running: {number.name} cannot be sent")
         self._process.send_signal(number)
@@ -215,14 +215,14 @@ class LocalServer:
         return code
 
     def request_end(self) -> None:
-        """Sends SIGTERM once, without waiting. A second SIGTERM may make a server stop at once instead of in order."""
+        """Sends SIGTERM once, without waiting. A second SIGTERM could make the server skip its graceful shutdown."""
         if self._process is not None and self.running and not self._asked_to_end:
             self._asked_to_end = True
             self._process.terminate()
             self._process.send_signal(signal.SIGCONT)  # a paused process does not handle SIGTERM
 
     def restart(self, *, kill: bool = False) -> None:
-        """Stops the process, with ``kill`` by SIGKILL, and starts it again. Does not wait until it serves clients."""
+        """Stops the process (with SIGKILL if ``kill``) and starts it again. Does not wait until it serves clients."""
         if kill:
             self.kill()
         elif self.running:
@@ -243,13 +243,13 @@ class LocalServer:
         return self._disk
 
     def wipe(self) -> None:
-        """Deletes the data directory. Raises LocalClusterError if the process runs."""
+        """Deletes the data directory. Raises LocalClusterError if the process is running."""
         if self.running:
             raise LocalClusterError(f"{self.name} is running: stop it before you wipe its data")
         shutil.rmtree(self.data_dir, ignore_errors=True)
 
     def wait(self, timeout_s: float = 15.0) -> int:
-        """Waits until the process ends without a signal, and returns its exit code. Raises LocalClusterError."""
+        """Waits for the process to exit, without signalling it, and returns its exit code. Raises LocalClusterError."""
         if self._process is None:
             raise LocalClusterError(f"{self.name} was never started")
         try:
@@ -343,20 +343,22 @@ def _name_of(machine: type | str) -> str:
 class LocalCluster:
     """Servers ``n1``, ``n2``, ... on this machine.
 
-    Clients use the ports base_port, base_port + 2, ... and peers the ports above; 0 chooses free ports. Without
-    ``directory``, the data is in a temporary directory, which :meth:`close` removes. ``options`` are further flags of
-    the server without leading dashes. ``environment`` is added to that of this process, without PAXOS_RSM_* variables.
-    Each server with a machine or objects has its own PYTHONHASHSEED, so that mistakes with the order of sets show.
+    Clients use the ports base_port, base_port + 2, ... and peers use the ports in between. A base_port of 0 picks free
+    ports. Without ``directory``, the data is in a temporary directory, which :meth:`close` removes. ``options`` are
+    extra server flags, without leading dashes. ``environment`` is added to this process's environment, whose
+    PAXOS_RSM_* variables are not inherited. Each server with a machine or objects has its own PYTHONHASHSEED, which
+    exposes code that depends on set order.
 
     ``machine`` is the class of the state machine, or its name, ``module:Class``; without it, the servers run the
-    key-value store. ``objects`` has the classes of replicated objects beside the store, by name.
+    key-value store. ``objects`` maps names to the classes of replicated objects that run alongside the store.
 
-    ``proxied`` puts every link between servers under the control of :attr:`links`, ``proxied_clients`` also those of
-    clients. ``shim`` preloads the library for :attr:`LocalServer.faults`. ``disk_bytes`` gives each server (or each
-    named one) a disk for :meth:`LocalServer.fill_disk`. Raises FaultUnavailable if this machine does not support them.
+    ``proxied`` puts every link between servers under the control of :attr:`links`, and ``proxied_clients`` does the
+    same for client links. ``shim`` preloads the library for :attr:`LocalServer.faults`. ``disk_bytes`` gives each
+    server (or each named one) a disk for :meth:`LocalServer.fill_disk`. Raises FaultUnavailable if this machine does
+    not support them.
 
-    ``tls`` makes an authority and a certificate for all servers in ``directory/certs``. Clients need only ``ca.crt``
-    there. Raises ConfigError if the extra ``tls`` is not installed.
+    ``tls`` creates a CA and a certificate for all servers in ``directory/certs``. Clients need only ``ca.crt`` there.
+    Raises ConfigError if the extra ``tls`` is not installed.
     """
 
     def __init__(
@@ -382,7 +384,7 @@ class LocalCluster:
             raise LocalClusterError(f"a cluster cannot have {size} servers: it needs one at least")
         if command is None and not all(map(importlib.util.find_spec, SERVER_PACKAGES)):
             raise LocalClusterError(
-                "servers in processes of their own need the extra `cli`: pip install 'paxos-rsm[cli]'. "
+                "servers in separate processes need the extra `cli`: pip install 'paxos-rsm[cli]'. "
                 "InProcessCluster (the fixture paxos_cluster_inprocess) works without it"
             )
         self._flags = ["--machine", _name_of(machine)] if machine is not None else []
@@ -431,7 +433,7 @@ class LocalCluster:
 
     @property
     def certificates(self) -> Path:
-        """Directory of the certificates that ``tls`` makes."""
+        """Directory of the certificates that ``tls`` creates."""
         return self.directory / "certs"
 
     def _certify(self) -> list[str]:
@@ -496,11 +498,11 @@ class LocalCluster:
 
     @property
     def endpoints(self) -> list[str]:
-        """Addresses for clients of all servers, running or not."""
+        """Client addresses of all servers, running or not."""
         return [server.endpoint for server in self]
 
     def client(self, **options: Any) -> "Client":
-        """Returns a blocking client of all servers, which :meth:`close` closes. ``options`` are those of Client."""
+        """Returns a blocking client for all servers, which :meth:`close` closes. ``options`` are those of Client."""
         from paxos_rsm.client import Client
 
         self._clients.append(Client(self.endpoints, **options))
@@ -525,9 +527,9 @@ class LocalCluster:
     # ---- start and end -----------------------------------------------------------------------------------
 
     def add(self, name: str | None = None) -> LocalServer:
-        """Creates a further server, which is to join the running cluster. Does not start it.
+        """Creates an additional server that will join the running cluster. Does not start it.
 
-        First add its :attr:`LocalServer.peer_url` to the members, then start it. The default ``name`` has the next
+        First add its :attr:`LocalServer.peer_url` to the members, then start it. The default ``name`` uses the next
         number. Raises LocalClusterError if the links are proxied, because their ports are fixed.
         """
         if self._links is not None:
@@ -547,7 +549,7 @@ class LocalCluster:
         self._servers.pop(name).close()
 
     def start(self, *, wait: bool = True, timeout_s: float = 30.0) -> None:
-        """Starts every server that does not run. With ``wait``, waits until all of them follow one leader."""
+        """Starts every server that is not running. With ``wait``, waits until all of them follow one leader."""
         _started[self] = os.getpid()
         after_exit_handlers(_close_all)
         for server in self:
@@ -602,7 +604,7 @@ class LocalCluster:
     # ---- status ------------------------------------------------------------------------------------------
 
     def statuses(self, *, digest: bool = False) -> dict[str, admin_pb2.StatusResponse]:
-        """Returns the status of every server that answers, by name."""
+        """Returns the status of every server that answers, keyed by name."""
         running = self.running
         answers = zip(running, _ask(running, digest, STATUS_TIMEOUT_S), strict=True)
         return {server.name: answer for server, answer in answers if not isinstance(answer, RpcError)}

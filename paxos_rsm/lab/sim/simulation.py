@@ -307,7 +307,7 @@ class Simulation:
         waiting += [c.number for c in self.unary_clients if c.has_commands]
         starved = [p.home for p in probes if p.answered < PROBE_COMMANDS or not p.read]
         return (
-            f"not recovered {HEAL_ELECTIONS} election time-outs after the end of all faults: {servers}; "
+            f"not recovered {HEAL_ELECTIONS} election timeouts after the end of all faults: {servers}; "
             f"clients without results: {waiting}; servers that have not served their clients: {starved}"
         )
 

@@ -72,13 +72,13 @@ class ReportedDistances:
         distance = f"the round trip of {round_trip_ms:,.0f} ms to {farthest.status.name}"
         flag = f"`--election-timeout {_rounded_up(ADVISED_ROUND_TRIPS * round_trip_ms)}`"
         if server.election_timeout_ms:
-            timeout = f"an election time-out of {server.election_timeout_ms:,} ms"
+            timeout = f"an election timeout of {server.election_timeout_ms:,} ms"
             text = f"{name} has {timeout}, too short for {distance}"
             remedy = f"Check the network between them. If it is that slow, restart the servers with {flag}"
         elif any(member.round_trip_us for member in server.status.members):
             return  # the server adapts its time-out, but only its status is known
         else:
-            text = f"{name} runs an earlier release, whose election time-out does not follow {distance}"
+            text = f"{name} runs an earlier release, whose election timeout does not adapt to {distance}"
             remedy = f"Upgrade it. Until then, run it with {flag}"
         yield pb.Problem(member=name, text=text, remedy=remedy)
 

@@ -75,19 +75,25 @@ class Metrics(Collector):
         """Yields the metrics. Called by the registry, in a thread."""
         yield from self._on_loop
         limit = memory_limit_bytes()
-        yield GaugeMetricFamily("paxos_rsm_memory_limit_bytes", "Memory of the cgroup or machine.", limit)
+        yield GaugeMetricFamily(
+            "paxos_rsm_memory_limit_bytes",
+            "Memory limit of the cgroup, or else the machine's total memory.",
+            limit,
+        )
         yield GaugeMetricFamily(
             "paxos_rsm_fitting_quota_bytes",
-            "Largest quota that fits that memory.",
+            "Largest store quota that fits within the memory limit.",
             fitting_quota_bytes(limit),
         )
         try:
             disk = shutil.disk_usage(self._directory)
         except OSError:
             return  # another program has deleted the directory; the operator needs the other metrics now
-        yield GaugeMetricFamily("paxos_rsm_disk_bytes", "Size of the disk of the data directory.", disk.total)
         yield GaugeMetricFamily(
-            "paxos_rsm_disk_free_bytes", "Free bytes on the disk of the data directory.", disk.free
+            "paxos_rsm_disk_bytes", "Size of the disk that holds the data directory.", disk.total
+        )
+        yield GaugeMetricFamily(
+            "paxos_rsm_disk_free_bytes", "Free bytes on the disk that holds the data directory.", disk.free
         )
 
     def _gauges(self) -> Iterator[Metric]:
@@ -99,40 +105,49 @@ class Metrics(Collector):
             ("etcd_server_has_leader", "Whether this server knows a leader.", bool(status.leader)),
             ("etcd_server_is_leader", "Whether this server is the leader.", leads),
             ("etcd_server_is_learner", "Whether this server is a learner.", status.isLearner),
-            ("etcd_server_proposals_committed_total", "The last decided slot.", status.raftIndex),
-            ("etcd_server_proposals_applied_total", "The last applied slot.", status.raftAppliedIndex),
+            ("etcd_server_proposals_committed_total", "Highest decided log slot.", status.raftIndex),
+            ("etcd_server_proposals_applied_total", "Highest applied log slot.", status.raftAppliedIndex),
             (
                 "etcd_server_proposals_pending",
-                "Frames of commands without a result.",
+                "Number of command batches that are awaiting a result.",
                 replica.frames.pending_frames(),
             ),
             ("paxos_rsm_log_bytes", "Size of the log on disk.", state.log_bytes),
-            ("paxos_rsm_disk_full", "Whether the log of this server waits for disk space.", state.disk_full),
+            (
+                "paxos_rsm_disk_full",
+                "Whether this server is waiting for disk space to write its log.",
+                state.disk_full,
+            ),
             (
                 "paxos_rsm_file_lost_timestamp_seconds",
-                "When a file of the data directory was last found deleted or changed; 0: not since the start.",
+                "Time when a data file was last found deleted or modified, or 0 if none has been since startup.",
                 state.file_lost_at,
             ),
             (
                 "paxos_rsm_divergent_members",
-                "Members whose state differs from that of a majority.",
+                "Number of members whose state differs from the majority's.",
                 len(state.divergent),
             ),
-            ("paxos_rsm_sessions", "Open sessions of clients and servers.", state.sessions),
-            ("paxos_rsm_time_seconds", "The clock of this server.", time.time()),
-            ("paxos_rsm_snapshot_slot", "Slot of the newest snapshot on disk; 0: none.", state.snapshot_slot),
+            ("paxos_rsm_sessions", "Number of open client and server sessions.", state.sessions),
+            ("paxos_rsm_time_seconds", "Current time on this server's clock.", time.time()),
+            (
+                "paxos_rsm_snapshot_slot",
+                "Slot of the newest snapshot on disk, or 0 if there is none.",
+                state.snapshot_slot,
+            ),
             (
                 "paxos_rsm_backup_timestamp_seconds",
-                "When a client last read a whole backup from this server; 0: not since its start.",
+                "Time when a client last downloaded a complete backup from this server, or 0 if none has since "
+                "startup.",
                 etcd.maintenance.backup_at,
             ),
         ]
         if configuration is not None:
             rows += [
-                ("paxos_rsm_voters", "Members that vote.", len(configuration.nodes)),
+                ("paxos_rsm_voters", "Number of voting members.", len(configuration.nodes)),
                 (
                     "paxos_rsm_spare_voters",
-                    "Further voters that may fail before there is no quorum, as this server sees it.",
+                    "Number of additional voters that can fail without losing quorum, as seen by this server.",
                     spare_voters(state),
                 ),
             ]
@@ -141,15 +156,15 @@ class Metrics(Collector):
                 # Alerts compare the first one with the quota, so it must be what the quota counts.
                 ("etcd_mvcc_db_total_size_in_bytes", "Size of the state.", store.state_bytes),
                 ("etcd_mvcc_db_total_size_in_use_in_bytes", "Size of the state.", store.state_bytes),
-                ("etcd_debugging_mvcc_keys_total", "Keys.", len(store)),
+                ("etcd_debugging_mvcc_keys_total", "Number of keys.", len(store)),
                 ("etcd_debugging_mvcc_current_revision", "The latest revision.", store.revision),
                 (
                     "etcd_debugging_mvcc_compact_revision",
                     "The latest compacted revision.",
                     store.compacted_revision,
                 ),
-                ("etcd_debugging_mvcc_watcher_total", "Watches at this server.", etcd.watch_count),
-                ("paxos_rsm_leases", "Leases.", store.lease_count),
+                ("etcd_debugging_mvcc_watcher_total", "Number of watches on this server.", etcd.watch_count),
+                ("paxos_rsm_leases", "Number of leases.", store.lease_count),
             ]
             if store.quota_bytes:
                 rows.append(
@@ -168,7 +183,7 @@ class Metrics(Collector):
             yield family
         certificates = GaugeMetricFamily(
             "paxos_rsm_certificate_expiry_timestamp_seconds",
-            "When a certificate of this server expires.",
+            "Expiry time of each of this server's certificates.",
             labels=["file"],
         )
         for file, ends_at in self._certificate_ends.items():
@@ -187,7 +202,7 @@ class Metrics(Collector):
         for name, meaning, value in (
             (
                 "etcd_server_leader_changes_seen",
-                "Leaders that this server has seen.",
+                "Number of leader changes that this server has seen.",
                 state.leader_changes,
             ),
             ("etcd_server_proposals_failed", "Writes whose clients got no result.", failed),
@@ -201,22 +216,26 @@ class Metrics(Collector):
             yield CounterMetricFamily(
                 "etcd_mvcc_delete", "Deletions that this server has applied.", counts.deletes
             )
-            yield CounterMetricFamily("etcd_mvcc_range", "Ranges that this server has read.", counts.ranges)
+            yield CounterMetricFamily(
+                "etcd_mvcc_range", "Range reads that this server has served.", counts.ranges
+            )
             yield CounterMetricFamily(
                 "etcd_mvcc_txn", "Transactions that this server has executed.", counts.txns
             )
-        syncs = HistogramMetricFamily("etcd_disk_wal_fsync_duration_seconds", "Durations of the log's syncs.")
+        syncs = HistogramMetricFamily(
+            "etcd_disk_wal_fsync_duration_seconds", "Latency of write-ahead log syncs."
+        )
         _add(syncs, [], state.syncs)
         yield syncs
 
     def _calls(self) -> Iterator[Metric]:
         labels = ["grpc_type", "grpc_service", "grpc_method"]
-        started = CounterMetricFamily("grpc_server_started", "Calls that have begun.", labels=labels)
+        started = CounterMetricFamily("grpc_server_started", "Number of gRPC calls started.", labels=labels)
         handled = CounterMetricFamily(
-            "grpc_server_handled", "Calls that have ended.", labels=[*labels, "grpc_code"]
+            "grpc_server_handled", "Number of gRPC calls completed.", labels=[*labels, "grpc_code"]
         )
         seconds = HistogramMetricFamily(
-            "grpc_server_handling_seconds", "Durations of ended calls.", labels=labels
+            "grpc_server_handling_seconds", "Latency of completed gRPC calls.", labels=labels
         )
         for path, method in self._clients.calls.methods.items():
             if not (method.started or path.startswith(SHOWN_ALWAYS)):
@@ -233,13 +252,17 @@ class Metrics(Collector):
 
     def _account(self) -> Iterator[Metric]:
         held = GaugeMetricFamily(
-            "paxos_rsm_client_bytes", "Memory that is held for clients.", labels=["kind"]
+            "paxos_rsm_client_bytes",
+            "Memory held for client requests, responses and events.",
+            labels=["kind"],
         )
         waiting = GaugeMetricFamily(
-            "paxos_rsm_client_waiting", "Large items that wait for memory.", labels=["kind"]
+            "paxos_rsm_client_waiting",
+            "Number of large requests, responses or events waiting for memory.",
+            labels=["kind"],
         )
         ended = CounterMetricFamily(
-            "paxos_rsm_client_refused", "Calls that were ended to free memory.", labels=["kind"]
+            "paxos_rsm_client_refused", "Calls aborted to free memory.", labels=["kind"]
         )
         for kind, ledger in self._clients.calls.account or ():
             held.add_metric([kind], ledger.size_bytes)
@@ -253,10 +276,12 @@ class Metrics(Collector):
             "etcd_network_peer_received_bytes", "Bytes received from a member.", labels=["From"]
         )
         failures = CounterMetricFamily(
-            "etcd_network_peer_sent_failures", "Messages to a member that was not connected.", labels=["To"]
+            "etcd_network_peer_sent_failures",
+            "Messages not sent because the member was disconnected.",
+            labels=["To"],
         )
         seconds = HistogramMetricFamily(
-            "etcd_network_peer_round_trip_time_seconds", "Round trips to a member.", labels=["To"]
+            "etcd_network_peer_round_trip_time_seconds", "Round-trip time to a member.", labels=["To"]
         )
         for member_id, traffic in self._replica.peers.traffic().items():
             who = [f"{member_id:x}"]

@@ -46,8 +46,8 @@ REMEDIES = {
 """What to do, by alert, the worst first."""
 START = "Start its server, or restart it if it hangs, and look at its log"
 WITHOUT_A_MAJORITY = (
-    f"{START}: then nothing is lost. Only if the disks of a majority are lost for good, restore a backup, or stop a "
-    "remaining server and run `paxos-rsm server --force-new-cluster` there. That shows what would be lost, and needs "
+    f"{START}: then nothing is lost. Only if the disks of a majority are permanently lost, restore a backup, or stop "
+    "a remaining server and run `paxos-rsm server --force-new-cluster` there. That shows what would be lost, and needs "
     "the server's flags unless systemd runs it"
 )
 IF_FORKED = f"If its log reports a fork, keep its data directory. {SEE_FORKS}"
@@ -57,7 +57,7 @@ NO_STATE = (
     "are damaged or lost: restore a backup (docs/operate/runbook.md#all-servers-are-lost)"
 )
 RENEW = (
-    "Check the clocks. If they are right, issue new certificates where the authority is, and install them. "
+    "Check the clocks. If they are right, issue new certificates from your CA, and install them. "
     "`paxos-rsm setup` renews those that it has made, and prints how to install them. No server needs a restart"
 )
 OUT_OF_DATE = re.compile(r"certificate (has expired|is not valid yet)")
@@ -140,7 +140,7 @@ def _expired_lists(server: pb.ServerOverview, now_ms: int) -> Iterator[pb.Proble
                 member=name,
                 text=f"the revocation list {file} of {name} expired on {_utc(ends_at_ms)}, so certificates that were "
                 "revoked since are still accepted",
-                remedy="Replace the file with the authority's current list. A restart is not needed",
+                remedy="Replace the file with the CA's current list. A restart is not needed",
             )
 
 

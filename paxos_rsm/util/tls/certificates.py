@@ -114,9 +114,7 @@ def _make(
     if is_signed:
         authority, signing_key = _authority(directory)
         if authority.not_valid_after_utc < now:
-            raise ConfigError(
-                f"the authority {directory / AUTHORITY}.crt has expired: make one in a new directory"
-            )
+            raise ConfigError(f"the CA {directory / AUTHORITY}.crt has expired: make one in a new directory")
         issuer, ends = authority.subject, min(ends, authority.not_valid_after_utc)
     builder = (
         x509.CertificateBuilder()
@@ -174,7 +172,7 @@ def _authority(directory: Path) -> "tuple[x509.Certificate, ec.EllipticCurvePriv
     except OSError as error:
         raise ConfigError(f"cannot read {error.filename}: {error.strerror}") from None
     except (TypeError, ValueError) as error:
-        raise ConfigError(f"{file}.crt and .key are not a certificate authority: {error}") from None
+        raise ConfigError(f"{file}.crt and .key are not a CA certificate and key: {error}") from None
     if certificate.public_key() != key.public_key():
         raise ConfigError(f"{file}.key does not belong to {file.name}.crt")
     return certificate, key  # type: ignore[return-value] # the key of an authority can sign, whatever its kind

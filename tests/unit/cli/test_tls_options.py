@@ -64,8 +64,8 @@ async def test_commands_with_tls(authority, server):
         ),
         (
             {"PAXOS_RSM_CACERT": str(client.cert_file)},
-            f"Error: no server can be used: https://{server.endpoint}: no trusted authority has signed its "
-            "certificate; name the certificate of its authority as CA file\n",
+            f"Error: no server can be used: https://{server.endpoint}: no trusted CA has signed its "
+            "certificate; pass the certificate of its CA as the CA file\n",
         ),
         (
             {"PAXOS_RSM_CERT": "", "PAXOS_RSM_KEY": ""},

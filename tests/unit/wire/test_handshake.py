@@ -15,7 +15,7 @@ def test_what_another_attempt_would_not_change():
     for reason, words in (
         ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "give a certificate and its key"),
         ("SSLV3_ALERT_HANDSHAKE_FAILURE", "it may want a certificate"),
-        ("TLSV1_ALERT_UNKNOWN_CA", "does not trust the authority of our certificate"),
+        ("TLSV1_ALERT_UNKNOWN_CA", "does not trust the CA of our certificate"),
         ("SSLV3_ALERT_CERTIFICATE_EXPIRED", "our certificate has expired"),
         ("TLSV1_ALERT_PROTOCOL_VERSION", "our versions of TLS"),
         ("WRONG_VERSION_NUMBER", "does not speak TLS"),
@@ -26,7 +26,7 @@ def test_what_another_attempt_would_not_change():
     for error.verify_code, words in (
         (10, "has expired"),
         (62, "is not valid for db1"),
-        (20, "no trusted authority"),
+        (20, "no trusted CA"),
         (999, "not valid: odd"),
     ):
         assert words in mismatch(error, "db1")

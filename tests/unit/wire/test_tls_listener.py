@@ -93,7 +93,7 @@ async def test_a_client_without_a_certificate(authority):
 @pytest.mark.parametrize(
     ("who", "seen_by_the_client", "seen_by_the_server"),
     [
-        ("stranger", "does not trust the authority of our certificate", "no trusted authority has signed"),
+        ("stranger", "does not trust the CA of our certificate", "no trusted CA has signed"),
         ("former", "our certificate has expired", "its certificate has expired"),
     ],
 )
@@ -168,7 +168,7 @@ async def test_the_first_protocol_that_the_client_names_is_chosen(authority, off
 
 async def test_a_client_that_does_not_trust_us(authority):
     async with listening(authority) as port:
-        with pytest.raises(RpcError, match="no trusted authority"):
+        with pytest.raises(RpcError, match="no trusted CA"):
             await port.echo(replace(authority.client(), ca_file=""))
         assert "it may not trust this server's certificate" in await port.why()
 
@@ -186,7 +186,7 @@ async def test_a_client_that_says_that_it_does_not_trust_us(authority):
 
     async with listening(authority) as port:
         await asyncio.to_thread(connect, port.port)
-        assert "does not trust the authority of this server" in await port.why()
+        assert "does not trust the CA of this server" in await port.why()
 
 
 async def test_a_client_without_tls(authority):

@@ -11,7 +11,7 @@ const percent = (value) => `${Math.round(value)} %`;
 const PLOTS = [
   { title: "Writes", field: "writes_per_s", written: rate, isSum: true },
   { title: "Reads", field: "reads_per_s", written: rate, isSum: true },
-  { title: "Processor", field: "cpu_percent", written: percent, least: 100 },
+  { title: "CPU", field: "cpu_percent", written: percent, least: 100 },
   { title: "Write time", field: "write_p99_us", median: "write_median_us", written: microseconds, least: 1000 },
   { title: "Read time", field: "read_p99_us", median: "read_median_us", written: microseconds, least: 1000 },
   { title: "Disk sync", field: "sync_p99_us", written: microseconds, least: 1000 },

@@ -130,7 +130,7 @@ def test_mistakes_write_nothing():
         ("../a=127.0.0.1", 1, "cannot name a machine"),
         ("root=127.0.0.1", 1, "that of a user or a folder"),
         ("app=127.0.0.1 --user app", 1, "that of a user or a folder"),
-        ("127.0.0.1 --user ca", 1, "the authority's files"),
+        ("127.0.0.1 --user ca", 1, "the CA's files"),
         ("127.0.0.1 --peer-port 2379", 1, "cannot share the port"),
         ("127.0.0.1 --remove db9", 1, "no machine 'db9'"),
     ):

@@ -197,7 +197,7 @@ async def test_another_cluster_is_refused_and_left_alone(server, connect, machin
 async def test_settings_that_no_server_takes_are_told_at_once(start_server, connect):
     servers = [await start_server() for _ in range(2)]
     caller = connect(*servers, session_timeout_ms=1)
-    with pytest.raises(InvalidArgument, match="a session time-out of 1 ms is not within"):
+    with pytest.raises(InvalidArgument, match="a session timeout of 1 ms is not within"):
         await caller.submit("a")
     assert (await caller.query()).result == b"0"
 

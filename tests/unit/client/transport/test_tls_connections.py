@@ -32,7 +32,7 @@ async def test_every_way_to_ask_a_server(start_server, authority):
 
 
 MISMATCHES = {
-    "no trusted authority has signed its certificate": ({}, {"ca_file": ""}),
+    "no trusted CA has signed its certificate": ({}, {"ca_file": ""}),
     "valid for 127.0.0.1; connect to a name that it has": ({"name": "db1", "hosts": ("db1",)}, {}),
     "its certificate has expired": ({"name": "late", "days": EXPIRED_DAYS}, {}),
     "it accepts only clients with a certificate": ({"ca_file": True}, {}),

@@ -270,4 +270,4 @@ def test_time_outs_follow_the_measured_distances_and_the_log_says_so_once(caplog
         stage.wake(0)
         assert stage.node.distances.election_ticks == election_ticks
     [message] = caplog.messages
-    assert "up to 225 ms, so its election time-out is 1700 ms" in message
+    assert "up to 225 ms, so its election timeout is 1700 ms" in message

@@ -142,7 +142,7 @@ class TestHealing:
         failure = run_seed(2, events=300, changes=quiet(3)).failure
         assert failure.rule == "liveness"
         assert failure.message.startswith(
-            "liveness: not recovered 5 election time-outs after the end of all faults: "
+            "liveness: not recovered 5 election timeouts after the end of all faults: "
         )
         return failure.message
 

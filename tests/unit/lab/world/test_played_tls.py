@@ -26,7 +26,7 @@ def test_both_ends_judge_the_certificate_of_the_other():
         async with cluster.client(tls=ann) as kv:
             await kv.put("key", "value")
             forged = world.certificate("ann", authority="another", file="forged.crt")
-            assert "does not trust the authority of our certificate" in await refusal(cluster, forged)
+            assert "does not trust the CA of our certificate" in await refusal(cluster, forged)
             assert "only clients with a certificate" in await refusal(cluster, Tls("ca.crt"))
             await world.sleep(100)
             assert "our certificate has expired" in await refusal(cluster, ann)

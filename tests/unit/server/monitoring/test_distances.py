@@ -49,7 +49,7 @@ def test_an_election_timeout_that_is_too_short_is_named_with_the_farthest_voter(
     servers = cluster(CONTINENTS)
     servers[1].election_timeout_ms = 600
     assert told(servers) == [
-        "n2 has an election time-out of 600 ms, too short for the round trip of 225 ms to n3. Check the network "
+        "n2 has an election timeout of 600 ms, too short for the round trip of 225 ms to n3. Check the network "
         "between them. If it is that slow, restart the servers with `--election-timeout 2300`"
     ]
 
@@ -58,7 +58,7 @@ def test_an_earlier_release_is_judged_by_what_the_others_measure():
     servers = cluster(CONTINENTS)
     servers[2].election_timeout_ms = servers[2].request_timeout_ms = 0
     assert told(servers) == [
-        "n3 runs an earlier release, whose election time-out does not follow the round trip of 225 ms to n2. "
+        "n3 runs an earlier release, whose election timeout does not adapt to the round trip of 225 ms to n2. "
         "Upgrade it. Until then, run it with `--election-timeout 2300`"
     ]
 

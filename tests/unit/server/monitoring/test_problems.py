@@ -339,7 +339,7 @@ def test_a_clone_is_reported_for_a_while_and_a_restart_is_not():
 def test_force_is_not_advised_where_something_else_saves_the_data():
     expired = silent(2), silent(3)
     for each in expired:
-        each.error = "TLS failed: its certificate has expired, or that of its authority"
+        each.error = "TLS failed: its certificate has expired, or that of its CA"
     for servers, first_step in (
         ([refusing("CAUSE_COPY", leader=""), silent(2), silent(3)], "Start its server"),
         ([server(1, leader=""), server(2, leader=""), silent(3)], "Start its server"),

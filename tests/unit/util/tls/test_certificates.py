@@ -48,5 +48,5 @@ def test_an_authority_that_cannot_sign(authority, tmp_path):
     with pytest.raises(ConfigError, match="does not belong"):
         issue(tmp_path, "app", (), 2)
     (tmp_path / "ca.key").write_text("x")
-    with pytest.raises(ConfigError, match="not a certificate authority"):
+    with pytest.raises(ConfigError, match="not a CA"):
         issue(tmp_path, "app", (), 2)
