@@ -16,7 +16,7 @@ from paxos_rsm.lab.checks.oracle import Oracle
 from paxos_rsm.lab.checks.workload import Asked, KvWorkload
 from paxos_rsm.lab.engine.failure import Broken
 from paxos_rsm.lab.sim.network import MessageNetwork
-from paxos_rsm.lab.sim.scenario import TICK_UNITS
+from paxos_rsm.lab.sim.scenario import TICK_UNITS, Scenario
 from paxos_rsm.lab.sim.server import SimServer
 
 SLEEP_TICKS_MAX = 60
@@ -70,7 +70,8 @@ class SimClient:
     ) -> None:
         self.number = number
         self._stage = stage = network.stage
-        self._scenario = scenario = network.scenario
+        self._network = network
+        scenario = network.scenario
         self._servers = network.peers
         self._oracle = oracle
         self._executions = executions
@@ -98,6 +99,10 @@ class SimClient:
         self._is_open = False
         self._heard_at = 0
         self._wakes_at = 0
+
+    @property
+    def _scenario(self) -> Scenario:
+        return self._network.scenario  # replaced when the faults end
 
     # ---- actions ---------------------------------------------------------------------------------------------
 

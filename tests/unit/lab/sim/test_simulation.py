@@ -146,6 +146,21 @@ class TestHealing:
         )
         return failure.message
 
+    def test_clients_stop_moving_and_sleeping_when_the_faults_end(self, monkeypatch):
+        heal, fired_before = SimNemesis.heal, {}
+        simulation = Simulation(
+            5, events=1000, changes=quiet(3, clients=5, moves=0.2, sleeps=0.05, distance_units=1500)
+        )
+
+        def healed(nemesis):
+            heal(nemesis)
+            fired_before.update(simulation.stage.fired)
+
+        monkeypatch.setattr(SimNemesis, "heal", healed)
+        result = simulation.run()
+        assert result.failure is None
+        assert (result.fired["move"], result.fired["sleep"]) == (fired_before["move"], fired_before["sleep"])
+
     def test_no_way_between_servers(self, monkeypatch):
         def cut(nemesis):
             nemesis._network.cuts = {(a, b) for a in range(4) for b in range(4)}
