@@ -131,6 +131,8 @@ class Method:
         )
         self._signature = None if is_plain else Signature(parameters)
         """Binds the arguments of a call. None: the constructor of :attr:`arguments` can, which is faster."""
+        self._as_given = self._count if is_plain else None
+        """The number of positional arguments that need no binding."""
         self.arguments = msgspec.defstruct(
             name,
             [(each.name, known(each.annotation, edition), _default_of(each)) for each in parameters],
@@ -175,21 +177,17 @@ class Method:
             return False
         return True
 
-    def call(self, arguments: tuple[Any, ...], named: dict[str, Any], *, for_timer: bool = False) -> bytes:
+    def call(self, arguments: tuple[Any, ...], named: dict[str, Any], for_timer: bool = False) -> bytes:
         """Encodes a call. Raises InvalidArgument if the arguments do not have the declared types."""
-        given = arguments, named
         try:
-            if self._signature is not None:
-                arguments, named = (), self._signature.bind(*arguments, **named).arguments
-            if named or len(arguments) != self._count:
-                arguments, named = msgspec.structs.astuple(self.arguments(*arguments, **named)), {}
+            values = self._bound(arguments, named) if named or len(arguments) != self._as_given else arguments
             # Without a call of `_encoded`, which would take a tenth of the time.
-            data = ENCODE(arguments) if self._types is None else self._encoded(arguments, bool(self._edition))
+            data = ENCODE(values) if self._types is None else self._encoded(values, bool(self._edition))
             self._decode_all(data)
         except RecursionError:
             if is_on_own_stack():
                 raise advice(InvalidArgument(f"{self.title}: {TOO_DEEP}")) from None
-            return LARGE.run(partial(self.call, *given, for_timer=for_timer))
+            return LARGE.run(self.call, arguments, named, for_timer)
         except (TypeError, ValueError, OverflowError, NotImplementedError) as error:
             refused = InvalidArgument(f"{self.title}: {self._explained(error)}")
             told = without_values(error, "an argument has another type")
@@ -197,6 +195,12 @@ class Method:
         if self.raises and not for_timer:
             data = WANTS_DETAILS + self._count.to_bytes(4) + data[1 if self._count < 16 else 3 :]
         return self._start + data
+
+    def _bound(self, arguments: tuple[Any, ...], named: dict[str, Any]) -> tuple[Any, ...]:
+        """Returns one value for each parameter."""
+        if self._signature is not None:
+            arguments, named = (), self._signature.bind(*arguments, **named).arguments
+        return msgspec.structs.astuple(self.arguments(*arguments, **named))
 
     def _encoded(self, arguments: tuple[Any, ...], keeps_offsets: bool) -> bytes:
         if self._types is None:
@@ -273,12 +277,10 @@ class Method:
         converts_lazy = self._edition and self.returned not in tuple(SCALARS)
         if self.decorated or any(each.kind > each.POSITIONAL_OR_KEYWORD for each in self.parameters):
             function = self._call_as_written
+        sent_as_is = () if order else SCALARS - {bool} if converts_bool else SCALARS
+        has_validators = any(self._validators)  # older clients do not validate their arguments
 
-        has_validators = any(
-            self._validators
-        )  # an earlier release does not validate the arguments of its calls
-
-        def run(replicated: Any, data: bytes, *, waits: bool = False) -> bytes:
+        def run(replicated: Any, data: bytes, waits: bool = False) -> bytes:  # faster than keyword-only
             if limits_arguments and len(data) > NESTING_MAX and has_deep_arguments(replicated, data):
                 return refusal(f"{self.title}: {TOO_DEEP}")
             try:
@@ -301,6 +303,8 @@ class Method:
                 result = function(replicated, values[0])
             else:
                 result = function(replicated, *values)
+            if type(result) in sent_as_is and not waits:
+                return RETURNED + ENCODE(result)
             if converts_bool and type(result) is bool:
                 result = int(result)
             elif converts_lazy and isinstance(result, LAZY) and not fields_of(result):

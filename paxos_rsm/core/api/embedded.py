@@ -63,7 +63,8 @@ class EmbeddedCalls:
 
     def submit(self, command: bytes, *, timeout_s: float | None = None) -> Awaitable[bytes]:
         """Executes a command. The result is an UnknownOutcome if there is none in time."""
-        future = self._own.submit(command, SERVER if self._queries.identities.access.is_enabled else None)
+        future: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
+        self._own.send(command, future, SERVER if self._queries.identities.access.is_enabled else None)
         if timeout_s is not None:
             self._timed.add(future)
             timer = self._loop.call_later(timeout_s, _expire, future)
