@@ -24,7 +24,7 @@ MARKER = "<!-- The rest of this page is generated: python -m tools.references --
 
 def escaped(text: str) -> str:
     """Returns plain text as Markdown, with flags as code."""
-    parts = re.split(r"(`[^`]+`|(?<![\w-])--[a-z][\w-]*)", " ".join(text.split()))
+    parts = re.split(r"(`[^`]+`|(?<![\w-])--[a-z][\w-]*(?:\.[a-z]+)?)", " ".join(text.split()))
     parts[::2] = [re.sub(r"([*\\]|(?<=\] )\[)", r"\\\1", part).replace("<", "&lt;") for part in parts[::2]]
     parts[1::2] = [f"`{part.strip('`')}`" for part in parts[1::2]]
     return "".join(parts)

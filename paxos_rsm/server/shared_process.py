@@ -221,8 +221,8 @@ class Workers(threading.Thread):
             others = [str(each.pid) for each in self._connected.values() if not each.differences]
             told = (
                 f"the server of {self._own['config']['name']} runs with an earlier form of "
-                f"{', '.join(worker.differences)}. It takes that of process {worker.pid} when these processes have "
-                f"ended: {', '.join(others) or 'none'}"
+                f"{', '.join(worker.differences)}. It will switch to the form of process {worker.pid} once these "
+                f"processes have ended: {', '.join(others) or 'none'}"
             )
             worker.send(json.dumps({"level": "warning", "logger": "server", "msg": told}).encode())
 

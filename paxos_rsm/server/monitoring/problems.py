@@ -23,8 +23,8 @@ REMEDIES = {
     "PaxosLeaderChanges": "Check the disks, CPUs and network links of the members. Slow responses cause elections",
     "PaxosWritesWait": "A write needs a majority of the members and their disks. Find out which of them are slow "
     "or missing",
-    "PaxosReplicasDiffer": "The member replaces its state by itself. If it happens again, check its memory",
-    "PaxosFilesLost": "Find the program that deletes or changes them, such as a job that cleans up `*.log` files, and "
+    "PaxosReplicasDiffer": "The member fetches a correct state automatically. If this recurs, test its RAM",
+    "PaxosFilesLost": "Find the program that deletes or changes the files, such as a cleanup job for `*.log`, and "
     "exclude the data directory. The server rewrites lost files only while it runs",
     "PaxosDiskFillsUp": "Free some space. A server whose disk is full waits, and continues by itself. On a small disk, "
     f"start the server with {SMALL_DISK}, and keep the store below a tenth of the disk (`--quota-backend-bytes`)",
@@ -37,7 +37,7 @@ REMEDIES = {
     "PaxosMemberBehind": "The member cannot keep up with the writes. Compare its CPU and disk with those of the "
     "others",
     "PaxosSlowSyncs": "Each write waits for a majority of disks. Move other work off this disk, or use a faster one",
-    "PaxosClocksDiffer": "Synchronise the clocks by NTP: `timedatectl set-ntp true` does so on most systems. "
+    "PaxosClocksDiffer": "Synchronise the clocks with NTP. On most systems, run `timedatectl set-ntp true`. "
     "Certificates, signed tokens and the times in logs depend on them",
     "PaxosFewDescriptors": "Find the clients with many connections, or raise the limit (`LimitNOFILE` in systemd)",
     "PaxosCertificateEnds": "Replace the file. The server reads it within a minute, without a restart",
