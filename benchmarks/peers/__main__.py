@@ -54,7 +54,7 @@ def conditions(parts: list[str], rounds: int, seconds: float) -> str:
         f"Versions: {', '.join(versions)}. "
         f"Hardware: {os.cpu_count()} cores ({model[1] if model else platform.machine()}), "
         f"with a load average of {os.getloadavg()[0]:.1f} before the run. "
-        f"Each cell is the median of {rounds} rounds of {seconds:g} s, with the lowest and the highest round.",
+        f"Each cell shows the median of {rounds} rounds of {seconds:g} s each, followed by the range.",
         width=120,
         break_on_hyphens=False,
     )
