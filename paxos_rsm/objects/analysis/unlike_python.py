@@ -12,6 +12,7 @@ from typing import Any
 from msgspec import inspect
 
 from paxos_rsm.objects.analysis.lost_changes import ADDING, REMEDY, STORING, following
+from paxos_rsm.objects.analysis.repeated_hooks import repeated_changes
 from paxos_rsm.objects.analysis.used_code import used_code
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.pitfalls import place_of
@@ -40,12 +41,15 @@ def object_to_unlike_python(definition: Definition) -> None:
     code = used_code(definition)
     definition.object_to(*_in_declarations(definition))
     records = {cls for shape in definition.shapes.values() for cls in _classes_in(shape.encoded)}
+    found = [each for cls in code.values for each in repeated_changes(cls) if code.is_written(each[0])]
     for function in filter(code.is_written, code.of_all):
         if isinstance(node := node_of(function), ast.FunctionDef):
-            for where, told in _FunctionCheck(definition, records, function, node).problems():
-                if not is_ignored(function, where):
-                    place = f"{function.__code__.co_filename}:{where.lineno}"
-                    definition.object_to(f"{function.__qualname__}: {told} ({place})")
+            check = _FunctionCheck(definition, records, function, node)
+            found += [(function, *each) for each in check.problems()]
+    for function, where, told in found:
+        if not is_ignored(function, where):
+            place = f"{function.__code__.co_filename}:{where.lineno}"
+            definition.object_to(f"{function.__qualname__}: {told} ({place})")
 
 
 def _classes_in(annotation: Any) -> list[Any]:
@@ -78,16 +82,6 @@ def _in_declarations(definition: Definition) -> Iterator[str]:
                     )
 
 
-def _operands(node: ast.expr) -> list[str]:
-    """Returns the source of the operands of arithmetic or of an f-string."""
-    match node:
-        case ast.BinOp(left, ast.Add() | ast.Sub() | ast.Mult() | ast.Div(), right):
-            return [ast.unparse(left), ast.unparse(right), *_operands(left), *_operands(right)]
-        case ast.JoinedStr([_, _, *_] as parts):
-            return [ast.unparse(each.value) for each in parts if isinstance(each, ast.FormattedValue)]
-    return []
-
-
 class _FunctionCheck:
     """Checks one function. A *path* is the source of a part of the state, such as ``self.rows[key]``."""
 
@@ -97,11 +91,8 @@ class _FunctionCheck:
         self._cls, self._shapes = definition.cls, definition.shapes
         self._records = records
         self._function = function
-        is_sent = any(vars(each).get(node.name) is function for each in used_code(definition).values)
         self._is_query = any(m.written is function and not m.is_command for m in definition.methods.values())
         self._nodes = list(ast.walk(node))
-        self._repeated = node.body if "post_init" in node.name and is_sent else []
-        """The statements that run whenever a value is decoded."""
         owners = {each.__qualname__ for each in definition.cls.__mro__}
         is_method = function.__qualname__.rpartition(".")[0] in owners
         self._self = node.args.args[0].arg if is_method and node.args.args else ""
@@ -127,12 +118,6 @@ class _FunctionCheck:
                     is_private = name.startswith("__")  # its real name has that of the class
                     if not (is_private or self._path(node) or hasattr(getattr(self._cls, name, 0), "fset")):
                         yield node, f"{name} has no declared type; write `{name}: TYPE = ...` in the class"
-                case ast.Expr(
-                    ast.Call(ast.Attribute(_, "__setattr__"), [target, ast.Constant(str(name)), new])
-                ) | ast.Assign([ast.Attribute(target, name)], new) if (
-                    node in self._repeated and f"{ast.unparse(target)}.{name}" in _operands(new)
-                ):
-                    yield node, f"{name} changes again in each copy or restore; compute it in a classmethod"
                 case ast.Attribute(_, name, ast.Del()) if self._path(node):
                     yield node, f"{name} cannot be deleted from the state; store None or an empty value"
                 case ast.Call(called, arguments) if any(map(self._has_collection, arguments)):
