@@ -104,8 +104,7 @@ class Undeletion:
                 except Compacted as error:
                     if error.compact_revision <= oldest:
                         raise
-                    # A watch from exactly the compacted revision is told the next one, so ask from the beginning.
-                    oldest = 0 if oldest else error.compact_revision
+                    oldest = error.compact_revision
                     continue
                 yield undeletion
                 return

@@ -24,8 +24,7 @@ reader costs no memory and does not delay other watches.
 
 **Compaction** deletes the history up to a revision. The head first reads everything up to there. The records of the
 compacted revision itself are kept, because etcd tells clients to start at that revision. Watches that need older
-revisions end. A snapshot lacks the deletions of its compacted revision. So after loading one, a watch from that
-revision ends, too, unless it covers a single key that existed both before and after the revision.
+revisions end.
 """
 
 import asyncio
@@ -40,7 +39,7 @@ from paxos_rsm.core.api.rpc import BUG
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.watch.watch_index import Group, WatchIndex
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.records import CREATE, KEY, MOD, VALUE, VERSION, Record
+from paxos_rsm.machines.kv.records import KEY, MOD, VALUE, VERSION, Record
 from paxos_rsm.machines.kv.types import COMPACTED
 
 log = logging.getLogger(__name__)
@@ -179,9 +178,10 @@ class WatchHub:
         # Watches that start in the past: new ones, and those that wait for a free cohort.
         self._arrivals: dict[HubWatch, None] = {}
         self._far: dict[HubWatch, None] = {}
-        # Records of the compacted revision, if this hub has seen the compaction.
+        # Records of the compacted revision.
         self._compacted_at = 0
         self._compacted_records: list[Record] = []
+        self._is_compacted_known = False
         self._when_present: dict[Callable[[], None], None] = {}
         self._watches = 0
         self._step_due = False
@@ -257,7 +257,7 @@ class WatchHub:
             if revision > self._machine.compacted_revision:
                 found = self._machine.changes(revision, 1)
                 self._compacted_records = [record for record in found if record[MOD] == revision]
-                self._compacted_at = revision
+                self._compacted_at, self._is_compacted_known = revision, True
         except Exception as error:
             self._give_up(error)
 
@@ -270,7 +270,9 @@ class WatchHub:
             watch._next, watch._cohort = watch.next_revision, None
             self._arrivals[watch] = None
         self._lagging.clear()
-        self._compacted_at, self._compacted_records = 0, []
+        # A snapshot lacks the deletions of the compacted revision, so no watch may continue as if there were none.
+        self._compacted_at, self._compacted_records = self._machine.compacted_revision, []
+        self._is_compacted_known = False
         self._head = _Cohort(self._machine.revision + 1)
         self._ask_step()
 
@@ -442,24 +444,28 @@ class WatchHub:
         """Moves a cohort behind the compacted revision. Watches that need deleted history end."""
         compacted = self._machine.compacted_revision
         cohort.large = None
-        is_kept = self._compacted_at == compacted
-        rewritten: dict[bytes, Record] = {}
-        for watch in list(cohort.index):
-            if watch.next_revision < compacted:
-                self._end(watch, compacted, 0, COMPACTED.message)
-            elif watch.next_revision == compacted and not is_kept:
-                record = None if watch.range_end else self._machine.version_at(watch.key, compacted)
-                # One transaction can delete a key and create it again.
-                if record is None or record[CREATE] == compacted:
-                    self._end(watch, compacted + 1, 0, COMPACTED.message)
-                elif record[MOD] == compacted:
-                    rewritten[watch.key] = record
-        if any(watch.next_revision == compacted for watch in cohort.index):
+        watches = list(cohort.index)
+        # Finding the records of the compacted revision may visit every key.
+        is_needed = any(watch.next_revision == compacted for watch in watches)
+        oldest = self._oldest_revision() if is_needed else compacted + 1
+        for watch in watches:
+            if watch.active and watch.next_revision < oldest:
+                told = compacted if watch.next_revision < compacted else compacted + 1
+                self._end(watch, told, 0, COMPACTED.message)
+        if oldest == compacted:
             cohort.cursor = compacted
-            records = self._compacted_records if is_kept else list(rewritten.values())
-            for group, wanted in _groups_of(records, cohort):
+            for group, wanted in _groups_of(self._compacted_records, cohort):
                 self._deliver_to(cohort, tuple(group), compacted, wanted, {})
         cohort.cursor = compacted + 1
+
+    def _oldest_revision(self) -> int:
+        """Returns the oldest revision from which a watch can start."""
+        compacted = self._machine.compacted_revision
+        if self._compacted_at != compacted:
+            # The compaction came before this state was loaded. It has the writes of that revision, not the deletions.
+            self._compacted_at, self._compacted_records = compacted, self._machine.written_at(compacted)
+            self._is_compacted_known = bool(self._compacted_records)
+        return compacted if self._is_compacted_known else compacted + 1
 
     def _deliver_to(
         self,

@@ -148,9 +148,9 @@ class KeyValueMachine:
         """Returns changes for watches: see :meth:`MultiVersionStore.changes`."""
         return self._store.changes(first_revision, records_max)
 
-    def version_at(self, key: bytes, revision: int) -> Record | None:
-        """Returns a key as it was at a revision: see :meth:`MultiVersionStore.version_at`."""
-        return self._store.version_at(key, revision)
+    def written_at(self, revision: int) -> list[Record]:
+        """Returns records of a revision: see :meth:`MultiVersionStore.written_at`."""
+        return self._store.written_at(revision)
 
     def previous(self, record: Record) -> Record | None:
         """Returns the version before a record: see :meth:`MultiVersionStore.previous`."""

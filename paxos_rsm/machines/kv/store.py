@@ -491,17 +491,16 @@ class MultiVersionStore:
                 each == key if not range_end else each >= key and (range_end == ALL_FROM or each < range_end)
             )
             if inside:
-                count += (self.version_at(each, revision) is not None) - (self.get(each) is not None)
+                count += (self._version_at(each, revision) is not None) - (self.get(each) is not None)
         return count
 
     def _scan_at(self, key: bytes, range_end: bytes, revision: int) -> Iterator[Record]:
         for each in merge(self._keys(key, range_end), self._keys(key, range_end, self._dead)):
-            record = self.version_at(each, revision)
+            record = self._version_at(each, revision)
             if record is not None:
                 yield record
 
-    def version_at(self, key: bytes, revision: int) -> Record | None:
-        """Returns the record that a read at ``revision`` finds. ``revision`` must not be below the compacted one."""
+    def _version_at(self, key: bytes, revision: int) -> Record | None:
         record = self.get(key)
         if record is not None and record[MOD] <= revision:
             return record
@@ -521,6 +520,12 @@ class MultiVersionStore:
                 f"revision {first_revision} is compacted: the latest compacted one is {self.compacted_revision}"
             )
         return self.log.page(first_revision, records_max)
+
+    def written_at(self, revision: int) -> list[Record]:
+        """Returns the records of the compacted revision that still exist, in key order. Visits every key."""
+        keys = merge(self._live, self._dead)
+        found = (self._version_at(key, revision) for key in keys)
+        return [record for record in found if record is not None and record[MOD] == revision]
 
     def previous(self, record: Record) -> Record | None:
         """Returns the version before the transaction that wrote ``record``. None if it is compacted or missing."""
@@ -597,7 +602,7 @@ class MultiVersionStore:
             self.compacted_revision,
             self.log,
             lambda: (self._live, self._dead),
-            self.version_at,
+            self._version_at,
         )
         self._views.add(view)
         return view

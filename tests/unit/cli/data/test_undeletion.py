@@ -8,8 +8,7 @@ from paxos_rsm.cli.data.undeletion import KeyOutcome, Undeletion
 from paxos_rsm.config import Tuning
 from paxos_rsm.errors import InvalidArgument, Unavailable
 from paxos_rsm.testing import InProcessCluster
-from tests.stage import Stage, simulated, staged, until
-from tests.unit.core.replica.journals import take_snapshot
+from tests.stage import until
 
 
 @pytest.fixture
@@ -38,22 +37,6 @@ async def test_writers_win_every_race(client, monkeypatch):
     assert [old.outcome.name for old in keys] == [
         *("WRITTEN_SINCE", "DELETED_SINCE", "LEASE_ENDED", "RESTORED", "DELETED_SINCE", "WRITTEN_SINCE")
     ]
-
-
-@simulated
-async def test_the_first_deletion_after_the_compacted_revision_is_found_after_a_restart():
-    async with staged() as first, first.client() as client:
-        await client.put("other")
-        await client.put("k", "old")
-        await client.delete("k")
-        await client.compact(3)
-        await take_snapshot(first.loop)
-    restarted = Stage(first.host, first.config, None)
-    await restarted._start()
-    async with restarted.client() as client, Undeletion.between(client, b"", 2, 4) as undeletion:
-        found = await undeletion.deletions(with_leases=False)
-    await restarted._stop()
-    assert (undeletion.oldest, [each.missing for each in found]) == (3, [[b"k"]])
 
 
 async def test_a_repeated_run_finds_the_same_deletion_and_writes_the_rest(client, monkeypatch):

@@ -341,38 +341,16 @@ async def test_after_a_restart_a_watch_may_start_at_the_compacted_revision(store
     assert watcher.lines == ["3: put k=3", "4: put k=4"]
 
 
-@pytest.mark.parametrize(
-    ("key", "range_end", "start", "lines"),
-    [
-        (b"changed", b"", 3, ["3: put changed=3"]),
-        (b"calm", b"", 3, []),
-        (b"calm", b"", 2, [f"ended compact=3 resume=0 {COMPACTED}"]),
-        (b"deleted", b"", 3, [f"ended compact=4 resume=0 {COMPACTED}"]),
-        (b"recreated", b"", 3, [f"ended compact=4 resume=0 {COMPACTED}"]),
-        (b"changed", b"e", 3, [f"ended compact=4 resume=0 {COMPACTED}"]),
-        (b"changed", b"e", 4, []),
-    ],
-)
-@pytest.mark.parametrize("how", ["restart", "install"])
-async def test_a_watch_ends_if_a_snapshot_may_lack_its_deletions(store, how, key, range_end, start, lines):
-    source = Store()
-    source.turn(
-        Txn(success=tuple(Put(each, b"2") for each in (b"calm", b"changed", b"deleted", b"recreated")))
-    )
-    source.turn(Txn(success=(DeleteRange(b"d", b"\0"), Put(b"changed", b"3"), Put(b"recreated", b"3"))))
-    assert source.turn(Compact(3)) == 3
-    if how == "install":
-        hub = store.hub()
-        store.installing(True)
-    store.kv.restore(source.kv.snapshot())
-    if how == "install":
-        store.installing(False)
-    else:
-        hub = store.hub()
-    watcher = Watcher()
-    hub.watch(watcher, key, range_end, start)
+async def test_a_watch_from_before_the_compaction_ends_without_a_visit_to_every_key(store, monkeypatch):
+    for value in (b"2", b"3"):
+        store.put(b"k", value)
+    store.turn(Compact(3))  # before the hub exists
+    hub, watcher, visits = store.hub(), Watcher(), []
+    monkeypatch.setattr(type(store.kv), "written_at", lambda machine, revision: visits.append(revision))
+    hub.watch(watcher, b"k", start_revision=2)
     await settled(hub)
-    assert watcher.lines == lines
+    assert watcher.lines == [f"ended compact=3 resume=0 {COMPACTED}"]
+    assert not visits
 
 
 async def test_where_the_compacted_revision_was_not_kept_the_next_one_is_named(store):
@@ -418,7 +396,7 @@ async def test_after_a_snapshot_watches_go_on_or_are_told_that_they_cannot(store
     hub, early, late = store.hub(), Watcher(), Watcher()
     gate = Gate()
     store.put(b"k", b"2")
-    hub.watch(early, b"k", b"l", gate=gate)
+    hub.watch(early, b"k", gate=gate)
     gate.full = True
     store.put(b"k", b"3")  # the gate of `early` is full
     hub.watch(late, b"k")

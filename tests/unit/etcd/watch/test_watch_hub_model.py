@@ -190,7 +190,6 @@ def act(draw, world):
         world.hub.open(gate)
     elif kind < 15:
         world.store.installing(True)
-        world.store.kv.restore(world.store.kv.snapshot())
         world.store.installing(False)
     elif world.models:
         model = draw.choice(world.models)

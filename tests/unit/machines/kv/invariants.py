@@ -16,7 +16,7 @@ def require_invariants(store):
     every = Counter([record for records in older.values() for record in records] + list(newest.values()))
     base = every - Counter(log)
     kept = [record for record in log if record[MOD] > compacted]
-    kept += filter(None, (store.version_at(key, compacted) for key in {record[KEY] for record in every}))
+    kept += filter(None, (store._version_at(key, compacted) for key in {record[KEY] for record in every}))
     attached = {(record[LEASE], key) for key, record in newest.items() if record[LEASE]}
 
     assert list(store._live) == sorted(newest), "the live keys are the existing ones"

@@ -102,6 +102,12 @@ def test_pages_of_the_past_are_what_was_there_and_count_all_of_it(store):
         assert page == KvRangeResult(store.revision, whole.kvs[:limit], len(whole.kvs) > limit, whole.count)
 
 
+def test_what_the_compacted_revision_has_written_can_still_be_listed(store):
+    fill(store, (b"a", b"1"), (b"b", b"2"), (b"a", b"3"))
+    store.compact(Compact(3))
+    assert store.written_at(3) == [(b"b", 3, 3, 1, b"2", 0)]
+
+
 def test_records_that_cannot_be_a_store_are_refused():
     a1, a2 = (b"a", 2, 2, 1, b"", 0), (b"a", 2, 3, 2, b"", 0)
     for why, base, log in (
