@@ -38,9 +38,10 @@ class SnapshotThread:
             in_thread(work, self._thread).add_done_callback(partial(self._finished, done))
 
     def _finished(self, done: Done, future: "asyncio.Future[Any]") -> None:
+        # Also after the end, or asyncio would log the error as never retrieved.
+        error = None if future.cancelled() else future.exception()
         if self._closed:
             return
-        error = future.exception()
         try:
             if isinstance(error, Exception):
                 done(None, error)

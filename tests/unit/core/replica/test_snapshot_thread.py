@@ -1,6 +1,8 @@
 """The event loop's part of a snapshot. test_snapshot_keeper.py has whole snapshots."""
 
 import asyncio
+import gc
+import threading
 import time
 
 from paxos_rsm.core.replica.snapshot_thread import SLICE_S, SnapshotThread
@@ -52,3 +54,21 @@ async def test_nothing_is_told_after_the_end():
     thread.work_on_files(lambda: None, lambda *outcome: told.append(outcome))
     await asyncio.sleep(0.01)
     assert not told
+
+
+async def test_an_error_after_the_end_is_not_logged():
+    loop, logged, has_begun, may_fail = asyncio.get_running_loop(), [], asyncio.Event(), threading.Event()
+    loop.set_exception_handler(lambda _, context: logged.append(context))
+
+    def fail():
+        loop.call_soon_threadsafe(has_begun.set)
+        may_fail.wait()
+        raise OSError("no space left")
+
+    thread = SnapshotThread(lambda: None, logged.append)
+    thread.work_on_files(fail, lambda *outcome: logged.append(outcome))
+    await has_begun.wait()
+    loop.call_soon(may_fail.set)
+    await thread.close()
+    gc.collect()
+    assert not logged
