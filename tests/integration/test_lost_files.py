@@ -21,6 +21,7 @@ def test_nothing_acknowledged_is_lost_when_all_servers_lose_their_files(new_clus
 
         eventually(lambda: len(told()) == 3, "problem at each idle server")
         kv.put("between", "2")
+    eventually(lambda: all("the log is complete again" in each.log() for each in cluster), "repaired logs")
     for server in cluster:
         assert "another program has deleted or changed files" in server.log()
         shutil.rmtree(server.data_dir / "log")

@@ -78,7 +78,7 @@ def test_the_ways_to_install_that_the_manual_names(tmp_path, monkeypatch):
     run("git", "clone", "-q", ROOT, clone, cwd=tmp_path)
     run("make", "setup", "build", cwd=clone)
     from_git, from_wheel = re.findall(r"`(pip install [^`]+\[cli\][^`]*)`", text)
-    monkeypatch.setenv("URL", clone.as_uri())
+    monkeypatch.setenv("URL", f"file://localhost{clone}")  # pip 23.0 needs a host
     pip_of_clone = clone / ".venv/bin/pip"
     commands = [clone / ".venv/bin/paxos-rsm"]
     for name, typed in (("git", from_git), ("wheel", from_wheel)):
