@@ -79,12 +79,12 @@ class LogSamples:
         return crc32(state.entry.data) if type(state.entry) is Batch else 0
 
 
-def fork_against(node: Node, refusing: Container[int]) -> LogForked | None:
-    """Returns why ``node`` must stop, if the members with the ids ``refusing`` have another log."""
+def fork_against(node: Node, forked: Container[int]) -> LogForked | None:
+    """Returns why ``node`` must stop, if the members with the ids ``forked`` have another log."""
     configuration, route = node.configuration, node.route
     if configuration is None:
         return None
-    others = {member.incarnation for member in configuration.members if member.member_id in refusing}
+    others = {member.incarnation for member in configuration.members if member.member_id in forked}
     if 2 * len(others & configuration.nodes) > len(configuration.nodes):
         return LogForked("a majority has decided other entries")
     # The relay may have been behind the fork when it connected, and would now pass on the leader's entries.

@@ -493,7 +493,7 @@ class ReplicaLoop:
         self._feed(self.replica.peer_down, node)
 
     def on_refused(self, refusal: Refusal) -> None:
-        """Called by the network when a peer has refused this server."""
+        """Called by the network when a peer has refused this server, or has a conflicting log."""
         if refusal.fatal:
             self.on_failed(RefusedByCluster(refusal.message))
         if refusal.reason is RefusalReason.ROLLED_BACK:
@@ -501,8 +501,8 @@ class ReplicaLoop:
         self._stop_if_forked()
 
     def _stop_if_forked(self) -> None:
-        refusing = self.network.refused_by(RefusalReason.FORKED)
-        if refusing and (error := fork_against(self.replica.node, refusing)):  # not simulated: no log forks
+        forked = self.network.forked_members()
+        if forked and (error := fork_against(self.replica.node, forked)):  # not simulated: no log forks
             self.on_failed(error)
 
     def _mark_once(self, why: str) -> None:

@@ -112,7 +112,7 @@ class Transport:
     late_s: Callable[[], float] | None
     """Tells another thread by how many seconds the event loop is late. None: no signs of life."""
     on_refused: Callable[[Refusal], None]
-    """Gets each new refusal by a peer. If it is fatal, stop this server."""
+    """Gets each new refusal by a peer, and each conflict of logs. If it is fatal, stop this server."""
     on_failed: Callable[[Exception], None]
     """Gets the errors that must stop this server: UnknownEntry, and exceptions raised by a callback."""
     compare_logs: Callable[[Hello], Refusal | None] = lambda theirs: None
@@ -275,9 +275,11 @@ class Transport:
         """Returns the incarnations to which messages can be sent now."""
         return set(self._by_node)
 
-    def refused_by(self, reason: RefusalReason) -> set[int]:
-        """Returns the ids of the members whose last answer was a refusal for this reason."""
-        return {each for each, link in self._links.items() if link.refusal and link.refusal.reason is reason}
+    def forked_members(self) -> set[int]:
+        """Returns the ids of the members whose logs conflict with this one, whichever side has noticed it."""
+        refusals = [(each, link.refusal) for each, link in self._links.items()]
+        found = (*refusals, *self.turned_away.items())
+        return {each for each, refusal in found if refusal and refusal.reason is RefusalReason.FORKED}
 
     def least_level(self) -> int:
         """Returns the lowest protocol level of the members (``handshake.LEVEL``); 0 while one of them is not up."""
@@ -504,6 +506,8 @@ class Transport:
                 self._disconnect(node)  # a proxy may answer the pings of a dead process
             if self._book.named(member_id) is not None:
                 self.turned_away[member_id] = TurnedAway(refusal.reason, theirs.boot_count, now)
+            if refusal.reason is RefusalReason.FORKED:
+                self._refused(refusal)  # this server may be the one that must stop
             return refusal
         self.turned_away.pop(member_id, None)
         own = check_own_log(mine, theirs)

@@ -336,7 +336,7 @@ class PlayedPeers:
     def all_know(self, message: type) -> bool:
         return self._network.all_know(self._server.number, message)
 
-    def refused_by(self, reason: RefusalReason) -> set[int]:
+    def forked_members(self) -> set[int]:
         return set()
 
     def distances_ms(self) -> Mapping[NodeId, int]:

@@ -60,7 +60,7 @@ class Stage:
         does = SimpleNamespace(
             send=lambda messages: self.done.append("sent"),
             submit=lambda batch, writes, sync: self.done.append("written"),
-            refused_by=lambda reason: set(),
+            forked_members=set,
             arrived=lambda: ["joined"],
             distances_ms=lambda: self.distances_ms,
             perform=lambda tasks: self.done.append("snapshots"),
