@@ -185,7 +185,8 @@ def value_of(function: FunctionType, node: ast.expr) -> Any:
         case ast.Tuple(elts=parts):
             return tuple(value_of(function, each) for each in parts)
         case ast.Name(id=name):
-            return _named(function, name) or BaseException
+            found = _named(function, name)
+            return BaseException if found is None else found
         case ast.Attribute(value=owner, attr=name):
             return getattr(value_of(function, owner), name, BaseException)
     return BaseException
