@@ -110,8 +110,10 @@ async def application(tmp_path):
 async def test_workers_share_a_server(application, name):
     async with application.running(WEB_SERVERS[name]):
         workers, counts = await application.visit()
-        assert len(workers) > 1
-        assert counts == list(range(1, CALLS + 1))
+        while len(workers) == 1:  # the others are still starting
+            more_workers, more_counts = await application.visit(8)
+            workers, counts = workers | more_workers, counts + more_counts
+        assert counts == list(range(1, len(counts) + 1))
 
 
 @pytest.fixture
