@@ -84,6 +84,8 @@ def test_other_commands_load_only_what_they_need(server):
             "paxos_rsm.server",
         ),
     }
+    code = "import asyncio, sys; print(*sys.modules)"  # in Python 3.15, this imports pathlib
+    unneeded -= set(subprocess.check_output([sys.executable, "-c", code], text=True).split())
     for line in (["put", "a", "b"], ["get", "--prefix", "a"], ["del", "a"], ["lease", "grant", "60"]):
         loaded = run(server, *line)[1]
         assert "paxos_rsm.client.transport.session" in loaded

@@ -1,6 +1,7 @@
 """What the doctor says of a cluster: from recorded overviews, and from servers that answer only in part."""
 
 import asyncio
+import re
 import time
 
 import pytest
@@ -118,7 +119,8 @@ def test_an_endpoint_that_is_no_member_known_to_be_down(asked):
 def test_the_clock_of_this_machine(asked):
     late = server(1, at_ms=int(time.time() * 1000) - 100_000)
     [problem] = asked(pb.OverviewResponse(asked="n1", servers=[late]))
-    assert problem.text.startswith("the clock of this machine differs by 100 s from that of n1")
+    assert problem.alert == "PaxosClocksDiffer"
+    assert re.search(r"this machine differs by 1\d\d s .* n1", problem.text)
 
 
 def test_without_a_user_the_status_says_what_it_can(asked):

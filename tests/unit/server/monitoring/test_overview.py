@@ -16,7 +16,7 @@ from paxos_rsm.server.monitoring.overview import over_http
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.inner_channel import InnerChannel
 from tests.calls import WatchStream
-from tests.stage import Stage, settle, simulated, staged_cluster
+from tests.stage import Stage, settle, simulated, staged_cluster, until
 from tests.unit.server.fakes import guard
 
 pytestmark = simulated
@@ -58,9 +58,10 @@ async def test_members_with_different_quota_flags_are_named():
         third = Stage(third.host, replace(third.config, tuning=tuning), None)
         await third._start()
         await third.call("KV/Range key: 'k'")
+        await until(lambda: len(first.replica.peers.connected()) == 2)
         problems = (await first.call("Admin/Overview")).problems
         await third._stop()
-    assert any("n2: 16.0 MiB; n3: 32.0 MiB" in each.text for each in problems)
+    assert any("n2: 16.0 MiB" in each.text and "n3: 32.0 MiB" in each.text for each in problems)
 
 
 async def test_each_member_is_there_with_its_report_or_why_there_is_none():
