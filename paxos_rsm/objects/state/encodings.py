@@ -4,7 +4,7 @@ A value of such a union is encoded as the name of its type and the value. Types 
 """
 
 import typing
-from abc import ABCMeta, abstractmethod
+from abc import abstractmethod
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import fields, is_dataclass
@@ -27,7 +27,7 @@ UNSET_FIELDS = ""
 """The key under which an encoded model lists its unset fields. No field has this name."""
 
 
-class _Accepted(ABCMeta):
+class _Accepted(type):  # with ABCMeta, every subclass would cache every class that was checked
     """Lets msgspec accept what :func:`decode_hook` returns, which are no instances of these classes."""
 
     def __instancecheck__(cls, _instance: object) -> bool:
