@@ -249,13 +249,14 @@ def _is_converted_here(field: Any, value: Any) -> bool:
 
 
 def _field(descriptor: Any, name: str) -> Any:
+    name.encode()  # for a lone surrogate, this raises ValueError, and protobuf would raise SystemError
     return descriptor.fields_by_name.get(name) or descriptor.fields_by_camelcase_name.get(name)
 
 
 def _require_exact(value: Mapping[str, Any], descriptor: Any) -> None:
     """Raises ValueError for invalid base64 and unknown names of enumerations, which protobuf would accept."""
     for name, inner in value.items():
-        field = descriptor.fields_by_name.get(name) or _field(descriptor, name)
+        field = _field(descriptor, name)
         if field is None:
             continue
         for each in inner if isinstance(inner, list) else (inner,):
@@ -265,7 +266,9 @@ def _require_exact(value: Mapping[str, Any], descriptor: Any) -> None:
             elif isinstance(each, str):
                 if field.type == FieldDescriptor.TYPE_BYTES:
                     _decoded(name, each)
-                elif field.enum_type is not None and each not in field.enum_type.values_by_name:
+                elif field.enum_type is not None and not (
+                    each.isascii() and each in field.enum_type.values_by_name
+                ):
                     raise ValueError(f"{name} has no value {each[:40]!r}")
 
 

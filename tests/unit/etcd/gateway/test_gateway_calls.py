@@ -65,6 +65,8 @@ async def test_what_is_no_request_is_refused_with_a_sentence(screen):
         '{"limit": 1' + "0" * 5_000 + "}",
         '{"sort_order": "SIDEWAYS"}',
         '{"sort_order": ["ASCEND"]}',
+        '{"sort_order": "\\ud915"}',
+        '{"\\ud915": {}}',
         '{"keys_only": "yes"}',
         '{"key": ["Zm9v"]}',
         "{} {}",
