@@ -61,12 +61,12 @@ def test_an_endpoint_without_a_member_has_a_row(server, nobody):
 
 def test_the_other_formats(members):
     first, second = (asyncio.run(each.call("paxos_rsm.v1.Admin/Status digest: true")) for each in members[:2])
-    second.MergeFrom(type(second)(version="0.2.0", learner=True, log_bytes=2048, memory_bytes=3 << 20))
+    second.MergeFrom(type(second)(version="99.0.0", learner=True, log_bytes=2048, memory_bytes=3 << 20))
     members[1].tap.says("Status", second)
     line = ("status", "--endpoints", members[0].endpoint)
     table = run(*line).stdout
     assert "follower" not in table
-    assert table.endswith(f"Version of n1: {__version__}; n2: 0.2.0\n")
+    assert table.endswith(f"Version of n1: {__version__}; n2: 99.0.0\n")
     assert f"{first.ballot.round}.{first.ballot.node % 2**16:04x}" in table
     for word in ("leader", "learner", "unreachable", "connection refused", "2.0 KiB", "3.0 MiB"):
         assert word in table
