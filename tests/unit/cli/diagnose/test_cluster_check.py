@@ -1,7 +1,6 @@
 """What the doctor says of a cluster: from recorded overviews, and from servers that answer only in part."""
 
 import asyncio
-import re
 import time
 
 import pytest
@@ -116,11 +115,13 @@ def test_an_endpoint_that_is_no_member_known_to_be_down(asked):
     assert asked(pb.OverviewResponse(servers=servers), more=[NOBODY]) == []
 
 
-def test_the_clock_of_this_machine(asked):
-    late = server(1, at_ms=int(time.time() * 1000) - 100_000)
+def test_the_clock_of_this_machine(asked, monkeypatch):
+    now_ms = time.time_ns() // 1_000_000
+    monkeypatch.setattr("paxos_rsm.cli.diagnose.cluster_check._now_ms", lambda: now_ms)
+    late = server(1, at_ms=now_ms - 100_000)
     [problem] = asked(pb.OverviewResponse(asked="n1", servers=[late]))
     assert problem.alert == "PaxosClocksDiffer"
-    assert re.search(r"this machine differs by 1\d\d s .* n1", problem.text)
+    assert "this machine differs by 100 s from that of n1" in problem.text
 
 
 def test_without_a_user_the_status_says_what_it_can(asked):

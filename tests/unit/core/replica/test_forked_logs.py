@@ -117,6 +117,16 @@ async def test_the_member_that_is_ahead_and_starts_last_stops_and_keeps_its_file
         assert "runbook.md#old-copies-and-forked-logs" in problem.remedy
 
 
+async def test_a_member_stops_if_only_its_own_side_notices_the_fork():
+    async with restored(0, 0, 3) as cluster:
+        await cluster.start(0, 1)
+        await put(cluster.running[0], "after", 2)
+        for stage in cluster.running.values():
+            stage.replica.peers.compare_logs = lambda theirs: None
+        await cluster.start(2)
+        assert await cluster.answers() == ["after", "after", "forked"]
+
+
 async def test_two_members_that_differ_wait_for_the_third():
     async with restored(0, 0, 10) as cluster:
         await cluster.start(0, 1)
