@@ -70,8 +70,8 @@ def doctor(
 ) -> None:
     """List problems and their remedies, most urgent first.
 
-    Checks the cluster at --endpoints. With --data-dir, --machine or --certificate, it runs only those checks, unless
-    you also pass --endpoints.
+    By default, the command checks the cluster at --endpoints. If you pass --data-dir, --machine or --certificate, it
+    checks only what you name. Add --endpoints to check the cluster as well.
 
     Examples:
       paxos-rsm doctor                                  the cluster; any member that answers is enough
