@@ -6,24 +6,15 @@ are ignored and missing ones get their defaults, so that old and new versions of
 """
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import fields, is_dataclass
-from datetime import date, datetime, time
+from datetime import date, time
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, EnumType
 from functools import partial
+from pathlib import PurePath
 from types import NoneType, UnionType
-from typing import (
-    Annotated,
-    Any,
-    Literal,
-    TypeAlias,
-    Union,
-    get_args,
-    get_origin,
-    get_type_hints,
-    is_typeddict,
-)
+from typing import Any, Literal, TypeAlias, Union, get_args, get_origin, get_type_hints
 from uuid import UUID
 
 from paxos_rsm.errors import InvalidArgument
@@ -32,13 +23,7 @@ Reader: TypeAlias = Callable[[Any], Any]
 """Makes a value from parsed JSON, or raises."""
 
 _SCALARS = (NoneType, bool, int, float, str)
-_FROM_TEXT: dict[type, Reader] = {
-    datetime: datetime.fromisoformat,
-    date: date.fromisoformat,
-    time: time.fromisoformat,
-    Decimal: Decimal,
-    UUID: UUID,
-}
+_TEXTUAL = (date, time, Decimal, UUID)
 
 
 class JsonCodec:
@@ -46,6 +31,8 @@ class JsonCodec:
         """Raises InvalidArgument if JSON cannot express ``kind``."""
         self._kind = kind
         self._records: dict[type, Reader] = {}
+        self._has_union = False
+        """Whether the type has a union other than ``X | None``. Another type may then be another member."""
         self._read = self._reader(kind)
 
     def decode(self, data: bytes) -> Any:
@@ -56,15 +43,33 @@ class JsonCodec:
             raise ValueError("the value is nested too deeply") from None
 
     def encode(self, value: object) -> bytes:
-        """Raises InvalidArgument for a value that could not be decoded again."""
+        """Raises InvalidArgument for a value that would not come back, or would come back different."""
         try:
             if _is_record(self._kind) and not isinstance(value, self._kind):
                 raise TypeError(f"it is a {type(value).__name__}")
             data = json.dumps(value, default=_plain, allow_nan=False, ensure_ascii=False).encode()
-            self.decode(data)
-        except (ArithmeticError, TypeError, ValueError) as error:
+            self._compare(value, self.decode(data), "value")
+        except (ArithmeticError, RecursionError, TypeError, ValueError) as error:
             raise InvalidArgument(f"the value does not fit {self._kind!r}: {error}") from error
         return data
+
+    def _compare(self, value: Any, found: Any, path: str) -> None:
+        """Raises ValueError if ``found`` differs from ``value``. The error shows no values, which may be secret."""
+        old, new = _parts(value), _parts(found)
+        if old is None or new is None:
+            is_parsed = type(value) in (str, int) and isinstance(found, (*_TEXTUAL, Enum, PurePath))
+            is_same = _is_equal(value, found) or (is_parsed and not self._has_union)
+            old = new = {}
+        elif _is_record(type(value)):
+            is_same = isinstance(value, type(found)) or value == found
+        else:
+            is_same = not self._has_union if _is_record(type(found)) else len(new) <= len(old)
+        if not is_same:
+            raise ValueError(f"{path} would come back as a different value, of type {type(found).__name__}")
+        for name, part in old.items():
+            if name not in new:
+                raise ValueError(f"{path}.{name} would be missing when the value is read")
+            self._compare(part, new[name], f"{path}.{name}")
 
     def _reader(self, kind: Any) -> Reader:
         origin, parts = get_origin(kind) or kind, get_args(kind)
@@ -74,13 +79,14 @@ class JsonCodec:
             return lambda found: float(_exactly(found, float, int))
         if kind is None or kind in _SCALARS:
             return lambda found: _exactly(found, kind or NoneType)
-        if origin is Annotated:
-            return self._reader(parts[0])
+        if getattr(origin, "__name__", "") in ("Annotated", "NotRequired", "ReadOnly", "Required") and parts:
+            return self._reader(parts[0])  # by name, because typing_extensions has its own versions
         if inner := getattr(kind, "__supertype__", getattr(kind, "__value__", None)):  # NewType, alias
             return self._reader(inner)
         if origin is Literal:
             return partial(_literal, parts)
         if origin in (Union, UnionType) and sum(map(is_dataclass, parts)) <= 1:  # JSON could fit several
+            self._has_union |= sum(each is not NoneType for each in parts) > 1
             return partial(_first_fit, [self._reader(each) for each in parts])
         if origin is tuple and parts and parts[-1] is not ...:
             readers = [self._reader(each) for each in parts]
@@ -93,24 +99,25 @@ class JsonCodec:
         if origin in (dict, Mapping) and (not parts or parts[0] in (str, Any)):
             item = self._reader(parts[1] if parts else Any)
             return lambda found: {key: item(each) for key, each in _exactly(found, dict).items()}
-        if isinstance(kind, type):
-            return self._class_reader(kind)
-        raise _unsupported(kind)
-
-    def _class_reader(self, kind: Any) -> Reader:
-        if kind in _FROM_TEXT:
-            return lambda found: _FROM_TEXT[kind](_exactly(found, str))
-        if issubclass(kind, Enum):
-            return lambda found: kind(found)
         if _is_model(kind):
-            return lambda found: kind.model_validate_json(json.dumps(found))
-        if not is_dataclass(kind) and not is_typeddict(kind):
-            raise _unsupported(kind)
-        return self._records.get(kind) or self._record_reader(kind)
+            return partial(_model, kind)
+        if isinstance(origin, type) and issubclass(origin, _TEXTUAL):
+            return lambda found: getattr(kind, "fromisoformat", kind)(_exactly(found, str))
+        if isinstance(kind, EnumType):
+            return kind
+        if _is_record(kind) or hasattr(kind, "__required_keys__"):  # also a TypedDict of typing_extensions
+            return self._records.get(kind) or self._record_reader(kind)
+        raise InvalidArgument(
+            f"a view cannot store {kind!r} as JSON; use JSON types, dataclasses, or a pydantic model for other types"
+        )
 
     def _record_reader(self, kind: Any) -> Reader:
+        try:
+            hints = get_type_hints(kind, include_extras=True)
+        except NameError as error:
+            raise InvalidArgument(f"cannot resolve the annotations of {kind!r}: {error}") from None
         readers: dict[str, Reader] = {}
-        required: frozenset[str] = getattr(kind, "__required_keys__", frozenset())  # of a TypedDict
+        required = {name for name in hints if _is_required(kind, name, hints[name])}
 
         def read(found: Any) -> Any:
             if missing := required - _exactly(found, dict).keys():
@@ -125,10 +132,6 @@ class JsonCodec:
             return kind(**given)
 
         self._records[kind] = read  # before its fields, which may refer to it
-        try:
-            hints = get_type_hints(kind)
-        except NameError as error:
-            raise InvalidArgument(f"cannot resolve the annotations of {kind!r}: {error}") from None
         names = [each.name for each in fields(kind) if each.init] if is_dataclass(kind) else hints
         readers.update((name, self._reader(hints[name])) for name in names)
         return read
@@ -144,15 +147,43 @@ def is_immutable(value: Any) -> bool:
         return is_frozen and all(is_immutable(getattr(value, each.name, None)) for each in fields(value))
     if _is_model(kind):
         return bool(value.model_config.get("frozen")) and all(is_immutable(each) for _, each in value)
-    return kind in _SCALARS or kind in _FROM_TEXT or isinstance(value, bytes | Enum)
+    return kind in _SCALARS or isinstance(value, (*_TEXTUAL, bytes, Enum))
 
 
 def _is_model(kind: Any) -> bool:
-    return hasattr(kind, "model_validate_json")
+    return isinstance(kind, type) and hasattr(kind, "model_validate_json")
 
 
 def _is_record(kind: Any) -> bool:
     return isinstance(kind, type) and (is_dataclass(kind) or _is_model(kind))
+
+
+def _is_required(kind: Any, name: str, hint: Any) -> bool:
+    """Whether a TypedDict needs a key. ``__required_keys__`` overlooks qualifiers in annotations that are strings."""
+    qualifier = getattr(get_origin(hint), "__name__", "")
+    if qualifier in ("Annotated", "ReadOnly"):
+        return _is_required(kind, name, get_args(hint)[0])
+    is_listed = name in getattr(kind, "__required_keys__", ())
+    return qualifier == "Required" or (is_listed and qualifier != "NotRequired")
+
+
+def _parts(value: Any) -> dict[Any, Any] | None:
+    """Returns the fields, entries or items that ``put`` compares one by one. None for other values."""
+    if _is_model(kind := type(value)):
+        return {name: vars(value).get(name) for name in kind.model_fields} | (value.model_extra or {})
+    if is_dataclass(kind):
+        return {f.name: getattr(value, f.name, None) for f in fields(value) if f.init or f.compare}
+    if isinstance(value, list | tuple):
+        return dict(enumerate(value))
+    return value if isinstance(value, dict) else None
+
+
+def _is_equal(value: Any, found: Any) -> bool:
+    if isinstance(value, Set | list | tuple) and isinstance(found, Set | list | tuple):
+        return set(value) == set(found)  # one of them is a set
+    # A time in the hour that daylight saving time repeats equals no time of another zone.
+    is_textual = isinstance(value, _TEXTUAL) and isinstance(found, _TEXTUAL)
+    return bool(value == found) or (is_textual and str(value) == str(found))
 
 
 def _plain(value: Any) -> Any:
@@ -165,10 +196,8 @@ def _plain(value: Any) -> Any:
         return value.value
     if isinstance(value, set | frozenset):
         return sorted(value, key=repr)
-    if isinstance(value, date | time):
-        return value.isoformat()
-    if isinstance(value, Decimal | UUID):
-        return str(value)
+    if isinstance(value, _TEXTUAL):
+        return value.isoformat() if isinstance(value, date | time) else str(value)
     raise TypeError(f"JSON cannot express a {type(value).__name__}")
 
 
@@ -176,6 +205,14 @@ def _exactly(found: Any, *kinds: type) -> Any:
     if type(found) not in kinds:
         raise ValueError(f"expected {kinds[0].__name__}, found {type(found).__name__}")
     return found
+
+
+def _model(kind: Any, found: Any) -> Any:
+    try:
+        return kind.model_validate_json(json.dumps(found))
+    except ValueError as error:  # its text quotes the input, which may be secret
+        problems = (": ".join(map(str, (*each["loc"], each["msg"]))) for each in error.errors())  # type: ignore[attr-defined]
+        raise ValueError("; ".join(problems)) from None
 
 
 def _literal(options: tuple[Any, ...], found: Any) -> Any:
@@ -192,9 +229,3 @@ def _first_fit(readers: list[Reader], found: Any) -> Any:
         except (ArithmeticError, TypeError, ValueError) as error:
             errors.append(str(error))
     raise ValueError("; ".join(errors))
-
-
-def _unsupported(kind: Any) -> InvalidArgument:
-    return InvalidArgument(
-        f"a view cannot store {kind!r} as JSON; use JSON types, dataclasses, or a pydantic model for other types"
-    )
