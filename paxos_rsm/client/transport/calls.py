@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from google.protobuf.message import DecodeError, Message
 
 from paxos_rsm.client.transport.endpoints import EndpointRing, may_repeat, open_channel
-from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER, error_of
+from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER, REACHED_ETCD, error_of, explained
 from paxos_rsm.client.transport.patience import allowance_s
 from paxos_rsm.client.transport.traces import traceparent
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
@@ -115,6 +115,8 @@ async def ask_each(
 
 def refusal(error: RpcError, endpoint: str, method: str) -> ClientError:
     """Converts the error with which a server refused a call."""
+    if explained(error).details == REACHED_ETCD:
+        return InvalidArgument(f"{endpoint}: {REACHED_ETCD}")
     if error.code == StatusCode.UNIMPLEMENTED:
         return error_of(
             error.code, f"{endpoint} does not offer {method}: it runs another state machine or version"
@@ -142,6 +144,8 @@ async def ask_one(
             answer = await _ask_once(endpoint, method, data, timeout_s, deadline, silence_s)
             return opened(answer, answer_type)
         except RpcError as error:
+            if (clearer := explained(error)) is not error:
+                raise clearer from None
             if logins == LOGINS_MAX or not may_repeat(endpoint, error.details):
                 raise
             logins += 1

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 
 from paxos_rsm.client.transport.credentials import Credentials, UserChannel
 from paxos_rsm.client.transport.distances import Distances
-from paxos_rsm.client.transport.failures import INVALID_TOKEN, NO_USER, OLD_REVISION
+from paxos_rsm.client.transport.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, REACHED_ETCD
 from paxos_rsm.client.transport.outage import Outage
 from paxos_rsm.errors import ConfigError, InvalidArgument
 from paxos_rsm.util.addresses import is_secure, parse_address, secure_url, socket_path
@@ -384,12 +384,12 @@ class EndpointRing:
         return pause * self._rng.uniform(0.5, 1.0)
 
     def is_useless(self, error: object) -> bool:
-        """Whether the endpoint in use is a port for peers, or its TLS does not fit that of this client.
+        """Whether the endpoint in use is a port for peers or an etcd, or its TLS does not fit that of this client.
 
         Once a server has worked, such errors are retried, because certificates may be replaced.
         """
-        is_peer_port = isinstance(error, RpcError) and error.details == PEER_PORT
-        return not self.has_worked and (is_peer_port or isinstance(error, TlsMismatch))
+        is_wrong_port = isinstance(error, RpcError) and error.details in (PEER_PORT, REACHED_ETCD)
+        return not self.has_worked and (is_wrong_port or isinstance(error, TlsMismatch))
 
     def refused(self, reason: str) -> str | None:
         """Notes why the endpoint in use is unusable. Once all are, returns the reasons and forgets them."""

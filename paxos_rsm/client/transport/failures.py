@@ -4,7 +4,7 @@ A code alone never proves that a command was not executed. In case of doubt, win
 """
 
 from paxos_rsm import errors
-from paxos_rsm.wire.codes import StatusCode
+from paxos_rsm.wire.codes import RpcError, StatusCode
 
 ERRORS: dict[int, type[errors.ClientError]] = {
     StatusCode.INVALID_ARGUMENT: errors.InvalidArgument,
@@ -49,6 +49,15 @@ OLD_REVISION = "etcdserver: revision of auth store is old"
 """Users or roles were changed since the login with a signed token, or while a command was on its way to the log."""
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+
+REACHED_ETCD = "this is etcd or another gRPC service, and this client needs paxos_rsm servers"
+
+
+def explained(error: RpcError) -> RpcError:
+    """Replaces the text with which etcd, like any gRPC server in Go, refuses the services of paxos_rsm."""
+    if error.code == StatusCode.UNIMPLEMENTED and error.details.startswith("unknown service paxos_rsm."):
+        return RpcError(error.code, REACHED_ETCD)
+    return error
 
 
 def error_of(code: int, message: str) -> errors.ClientError:

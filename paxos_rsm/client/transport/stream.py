@@ -23,6 +23,7 @@ from google.protobuf.message import DecodeError, Message
 
 from paxos_rsm.client.transport.credentials import LoginRefused
 from paxos_rsm.client.transport.endpoints import EndpointRing, is_starting, may_repeat, open_channel
+from paxos_rsm.client.transport.failures import explained
 from paxos_rsm.client.transport.own_cluster import REPLACED, OwnCluster
 from paxos_rsm.client.transport.patience import Lookout, Patience
 from paxos_rsm.errors import ClientError, InvalidArgument
@@ -70,6 +71,8 @@ class ServerStream(abc.ABC, Generic[M]):
         """Returns the stream that replaces this one in a child process."""
         self.when_needed: Callable[[], None] = lambda: None
         """Called before a task of this stream begins."""
+        self.at_first_use: list[Callable[[], object]] = []
+        """Each is called once, soon after the stream is first needed. A child process resumes callbacks this way."""
         self._other_cluster = ""
         """Why the last server was left, if it is of another cluster that may be a successor."""
         self._inquiry: asyncio.Task[bool] | None = None
@@ -199,6 +202,8 @@ class ServerStream(abc.ABC, Generic[M]):
         elif self._runner is None:
             self.when_needed()
             self._runner = asyncio.get_running_loop().create_task(self._run(), name=self.TASKS)
+            while self.at_first_use:
+                asyncio.get_running_loop().call_soon(self.at_first_use.pop())
 
     def _drop(self, reason: str | RpcError) -> None:
         if self._lost is not None and not self._lost.done():
@@ -479,4 +484,4 @@ class ServerStream(abc.ABC, Generic[M]):
             self._drop(f"{type(error).__name__}: {error}")
 
     def _ended(self, error: RpcError | None) -> None:
-        self._drop(error or "the server ended the stream")
+        self._drop(explained(error) if error else "the server ended the stream")
