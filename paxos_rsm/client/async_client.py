@@ -693,20 +693,22 @@ class AsyncClient:
         return await Update(self, key, change, timeout_s).run()
 
     @overload
-    async def view(self, prefix: StrOrBytes, *, timeout_s: float | None = None) -> AsyncLiveView[bytes]: ...
+    async def view(
+        self, prefix: StrOrBytes, *, wait: bool = True, timeout_s: float | None = None
+    ) -> AsyncLiveView[bytes]: ...
 
     @overload
     async def view(
-        self, prefix: StrOrBytes, *, type: type[T], timeout_s: float | None = None
+        self, prefix: StrOrBytes, *, type: type[T], wait: bool = True, timeout_s: float | None = None
     ) -> AsyncLiveView[T]: ...
 
     @overload
     async def view(
-        self, prefix: StrOrBytes, *, type: Any, timeout_s: float | None = None
+        self, prefix: StrOrBytes, *, type: Any, wait: bool = True, timeout_s: float | None = None
     ) -> AsyncLiveView[Any]: ...
 
     async def view(
-        self, prefix: StrOrBytes, *, type: Any = bytes, timeout_s: float | None = None
+        self, prefix: StrOrBytes, *, type: Any = bytes, wait: bool = True, timeout_s: float | None = None
     ) -> AsyncLiveView[Any]:
         """Reads the keys that start with ``prefix``, and returns a read-only mapping that stays up to date.
 
@@ -718,10 +720,13 @@ class AsyncClient:
 
         ``type`` is a dataclass, a pydantic model or a JSON type such as ``dict[str, int]``; values are then stored as
         JSON. Reading the mapping makes no network call. ``timeout_s`` applies to each page of the first read.
+
+        With ``wait=False`` the call returns at once, even during an outage. The view is then empty, and ``is_loaded``
+        is False, until its first read has succeeded.
         """
         from paxos_rsm.client.coordination.view import AsyncLiveView
 
-        return await AsyncLiveView[Any](self, prefix, type)._start(timeout_s)
+        return await AsyncLiveView[Any](self, prefix, type)._start(timeout_s, checked_flag("wait", wait))
 
     # ---- work that moves between processes ----------------------------------------------------------------
 

@@ -211,19 +211,29 @@ class Client:
         return Update(self._twin, key, change, timeout_s).run_in_thread(self._background)
 
     @overload
-    def view(self, prefix: StrOrBytes, *, timeout_s: float | None = None) -> LiveView[bytes]: ...
+    def view(
+        self, prefix: StrOrBytes, *, wait: bool = True, timeout_s: float | None = None
+    ) -> LiveView[bytes]: ...
 
     @overload
-    def view(self, prefix: StrOrBytes, *, type: type[T], timeout_s: float | None = None) -> LiveView[T]: ...
+    def view(
+        self, prefix: StrOrBytes, *, type: type[T], wait: bool = True, timeout_s: float | None = None
+    ) -> LiveView[T]: ...
 
     @overload
-    def view(self, prefix: StrOrBytes, *, type: Any, timeout_s: float | None = None) -> LiveView[Any]: ...
+    def view(
+        self, prefix: StrOrBytes, *, type: Any, wait: bool = True, timeout_s: float | None = None
+    ) -> LiveView[Any]: ...
 
     @described_by(AsyncClient.view)
-    def view(self, prefix: StrOrBytes, *, type: Any = bytes, timeout_s: float | None = None) -> LiveView[Any]:
+    def view(
+        self, prefix: StrOrBytes, *, type: Any = bytes, wait: bool = True, timeout_s: float | None = None
+    ) -> LiveView[Any]:
         from paxos_rsm.client.coordination.view import LiveView
 
-        twin = self._background.run(lambda: self._twin.view(prefix, type=type, timeout_s=timeout_s))
+        twin = self._background.run(
+            lambda: self._twin.view(prefix, type=type, wait=wait, timeout_s=timeout_s)
+        )
         return LiveView(self._background, twin)
 
     @described_by(AsyncClient.object)

@@ -12,9 +12,10 @@ A child process inherits the copy, and begins at step 1 when it first uses it.
 
 import asyncio
 import logging
+import math
 import random
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Generic, NoReturn, TypeVar
 
@@ -59,12 +60,14 @@ class Follower(Generic[E]):
         self._client = client
         self._prefix = prefix
         self._convert = convert
-        self.copy: tuple[Mapping[str, E], int] = {}, 0
-        """The entries and their revision. The dict stays the same object while no entry changes."""
+        self.copy: tuple[dict[str, E], int] = {}, 0
+        """The entries and their revision, 0 at first. The dict stays the same object while no entry changes."""
         self.is_stopped = False
+        self.in_child: Callable[[], object] | None = None
+        """Called when a child process first uses the client."""
         self._restores = 0
         """Number of restores that the client had followed when the copy was read."""
-        self._read_at = steady_s()
+        self._read_at = -math.inf
         self._watch: AsyncWatch | None = None
         self._task: asyncio.Task[None] | None = None
         self._moved = asyncio.Event()
@@ -74,7 +77,7 @@ class Follower(Generic[E]):
         after_fork(self, Follower._forked)
 
     @property
-    def entries(self) -> Mapping[str, E]:
+    def entries(self) -> dict[str, E]:
         return self.copy[0]
 
     @property
@@ -83,15 +86,16 @@ class Follower(Generic[E]):
         watch = self._watch
         return steady_s() - (self._read_at if watch is None else max(self._read_at, watch._confirmed_at))
 
-    async def start(self, timeout_s: float | None) -> None:
-        """Reads the keys, or raises. Then follows them until :meth:`stop`, or until the client is closed."""
-        await self._read(timeout_s)
+    async def start(self, timeout_s: float | None, wait: bool = True) -> None:
+        """Follows the keys until :meth:`stop` or the client's end. With ``wait``, first reads them or raises."""
+        if wait:
+            await self._read(timeout_s)
         if not self.is_stopped:
-            self._run(is_read=True)
+            self._run(wait, timeout_s)
 
-    def _run(self, is_read: bool) -> None:
+    def _run(self, is_read: bool, timeout_s: float | None = None) -> None:
         self._client._core.on_close(self.stop)
-        self._task = asyncio.create_task(self._follow(is_read), name="paxos_rsm client follower")
+        self._task = asyncio.create_task(self._follow(is_read, timeout_s), name="paxos_rsm client follower")
         self._task.add_done_callback(lambda done: self.stop() if done is self._task else None)
 
     def stop(self) -> None:
@@ -111,29 +115,20 @@ class Follower(Generic[E]):
 
     async def until(self, condition: Callable[[], object], timeout_s: float | None = None) -> None:
         """Waits until the copy meets ``condition``. Raises DeadlineExceeded, or Unavailable if it is stopped."""
+        self.resume()
         try:
             async with asyncio.timeout(checked_wait(timeout_s)):
-                while not condition():
-                    if self.is_stopped:
-                        raise Unavailable(
-                            f"{shown(self._prefix)} is not followed: it or its client was closed"
-                        )
+                while not (self.is_stopped or condition()):
                     await self._moved.wait()
         except TimeoutError:
             raise DeadlineExceeded(f"{shown(self._prefix)} has not changed within {timeout_s:g} s") from None
+        if self.is_stopped and not condition():
+            raise Unavailable(f"{shown(self._prefix)} is not followed: it or its client was closed")
 
     async def reach(self, revision: int, timeout_s: float | None = None) -> None:
         """Waits until the copy includes a revision that a server has just reported."""
-        restores = self._present_restores
-        await self.until(lambda: self._includes(revision, restores), timeout_s)
-
-    def ask_for_progress(self) -> None:
-        """Makes the copy advance soon, also to revisions that have changed none of its keys."""
-        self._client._core.watches.request_progress()
-
-    def _includes(self, revision: int, restores: int) -> bool:
-        """A restore replaces the history, and may lower the revision."""
-        return (self._restores, self.copy[1]) >= (restores, revision)
+        restores = self._present_restores  # a restore replaces the history, and may lower the revision
+        await self.until(lambda: (self._restores, self.copy[1]) >= (restores, revision), timeout_s)
 
     @property
     def _present_restores(self) -> int:
@@ -146,6 +141,8 @@ class Follower(Generic[E]):
         self._is_inherited = self._is_inherited or (self._task is not None and not self.is_stopped)
         self._read_at, self._watch = steady_s() - self.age_s, None
         self._task, self._moved = None, asyncio.Event()
+        if self.in_child is not None:  # the client is older than this object, so it has its new session
+            self._client._core.session.at_first_use.append(self.in_child)
 
     @property
     def is_inherited(self) -> bool:
@@ -153,29 +150,26 @@ class Follower(Generic[E]):
         this_process()
         return self._is_inherited
 
-    def resume(self) -> bool:
-        """Starts to follow in a child process, if an event loop runs. Returns whether this call has started it."""
+    def resume(self) -> None:
+        """Starts to follow in a child process, if an event loop runs."""
         is_due = self.is_inherited and self._task is None and not self._client._core.closed
-        if not is_due or asyncio._get_running_loop() is None:
-            return False
-        self._run(is_read=False)
-        return True
+        if is_due and asyncio._get_running_loop() is not None:
+            self._run(is_read=False)
 
     async def refresh(self) -> None:
         """Resumes, and waits briefly for current values."""
-        self.resume()
         with suppress(DeadlineExceeded):
             await self.until(lambda: not self._is_inherited, REFRESH_S)
         self._is_inherited = False
 
     # ---- following -----------------------------------------------------------------------------------------
 
-    async def _follow(self, is_read: bool) -> None:
+    async def _follow(self, is_read: bool, first_timeout_s: float | None) -> None:
         pauses, reported = back_off(), ""
         while True:
             try:
                 if not is_read:
-                    await self._read(None)
+                    await self._read(None if self.copy[1] else first_timeout_s)
                 await self._apply_changes()
             except ClientError as error:
                 if self._watch is not None and self._watch._confirmed_at > self._read_at:
@@ -183,9 +177,7 @@ class Follower(Generic[E]):
                 # The transport reports outages. Other errors, such as a lost permission, need an operator.
                 is_expected = isinstance(error, Compacted | Unavailable | DeadlineExceeded)
                 level = logging.INFO if is_expected or str(error) == reported else logging.WARNING
-                log.log(
-                    level, "reading %s again, and keeping its last values: %s", shown(self._prefix), error
-                )
+                log.log(level, "cannot update the local copy of %s; retrying: %s", shown(self._prefix), error)
                 reported = str(error)
             self._read_at, self._watch, is_read = steady_s() - self.age_s, None, False
             await asyncio.sleep(next(pauses))
@@ -211,10 +203,7 @@ class Follower(Generic[E]):
 
     def _apply(self, events: list[WatchEvent]) -> None:
         changes = [event for event in events if event.kind != "progress"]
-        if not changes:
-            self._publish(self.entries, events[-1].revision)
-            return
-        entries = dict(self.entries)
+        entries = dict(self.entries) if changes else self.entries
         for event in changes:
             name = self._name(event.kv)
             entry = self._convert(event.kv, entries.get(name)) if event.kind == "put" else None
@@ -224,7 +213,7 @@ class Follower(Generic[E]):
                 entries[name] = entry
         self._publish(entries, events[-1].revision)
 
-    def _publish(self, entries: Mapping[str, E], revision: int) -> None:
+    def _publish(self, entries: dict[str, E], revision: int) -> None:
         is_same = entries is self.entries or entries == self.entries
         self.copy = self.entries if is_same else entries, revision
         self._announce()

@@ -13,9 +13,9 @@ from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, Va
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Generic, Self, TypeVar, cast
 
-from paxos_rsm.client.background import Background, described_by
+from paxos_rsm.client.background import Background, blocking, described_by
 from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.follower import Follower
 from paxos_rsm.client.coordination.json_values import JsonCodec, is_immutable
@@ -64,8 +64,7 @@ class ViewSnapshot(Mapping[str, T]):
         """Store revision that this snapshot reflects."""
 
     def __getitem__(self, key: str) -> T:
-        value: T = self._entries[key].read()
-        return value
+        return cast(T, self._entries[key].read())
 
     def __contains__(self, key: object) -> bool:
         return key in self._entries
@@ -93,18 +92,20 @@ class ViewChange(Generic[T]):
 class _LiveMapping(Mapping[str, T]):
     """Each method reads one snapshot, so a concurrent change never disturbs an iteration."""
 
-    _AWAITS_CALLBACKS = False
-
     def __init__(self, follower: Follower[_ViewEntry]) -> None:
         self._follower = follower
         self._callbacks: dict[object, Callable[[ViewChange[T]], object]] = {}
+        self._reported = ViewSnapshot[T]({}, 0)
+        """The last state that was passed to the callbacks."""
+        self._dispatchers: dict[int, object] = {}
+        """The thread or task that runs the callbacks, by process."""
 
-    @abstractmethod
     def _resume(self) -> None:
         """Follows the prefix in a child process, too."""
+        self._follower.resume()
 
     @abstractmethod
-    def _start_dispatcher(self, known: ViewSnapshot[T]) -> None:
+    def _start_dispatcher(self) -> None:
         """Starts the thread or task that runs the callbacks, unless this process has one."""
 
     def snapshot(self) -> ViewSnapshot[T]:
@@ -117,6 +118,11 @@ class _LiveMapping(Mapping[str, T]):
     def revision(self) -> int:
         """Store revision that the view reflects. It decreases only after a restore from a backup."""
         return self.snapshot().revision
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether the first read has succeeded. Until then, a view with ``wait=False`` is empty and infinitely old."""
+        return self.revision > 0
 
     @property
     def age_s(self) -> float:
@@ -159,19 +165,21 @@ class _LiveMapping(Mapping[str, T]):
         combined. Exceptions from callbacks are logged.
         """
         check_callback("callback", callback, "change")
-        if inspect.iscoroutinefunction(callback) and not self._AWAITS_CALLBACKS:
+        if inspect.iscoroutinefunction(callback) and isinstance(self, LiveView):
             raise InvalidArgument("LiveView.on_change needs a plain function; AsyncLiveView can await one")
-        known, callbacks, token = self.snapshot(), self._callbacks, object()
-        callbacks[token] = callback
-        self._start_dispatcher(known)
 
         def remove() -> None:
-            callbacks.pop(token, None)
+            self._callbacks.pop(remove, None)
 
+        self._reported = self._reported if self._callbacks else self.snapshot()
+        self._callbacks[remove] = callback
+        self._start_dispatcher()
+        self._follower.in_child = self._start_dispatcher  # a child may never read the view
         return remove
 
     def _call_back(self, change: ViewChange[T]) -> Iterator[object]:
         """Calls the callbacks and yields their results."""
+        self._reported = change.after  # first, so that a child forked by a callback does not repeat it
         for token in self._callbacks.copy():
             if (callback := self._callbacks.get(token)) is not None:
                 try:
@@ -187,17 +195,14 @@ class AsyncLiveView(_LiveMapping[T]):
     values.
     """
 
-    _AWAITS_CALLBACKS = True
-
     def __init__(self, client: QueueClient, prefix: StrOrBytes, kind: Any) -> None:
         self._client = client
         self._prefix = to_bytes(prefix, "a prefix")
         self._codec = None if kind is bytes else JsonCodec(kind)
         super().__init__(Follower(client, self._prefix, partial(_view_entry, self._codec)))
-        self._dispatcher: asyncio.Task[None] | None = None
 
-    async def _start(self, timeout_s: float | None) -> Self:
-        await self._follower.start(timeout_s)
+    async def _start(self, timeout_s: float | None, wait: bool) -> Self:
+        await self._follower.start(self._client._timeout(timeout_s), wait)
         return self
 
     def __del__(self) -> None:
@@ -211,7 +216,10 @@ class AsyncLiveView(_LiveMapping[T]):
         await self.close()
 
     async def put(self, key: StrOrBytes, value: T, *, timeout_s: float | None = None) -> None:
-        """Writes a key, and returns when this view shows the value or a later one."""
+        """Writes a key, and returns when this view shows the value or a later one.
+
+        Raises InvalidArgument if the value would come back different, as a masked secret does.
+        """
         data = to_bytes(value, "a value") if self._codec is None else self._codec.encode(value)  # type: ignore[arg-type]
         await self._write(Op.put(self._key(key), data), timeout_s)
 
@@ -227,16 +235,14 @@ class AsyncLiveView(_LiveMapping[T]):
         To avoid missing a change, pass the previous change's ``after`` snapshot. Raises DeadlineExceeded, or
         Unavailable if the view is closed.
         """
-        present = self.snapshot()
-        before = present if known is None else known
+        before = self.snapshot() if known is None else known
         if type(before) is not ViewSnapshot:
             raise InvalidArgument(f"wait takes a snapshot of this view, not {known!r}; name timeout_s")
         old, follower = before._entries, self._follower
         await follower.until(lambda: follower.entries is not old and follower.entries != old, timeout_s)
         after = self.snapshot()
-        new = after._entries
-        differing = (key for key in old.keys() | new.keys() if old.get(key) != new.get(key))
-        return ViewChange(before, after, frozenset(differing))
+        differing = old.items() ^ after._entries.items()
+        return ViewChange(before, after, frozenset(key for key, _ in differing))
 
     async def close(self) -> None:
         """Stops following the prefix. Called at the end of ``async with``."""
@@ -249,36 +255,27 @@ class AsyncLiveView(_LiveMapping[T]):
 
     async def _write(self, change: Op, timeout_s: float | None) -> object:
         timeout_s = self._client._timeout(timeout_s)
-        self.snapshot()
         if self._follower.is_stopped:
             raise Unavailable(f"not executed: the view of {shown(self._prefix)} or its client is closed")
         done = await self._client.txn([], [change], timeout_s=timeout_s)
         try:
             if not done.responses[0]:  # nothing was deleted, so no event will come
-                self._follower.ask_for_progress()
+                self._client._core.watches.request_progress()
             await self._follower.reach(done.revision, timeout_s)
         except (DeadlineExceeded, Unavailable):
             # Both errors would tell the caller that nothing was written.
-            raise UnknownOutcome(
-                f"the change was made, but the view of {shown(self._prefix)} does not show it yet"
-            ) from None
+            message = f"the change was made, but the view of {shown(self._prefix)} does not show it yet"
+            raise UnknownOutcome(message) from None
         return done.responses[0]
 
-    def _resume(self) -> None:
-        before = ViewSnapshot[T](*self._follower.copy)
-        if self._follower.resume() and self._callbacks:
-            self._start_dispatcher(before)
+    def _start_dispatcher(self) -> None:
+        if (process := this_process()) not in self._dispatchers:
+            self._dispatchers[process] = asyncio.create_task(self._dispatch(), name="paxos_rsm client view")
 
-    def _start_dispatcher(self, known: ViewSnapshot[T]) -> None:
-        if self._dispatcher is None or self._dispatcher.get_loop() is not asyncio.get_running_loop():
-            self._dispatcher = asyncio.create_task(self._dispatch(known), name="paxos_rsm client view")
-
-    async def _dispatch(self, known: ViewSnapshot[T]) -> None:
+    async def _dispatch(self) -> None:
         with suppress(Unavailable):
             while True:
-                change = await self.wait(known)
-                known = change.after
-                for result in filter(inspect.isawaitable, self._call_back(change)):
+                for result in filter(inspect.isawaitable, self._call_back(await self.wait(self._reported))):
                     try:
                         await without_stray_cancellation(result)
                     except Exception:
@@ -293,8 +290,6 @@ class LiveView(_LiveMapping[T]):
         self._background = background
         self._client = background.owner()
         self._twin = view
-        self._dispatchers: dict[int, threading.Thread] = {}
-        """The thread that runs the callbacks, by process."""
 
     def __enter__(self) -> Self:
         return self
@@ -304,18 +299,13 @@ class LiveView(_LiveMapping[T]):
 
     @described_by(AsyncLiveView.put)
     def put(self, key: StrOrBytes, value: T, *, timeout_s: float | None = None) -> None:
-        self.snapshot()
         self._background.run(lambda: self._twin.put(key, value, timeout_s=timeout_s))
 
-    @described_by(AsyncLiveView.delete)
-    def delete(self, key: StrOrBytes, *, timeout_s: float | None = None) -> bool:
-        self.snapshot()
-        return self._background.run(lambda: self._twin.delete(key, timeout_s=timeout_s))
+    delete = blocking(AsyncLiveView.delete)
 
     @described_by(AsyncLiveView.wait)
     def wait(self, known: ViewSnapshot[T] | None = None, *, timeout_s: float | None = None) -> ViewChange[T]:
-        present = self.snapshot()
-        before = present if known is None else known
+        before = self.snapshot() if known is None else known
         return self._background.run(lambda: self._twin.wait(before, timeout_s=timeout_s))
 
     def close(self) -> None:
@@ -324,20 +314,15 @@ class LiveView(_LiveMapping[T]):
             self._background.run(self._twin.close)
 
     def _resume(self) -> None:
-        before = ViewSnapshot[T](*self._follower.copy)
         if not self._background.stopped:
             self._background.run(self._follower.refresh)
-            if self._callbacks:
-                self._start_dispatcher(before)
 
-    def _start_dispatcher(self, known: ViewSnapshot[T]) -> None:
-        thread = threading.Thread(target=self._dispatch, args=(known,), name="paxos_rsm view", daemon=True)
+    def _start_dispatcher(self) -> None:
+        thread = threading.Thread(target=self._dispatch, name="paxos_rsm view", daemon=True)
         if self._dispatchers.setdefault(this_process(), thread) is thread:
             thread.start()
 
-    def _dispatch(self, known: ViewSnapshot[T]) -> None:
+    def _dispatch(self) -> None:
         with suppress(Unavailable, UnknownOutcome):  # closed, or a greenlet that a fork has copied
             while True:
-                change = self.wait(known)
-                known = change.after
-                list(self._call_back(change))
+                list(self._call_back(self.wait(self._reported)))

@@ -95,7 +95,7 @@ ROWS = {
     **dict.fromkeys(("key", "value", "new", "name"), TEXT),
     **dict.fromkeys(("end", "prefix"), OPTIONAL_TEXT),
     **dict.fromkeys(("prev_kv", "ignore_value", "ignore_lease", "serializable", "descending"), FLAG),
-    **dict.fromkeys(("keys_only", "count_only", "progress", "keys", "learner"), FLAG),
+    **dict.fromkeys(("keys_only", "count_only", "progress", "keys", "learner", "wait"), FLAG),
     **dict.fromkeys(("revision", "min_mod_revision", "max_mod_revision"), NUMBER),
     **dict.fromkeys(("min_create_revision", "max_create_revision"), NUMBER),
     **dict.fromkeys(("start_revision", "id"), row(0, None, *NUMBER.refused)),

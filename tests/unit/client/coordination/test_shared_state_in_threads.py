@@ -1,5 +1,6 @@
 """Views, groups, barriers and updates with Client: threads, callbacks, garbage collection, forks and permissions."""
 
+import asyncio
 import gc
 import os
 import queue
@@ -33,6 +34,19 @@ async def test_permissions_below_the_name_suffice_and_a_view_outlives_their_loss
         await as_root("UserGrantRole user: 'ann' role: 'r'")
         await view.put("k", "2")
         assert view == {"k": b"2"}
+
+
+@pytest.mark.usefixtures("simulated_loop", "kv")
+async def test_a_view_that_does_not_wait_warns_once_of_a_missing_permission_and_loads_with_it(stage, caplog):
+    async with ann(stage) as (kv, as_root):
+        await as_root("UserRevokeRole name: 'ann' role: 'r'")
+        view = await kv.view("l/", wait=False)
+        await asyncio.sleep(20)
+        assert not view.is_loaded
+        (warning,) = (each for each in caplog.records if each.levelname == "WARNING")
+        assert "permission denied" in warning.getMessage()
+        await as_root("UserGrantRole user: 'ann' role: 'r'")
+        await until(lambda: view.is_loaded)
 
 
 async def test_threads_read_whole_transactions_while_keys_come_and_go(server):
@@ -160,6 +174,38 @@ loop.run_until_complete(client.close())
 loop.close()
 """
 
+CALLBACK_FORK = """
+import gc, queue
+changes = queue.Queue()
+kv.view('f/', wait=False).on_change(lambda change: changes.put(dict(change.after)))
+kv.put('f/k', 'parent')
+print(changes.get(), flush=True)
+for generation in ('child', 'grandchild'):
+    if child := os.fork():
+        os._exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+    gc.collect()
+    changes = queue.Queue()
+    kv.put('f/k', generation)
+    print(changes.get(), flush=True)
+"""
+
+ASYNC_CALLBACK_FORK = """
+import asyncio, gc
+from paxos_rsm import AsyncClient
+loop, client, changes = asyncio.new_event_loop(), AsyncClient(sys.argv[1], timeout_s=30), asyncio.Queue()
+async def register():
+    (await client.view('f/', wait=False)).on_change(changes.put)
+async def work():
+    await client.put('f/k', 'v')
+    print(dict((await changes.get()).after), flush=True)
+loop.run_until_complete(register())
+if not (child := os.fork()):
+    gc.collect()
+    asyncio.run(work())
+    os._exit(0)
+os._exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
+"""
+
 PREAMBLE = """
 import warnings
 warnings.filterwarnings('ignore', '.*multi-threaded')
@@ -176,3 +222,15 @@ from paxos_rsm.client.coordination import follower
 )
 async def test_a_child_follows_an_inherited_view_and_leaves_the_parent_in_its_group(server, program, lines):
     assert (await run_program(server, PREAMBLE + program)).splitlines() == lines
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
+@pytest.mark.parametrize(
+    ("program", "values"),
+    [(CALLBACK_FORK, [b"parent", b"child", b"grandchild"]), (ASYNC_CALLBACK_FORK, [b"v"])],
+    ids=["Client", "AsyncClient"],
+)
+async def test_callbacks_run_in_a_child_that_uses_only_the_client(server, program, values):
+    printed = await run_program(server, PREAMBLE + program)
+    assert printed.splitlines() == [str({"k": value}) for value in values]

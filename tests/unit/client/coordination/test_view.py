@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import math
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -121,6 +122,38 @@ async def test_without_a_server_there_is_no_view(kv, server):
         await kv.view("f/", timeout_s=1)
 
 
+async def test_a_view_that_does_not_wait_starts_in_an_outage_and_loads_later(kv, server, other):
+    await other.put("f/k", "v")
+    await server.stop()
+    view, empty, seen = await kv.view("f/", wait=False), await kv.view("none/", wait=False), []
+    view.on_change(seen.append)
+    await asyncio.sleep(30)
+    assert (view.is_loaded, dict(view), view.age_s) == (False, {}, math.inf)
+    await server.start()
+    await until(lambda: seen and empty.is_loaded)
+    assert (seen[0].before, seen[0].keys) == ({}, {"k"})
+    assert (view.is_loaded, dict(view)) == (True, {"k": b"v"})
+    assert view.age_s < 2
+
+
+async def test_a_write_before_the_first_read_waits_for_it(kv):
+    await kv.put("f/old", "1")
+    view = await kv.view("f/", wait=False)
+    await view.put("new", "2")
+    assert view == {"old": b"1", "new": b"2"}
+
+
+@pytest.mark.parametrize("closed", ["view", "client"])
+async def test_a_view_can_be_closed_before_its_first_read(kv, other, closed):
+    await kv.put("f/k", "v")
+    view = await other.view("f/", wait=False)
+    await (view if closed == "view" else other).close()
+    with pytest.raises(Unavailable, match="closed"):
+        await view.wait()
+    await asyncio.sleep(5)
+    assert not view.is_loaded
+
+
 async def test_a_bad_value_is_logged_and_the_key_keeps_its_last_good_one(kv, server, other, caplog):
     await kv.put("f/never", b"\xff")
     view = await kv.view("f/", type=Flag)
@@ -210,9 +243,10 @@ async def test_a_dropped_view_stops_following_unless_it_has_a_callback(kv, serve
 
 
 async def test_wrong_arguments_are_refused_before_anything_is_sent(kv, server):
-    for wrong in ({"prefix": None}, {"type": complex}, {"type": "Flag"}, {"timeout_s": 0}):
-        with pytest.raises(InvalidArgument):
-            await kv.view(**{"prefix": "f/"} | wrong)
+    for wrong in ({"prefix": None}, {"type": complex}, {"type": "Flag"}, {"timeout_s": 0}, {"wait": "no"}):
+        for wait in (True, False):
+            with pytest.raises(InvalidArgument):
+                await kv.view(**{"prefix": "f/", "wait": wait} | wrong)
     assert not server.received
     view, raw = await kv.view("f/", type=Flag), await kv.view("f/")
     for call in (view.put("k", Flag("no")), view.put(1, Flag(True)), raw.put("k", 1), view.wait(5)):
