@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from paxos_rsm.lab.local.cluster import LocalCluster, LocalServer
     from paxos_rsm.lab.local.errors import FaultUnavailable, LocalClusterError
-    from paxos_rsm.lab.local.in_process import InProcessCluster
+    from paxos_rsm.lab.local.in_process import BlockingCluster, BlockingServer, InProcessCluster
     from paxos_rsm.lab.local.links import CLIENTS, Links
     from paxos_rsm.lab.local.ports import PortHolder, port_is_free
     from paxos_rsm.lab.world.program import ProgramFailed, World, simulate_program
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 __all__ = [
     "CLIENTS",
+    "BlockingCluster",
+    "BlockingServer",
     "CommandWorkload",
     "FaultUnavailable",
     "InProcessCluster",
@@ -41,7 +43,7 @@ __all__ = [
 _NAMES = {
     "paxos_rsm.lab.local.cluster": ("LocalCluster", "LocalServer"),
     "paxos_rsm.lab.local.errors": ("FaultUnavailable", "LocalClusterError"),
-    "paxos_rsm.lab.local.in_process": ("InProcessCluster",),
+    "paxos_rsm.lab.local.in_process": ("BlockingCluster", "BlockingServer", "InProcessCluster"),
     "paxos_rsm.lab.local.links": ("CLIENTS", "Links"),
     "paxos_rsm.lab.local.ports": ("PortHolder", "port_is_free"),
     "paxos_rsm.testing.simulation": ("CommandWorkload", "SimulationFailed", "SimulationReport", "simulate"),

@@ -13,6 +13,10 @@
         async with paxos_cluster_inprocess as cluster, cluster.client() as client:
             await client.submit(b"open anna")
 
+    def test_blocking(paxos_cluster_inprocess):         # servers in this process, in a background thread
+        with paxos_cluster_inprocess as cluster:
+            cluster.client().put("door", "open")
+
 Each test gets its own cluster, with its data under ``tmp_path`` and on free ports, so tests can run in parallel. Any
 asyncio plugin works, because the test itself starts the second kind of cluster.
 
@@ -100,10 +104,11 @@ def paxos_cluster(request: pytest.FixtureRequest, tmp_path: Path) -> "Iterator[L
 
 @pytest.fixture
 def paxos_cluster_inprocess(request: pytest.FixtureRequest, tmp_path: Path) -> "Iterator[InProcessCluster]":
-    """A cluster in this process, which the test starts with ``async with``. Configure it with the pytest marker.
+    """A cluster in this process, which the test starts with ``with`` or ``async with``. The marker configures it.
 
     It is a :class:`paxos_rsm.testing.InProcessCluster` with ``endpoints``, ``client()``, ``cluster["n1"].machine``,
-    ``await cluster["n1"].stop()``, ``start()`` and ``restart()``.
+    ``await cluster["n1"].stop()``, ``start()`` and ``restart()``. In a synchronous test, ``with`` returns a
+    :class:`paxos_rsm.testing.BlockingCluster`, whose ``client()`` is a blocking :class:`paxos_rsm.Client`.
     """
     from paxos_rsm.lab.local.in_process import InProcessCluster
 

@@ -1,4 +1,4 @@
-"""A cluster inside a test: several servers in this process, in the event loop of the caller.
+"""A cluster inside a test: several servers in this process.
 
 ::
 
@@ -7,22 +7,28 @@
             await client.submit(b"5")
         assert cluster["n1"].machine.total == 5      # the state of a server can be inspected
 
+``async with`` runs the servers in the event loop of the caller. A plain ``with`` runs them in a background thread, and
+gives a :class:`BlockingCluster`.
+
 The servers are complete, with their own ports, peers and data directories. Breakpoints, ``print`` and coverage work
 in the state machine. Use ``LocalCluster`` for SIGKILL, SIGSTOP and broken links.
 
-If a server stops because of an error, for example in the machine, the ``async with`` raises that error.
+If a server stops because of an error, for example in the machine, the end of the block raises that error.
 """
 
 import asyncio
 import contextlib
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Self, TypeAlias
 
 from paxos_rsm.client.async_client import AsyncClient
+from paxos_rsm.client.background import Background
+from paxos_rsm.client.client import Client
 from paxos_rsm.config import ServerConfig, Tuning
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.lab.local.errors import LocalClusterError
@@ -100,6 +106,8 @@ class InProcessCluster:
     ``machine`` is a class or function that creates a state machine, or its name as ``module:Class``. The default is the
     key-value store. ``objects`` maps names to the classes of replicated objects that run alongside the store. The data
     is in ``directory``, or in a temporary directory that :meth:`close` removes.
+
+    Start it with ``async with``. In synchronous code use ``with``, which returns a :class:`BlockingCluster`.
     """
 
     def __init__(
@@ -123,6 +131,7 @@ class InProcessCluster:
             f"{name}=http://{HOST}:{port}" for name, port in zip(names, ports[size:], strict=True)
         )
         self._servers: dict[str, InProcessServer] = {}
+        self._blocking: BlockingCluster | None = None
         for name, client_port, peer_port in zip(names, ports[:size], ports[size:], strict=True):
             config = ServerConfig(
                 name=name,
@@ -204,6 +213,102 @@ class InProcessCluster:
             if error is None:
                 raise
             error.add_note(str(stopped))
+
+    def __enter__(self) -> "BlockingCluster":
+        blocking = BlockingCluster(self)
+        blocking._open()
+        self._blocking = blocking
+        return blocking
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        blocking, self._blocking = self._blocking, None
+        if blocking is not None:
+            blocking._close(partial(self.__aexit__, kind, error, traceback))
+
+
+class BlockingServer:
+    """A server of a :class:`BlockingCluster`. Its methods block until they are done."""
+
+    def __init__(self, server: InProcessServer, background: Background) -> None:
+        self.name = server.name
+        self.endpoint = server.endpoint
+        """Address for clients, ``host:port``."""
+        self._server = server
+        self._background = background
+
+    @property
+    def running(self) -> bool:
+        """Whether the server was started and has not stopped since."""
+        return self._server.running
+
+    @property
+    def machine(self) -> Any:
+        """The state machine since the last start. Another thread runs it, so read it only while no command runs."""
+        return self._server.machine
+
+    def start(self) -> None:
+        """Starts the server with the existing data. Does not wait for a leader."""
+        self._background.run(self._server.start)
+
+    def stop(self) -> None:
+        """Stops the server after the commands in flight. If it had failed before, raises that error."""
+        self._background.run(self._server.stop)
+
+    def restart(self) -> None:
+        """Stops the server and starts it again."""
+        self._background.run(self._server.restart)
+
+
+class BlockingCluster:
+    """An :class:`InProcessCluster` whose servers run in a background thread, for synchronous code.
+
+    ::
+
+        with InProcessCluster(3) as cluster:
+            cluster.client().put("door", "open")
+            cluster[cluster.wait_for_leader()].restart()
+    """
+
+    def __init__(self, cluster: InProcessCluster) -> None:
+        self.names = cluster.names
+        self.endpoints = cluster.endpoints
+        """Client addresses (``host:port``) of all servers, running or not."""
+        self._cluster = cluster
+        self._background = Background(cluster.close)
+        self._clients = contextlib.ExitStack()
+
+    def __getitem__(self, name: str) -> BlockingServer:
+        return BlockingServer(self._cluster[name], self._background)
+
+    def __iter__(self) -> Iterator[BlockingServer]:
+        return (self[name] for name in self.names)
+
+    def __len__(self) -> int:
+        return len(self.names)
+
+    def client(self, **options: Any) -> Client:
+        """Returns a blocking client, which is closed with the cluster. ``options`` are those of Client."""
+        return self._clients.enter_context(Client(self.endpoints, **options))
+
+    def wait_for_leader(self, timeout_s: float = 30.0, *, everyone: bool = False) -> str:
+        """Waits for a leader that a majority follows (all servers, with ``everyone``), and returns its name."""
+        return self._background.run(partial(self._cluster.wait_for_leader, timeout_s, everyone=everyone))
+
+    def _open(self) -> None:
+        try:
+            self._background.run(self._cluster.__aenter__)
+        except BaseException:
+            self._background.stop()
+            raise
+
+    def _close(self, stop_servers: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        try:
+            self._clients.close()
+            self._background.run(stop_servers)
+        finally:
+            self._background.stop()
 
 
 def maker(machine: "Maker | str | None", objects: "Mapping[str, Maker | str]") -> Maker:

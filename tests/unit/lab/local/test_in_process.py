@@ -1,12 +1,15 @@
 """A cluster within a test, and its error messages."""
 
+import threading
+
 import pytest
 
 from examples.counter import Counter
 from examples.inventory import Inventory
-from paxos_rsm.errors import ConfigError, MachineFailed, PaxosRsmError
+from paxos_rsm.errors import ConfigError, MachineFailed, PaxosRsmError, Unavailable
 from paxos_rsm.lab.local.leaders import wait_for_leader
 from paxos_rsm.testing import InProcessCluster, LocalClusterError
+from tests.integration.waiting import eventually
 
 TIMEOUT_S = 60.0
 
@@ -81,6 +84,43 @@ async def test_a_test_that_fails_by_itself_keeps_its_error(tmp_path):
     with pytest.raises(KeyError, match="of the test") as failed:
         await stop_by_itself(tmp_path, fail)
     assert "n1 stopped by itself" in failed.value.__notes__[0]
+
+
+def test_a_plain_with_serves_blocking_clients_and_leaves_nothing_running():
+    threads = set(threading.enumerate())
+    inside = InProcessCluster(1, machine=Counter)
+    with inside as cluster:
+        (server,) = cluster
+        assert (len(cluster), cluster.endpoints) == (1, [server.endpoint])
+        client = cluster.client(timeout_s=TIMEOUT_S)
+        assert client.submit(b"5") == b"5"
+        server.stop()
+        assert not server.running
+        server.start()
+        cluster[cluster.wait_for_leader()].restart()
+        assert client.submit(b"3") == b"8"
+        assert server.machine.total == 8
+    assert not server.running
+    assert not inside.directory.exists()
+    assert not [each for each in set(threading.enumerate()) - threads if each.name == "paxos_rsm client"]
+    with pytest.raises(Unavailable, match="closed"):
+        client.submit(b"1")
+
+
+def test_a_plain_with_raises_the_errors_of_servers():
+    def fail(cluster):
+        with pytest.raises(PaxosRsmError):
+            cluster.client(timeout_s=0.5).submit(b"fail")
+        eventually(lambda: not cluster["n1"].running, "the end of the server")
+
+    with (
+        pytest.raises(LocalClusterError, match="as it was told"),
+        InProcessCluster(1, machine=Fails) as cluster,
+    ):
+        fail(cluster)
+    with pytest.raises(ExceptionGroup) as failed, InProcessCluster(1, machine=lambda: 1 / 0):
+        pass
+    assert failed.group_contains(ZeroDivisionError)
 
 
 async def test_what_cannot_be_is_refused(tmp_path):
