@@ -4,6 +4,7 @@ from typing import Any
 
 LEFT_OUT = (
     "paxos_rsm._pyinstaller",
+    "paxos_rsm.celery",
     "paxos_rsm.grpcio",
     "paxos_rsm.testing",
     *(f"paxos_rsm.lab.{part}" for part in ("chaos", "checks", "engine", "sim", "world")),

@@ -34,6 +34,7 @@ MODULES = (
     "paxos_rsm.checker.models",
     "paxos_rsm.testing",
     "paxos_rsm.config",
+    "paxos_rsm.celery",
 )
 """The modules that the documentation names."""
 

@@ -1,0 +1,195 @@
+"""The scheduler of paxos_rsm.celery in this process. The tests call its ticks and set its clock."""
+
+from datetime import UTC, datetime, timedelta
+from uuid import uuid4
+
+import pytest
+from celery import Celery
+from celery.beat import BeatLazyFunc
+from celery.schedules import crontab
+from kombu.exceptions import OperationalError
+
+from paxos_rsm import Client, InvalidArgument, Unavailable, UnknownOutcome
+from paxos_rsm import celery as module
+from paxos_rsm.testing import PortHolder
+from tests.integration.waiting import TIMEOUT_S
+
+HOUR_S = 3600
+
+
+class Deployment:
+    """The processes of one application, with their common clock and the tasks that they have sent."""
+
+    def __init__(self):
+        self.name = uuid4().hex
+        self.now = datetime(2030, 3, 30, 12, tzinfo=UTC)
+        self.sent = []
+        self.refused = set()
+        """The tasks that the broker refuses."""
+        self.schedulers = []
+
+    def beat(self, schedules, lazy=False, **settings):
+        app = Celery(self.name, broker="memory://", set_as_current=False)
+        app.now = lambda: self._read_clock().astimezone(app.timezone)
+        app.send_task = self._send
+        entries = {name: {"task": name, "schedule": schedule} for name, schedule in schedules.items()}
+        app.conf.update(beat_schedule=entries, paxos_rsm_beat_ttl_s=HOUR_S, result_expires=None)
+        app.conf.update(settings)
+        self.schedulers.append(module.Scheduler(app, lazy=lazy))
+        return self.schedulers[-1]
+
+    def _read_clock(self):
+        self.now += timedelta(
+            microseconds=1
+        )  # Celery orders the due entries by the time at which it looked at them
+        return self.now
+
+    def _send(self, task, *_, **__):
+        if task in self.refused:
+            raise OperationalError("refused")
+        self.sent.append(task)
+
+    def run(self, scheduler, after_s=0):
+        """Moves the clock, and ticks until the scheduler wants to sleep. Returns the tasks that it has sent."""
+        self.now += timedelta(seconds=after_s)
+        self.sent = []
+        while not scheduler.tick():
+            pass
+        return self.sent
+
+    def run_once(self, schedules, after_s=0, **settings):
+        """Like :meth:`run`, with a new leader that then shuts down."""
+        scheduler = self.beat(schedules, **settings)
+        sent = self.run(scheduler, after_s)
+        scheduler.close()
+        return sent
+
+
+@pytest.fixture
+def kv(cluster):
+    with cluster.client(timeout_s=TIMEOUT_S) as client:
+        yield client
+
+
+@pytest.fixture
+def shop(cluster, monkeypatch):
+    monkeypatch.setattr(module, "Client", lambda: Client(cluster.endpoints, timeout_s=TIMEOUT_S))
+    deployment = Deployment()
+    yield deployment
+    for scheduler in deployment.schedulers:
+        scheduler.close()
+
+
+def depose(kv, shop):
+    assert kv.delete(prefix=f"celery/{shop.name}/leader/") == 1
+
+
+def test_failovers_do_not_postpone_the_first_run(shop):
+    assert [shop.run_once({"a": 100}, after_s) for after_s in (0, 60, 40, 60)] == [[], [], ["a"], []]
+
+
+def test_overdue_runs_are_sent_once(shop):
+    schedules = {"interval": 60, "crontab": crontab(minute=30)}
+    shop.run_once(schedules)
+    assert sorted(shop.run_once(schedules, 50 * HOUR_S)) == ["crontab", "interval"]
+    assert shop.run_once(schedules) == []
+
+
+def test_a_crontab_keeps_its_local_time_when_daylight_saving_time_begins(shop):
+    schedules = {"a": crontab(minute=0, hour=9)}  # 07:00 UTC on the next day
+    sent = [
+        shop.run_once(schedules, after_s, timezone="Europe/Berlin") for after_s in (0, 19 * HOUR_S - 1, 1)
+    ]
+    assert sent == [[], [], ["a"]]
+
+
+def test_a_deployment_adds_changes_and_removes_entries(shop, kv):
+    shop.run_once({"changed": 1000, "removed": 10})
+    assert shop.run_once({"changed": 100, "added": 10}, 100) == ["changed"]
+    prefix = f"celery/{shop.name}/last-run/"
+    assert [each.key.decode().removeprefix(prefix) for each in kv.range(prefix=prefix)] == [
+        "added",
+        "changed",
+    ]
+    assert shop.run_once({"added": 10, "removed": 10}, 10) == ["added"]
+
+
+def test_celery_still_cleans_up_results(shop):
+    assert "celery.backend_cleanup" in shop.beat({}, result_expires=60).schedule
+
+
+def test_applications_with_different_names_are_independent(shop):
+    schedulers = shop.beat({"a": 10}), shop.beat({"a": 10}, paxos_rsm_beat_name=f"{shop.name}-staging")
+    assert [shop.run(each) for each in schedulers] == [[], []]
+    assert [shop.run(schedulers[0], 10), shop.run(schedulers[1])] == [["a"], ["a"]]
+
+
+def test_the_instance_for_the_banner_does_not_campaign(shop, kv):
+    assert shop.name in shop.beat({"a": 10}, lazy=True).info
+    assert not kv.range(prefix=f"celery/{shop.name}/")
+
+
+def test_the_fence_stops_a_leader_that_has_not_noticed_its_loss(shop, kv, monkeypatch, caplog):
+    former = shop.beat({"a": 10})
+    shop.run(former)
+    monkeypatch.setattr("paxos_rsm.Lock.check", lambda _: None)
+    depose(kv, shop)
+    assert shop.run_once({"a": 10}, 10) == ["a"]
+    assert shop.run(former, 1) == []
+    assert "no longer holds" in caplog.text
+    assert shop.run(former, 9) == ["a"]
+
+
+@pytest.mark.parametrize("is_committed", [True, False])
+def test_a_run_is_sent_once_if_an_outage_hides_the_outcome_of_its_record(shop, kv, monkeypatch, is_committed):
+    former = shop.beat({"a": 10})
+    shop.run(former)
+    txn = Client.txn
+
+    def lose_reply(*arguments):
+        if is_committed:
+            txn(*arguments)
+        depose(kv, shop)
+        shop.now += timedelta(seconds=1)
+        raise UnknownOutcome("no reply")
+
+    def refuse(*_):
+        raise Unavailable("no majority")
+
+    outage = [lose_reply, refuse]
+    monkeypatch.setattr(Client, "txn", lambda *arguments: (outage.pop(0) if outage else txn)(*arguments))
+    monkeypatch.setattr(module, "RETRY_S", 0.001)
+    assert shop.run(former, 10) + shop.run_once({"a": 10}) == ["a"]
+
+
+def test_a_run_that_the_broker_refuses_stays_due_and_blocks_no_other(shop):
+    scheduler = shop.beat({"a": 10, "b": 10})
+    shop.run(scheduler)
+    shop.refused = {"a"}
+    assert shop.run(scheduler, 10) + shop.run(scheduler) == ["b"]
+    shop.refused = set()
+    assert shop.run(scheduler) == ["a"]
+
+
+def test_a_leader_without_a_broker_makes_way(shop, caplog):
+    shop.run_once({"a": 10})
+    with PortHolder() as holder:
+        (port,) = holder.take(1)
+        assert shop.run(shop.beat({"a": 10}, broker_write_url=f"amqp://127.0.0.1:{port}"), 10) == []
+    assert "OperationalError" in caplog.text
+    assert shop.run_once({"a": 10}) == ["a"]
+
+
+def test_a_broken_entry_is_logged_and_skipped(shop, caplog):
+    entries = {
+        "a": {"task": "a", "schedule": 10, "args": [BeatLazyFunc(lambda: 1 / 0)]},
+        "b": {"task": "b", "schedule": 10},
+    }
+    shop.run_once({}, beat_schedule=entries)
+    assert shop.run_once({}, 10, beat_schedule=entries) == ["b"]
+    assert caplog.text.count("skipping a run of a") == 1
+
+
+def test_a_permanent_error_ends_beat(shop):
+    with pytest.raises(InvalidArgument, match="ttl_s"):
+        shop.beat({}, paxos_rsm_beat_ttl_s="long").tick()
