@@ -4,15 +4,12 @@ Only the intervals differ from the page. The module ``myapp`` records each piece
 meanwhile. So the kernel decides whether two pieces overlap, and frees the file lock of a killed process.
 """
 
-import itertools
 import os
-import re
 import signal
 import sys
 from collections import Counter
 from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection, HTTPException
-from pathlib import Path
 from typing import NamedTuple
 
 from paxos_rsm.testing import LocalCluster, PortHolder
@@ -26,7 +23,7 @@ WEB_WORKERS = 4
 PARTITIONS = 12
 
 MYAPP = '''
-import fcntl, os, threading, time
+import asyncio, fcntl, os, time
 from types import SimpleNamespace
 
 def record(kind, detail=""):
@@ -63,13 +60,12 @@ def charge(customer, token):
         record("charge", f"{customer.id} {token}")
         time.sleep(0.2)
 
-scheduler = threading.local()
-
-def sent(**_):
-    """A scheduler holds its file lock from its first task until its thread ends."""
-    if not hasattr(scheduler, "file"):
-        scheduler.file = exclusive("beat")
-    record("beat")
+async def export_orders(token):
+    """Lasts until the test creates the file "end-TOKEN"."""
+    record("export", f"begin {token}")
+    while not os.path.exists(f"end-{token}"):
+        await asyncio.sleep(0.02)
+    record("export", f"end {token}")
 
 def failed(exception, **_):
     record("failure", type(exception).__name__)
@@ -176,11 +172,6 @@ def new_site(folder):
                 sys.stdout.write(f"---- {output.name}\n{output.read_text()[-3000:]}\n")
 
 
-def is_locked(file):
-    """Whether a process holds the file lock. Taking it to find out would look like an overlap."""
-    return re.search(rf"FLOCK .*:{file.stat().st_ino} ", Path("/proc/locks").read_text()) is not None
-
-
 def pages(port):
     """Returns the page by worker. Each open connection occupies one worker, so that all of them answer."""
     found = {}
@@ -227,7 +218,7 @@ def every_web_worker_sees_a_changed_flag(site):
 
 
 def the_task_never_overlaps(site):
-    site.launch("python beat.py")
+    site.launch(site.line("celery -A tasks beat"))
     for _ in range(2):
         site.launch(site.line("celery -A tasks worker"))
     site.next("sync", 2)
@@ -237,35 +228,6 @@ def the_task_never_overlaps(site):
             os.kill(holder.pid, signal.SIGKILL)
             site.next("slow-sync", where=lambda each: each.pid != holder.pid)
         site.next("sync", 2)
-
-
-def one_beat_runs(site):
-    """Each way to run beat takes over from the other."""
-    command = site.line("paxos-rsm lock beat")
-    wrapper = site.launch(command)
-    first = site.next("beat").pid
-    program = site.launch("python beat.py")
-    site.wait_for_contenders("beat", 2)
-    with site.without_leading_server():
-        site.next("beat", 5)
-        assert {each.pid for each in site.records("beat")} == {first}
-        wrapper.kill()  # only the wrapper, not Celery
-        site.next("beat", 3, lambda each: each.pid == program.pid)
-    site.launch(command)
-    site.wait_for_contenders("beat", 2)
-    program.kill()
-    third = site.next("beat", 3, lambda each: each.pid != program.pid).pid
-    leaders = [pid for pid, _ in itertools.groupby(each.pid for each in site.records("beat"))]
-    assert leaders == [first, program.pid, third], leaders
-
-
-def beat_stops_in_an_outage_and_returns(site):
-    site.launch("python beat.py")
-    site.next("beat")
-    with site.outage():
-        assert is_locked(site.folder / "beat.lock")
-        eventually(lambda: not is_locked(site.folder / "beat.lock"), "end of the scheduler")
-    site.next("beat", 2)
 
 
 def each_interval_has_one_report(site):

@@ -1,15 +1,14 @@
 """The examples of docs/build/recipes.md, with real servers and gunicorn.
 
 Flask and Celery are replaced by the little that the page uses of them. tests/interop runs the real ones.
+test_celery_beat.py and test_fastapi.py run the sections on Celery beat and FastAPI.
 """
-
-import sys
 
 import pytest
 
 from tests.integration import coordination_page as page
 
-pytestmark = [pytest.mark.manual, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc/locks")]
+pytestmark = pytest.mark.manual
 
 FLASK = """
 class Flask:
@@ -33,24 +32,12 @@ class Celery:
     def task(self, throws):
         return lambda function: function
 """
-SCHEDULER = """
-import myapp
-
-class Scheduler:
-    def __init__(self, app):
-        self.app = app
-
-    def tick(self):
-        myapp.sent()
-        return self.app.conf.beat_schedule["sync"]["schedule"]
-"""
 CELERY_COMMAND = """#!/usr/bin/env python
 import os, sys, time
 import myapp, tasks
-from celery.beat import Scheduler
 
-while sys.argv[-1] == "beat":
-    time.sleep(Scheduler(tasks.app).tick())
+if "beat" in sys.argv:  # the workers below need no messages
+    sys.exit()
 if os.fork():
     os.wait()
     sys.exit()
@@ -67,7 +54,6 @@ while True:
     "promise",
     [
         page.every_web_worker_sees_a_changed_flag,
-        page.one_beat_runs,
         page.the_task_never_overlaps,
         page.each_interval_has_one_report,
         page.one_machine_runs_the_crontab_line,
@@ -77,8 +63,7 @@ while True:
 def test_the_page(promise, tmp_path):
     with page.new_site(tmp_path) as site:
         site.write("flask.py", FLASK)
-        site.write("celery/__init__.py", CELERY)
-        site.write("celery/beat.py", SCHEDULER)
+        site.write("celery.py", CELERY)
         site.write("bin/celery", CELERY_COMMAND)
         site.environment["PATH"] = f"{tmp_path / 'bin'}:{site.environment['PATH']}"
         promise(site)

@@ -15,7 +15,6 @@ broker_transport_options = {"data_folder_in": "broker", "data_folder_out": "brok
 worker_pool = "prefork"
 worker_concurrency = 2
 worker_enable_remote_control = False
-signals.before_task_publish.connect(myapp.sent)
 signals.task_failure.connect(myapp.failed)
 """
 
@@ -24,8 +23,6 @@ signals.task_failure.connect(myapp.failed)
     "promise",
     [
         page.every_web_worker_sees_a_changed_flag,
-        page.one_beat_runs,
-        page.beat_stops_in_an_outage_and_returns,
         page.the_task_never_overlaps,
     ],
 )
