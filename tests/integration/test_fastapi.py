@@ -45,6 +45,7 @@ def tokens(site, event):
     [
         pytest.param({}, 3, id="asynchronous semaphore"),
         pytest.param(LOCK, 1, id="asynchronous lock"),
+        pytest.param(SYNCHRONOUS, 3, id="synchronous semaphore"),
         pytest.param(SYNCHRONOUS | LOCK, 1, id="synchronous lock"),
     ],
 )
