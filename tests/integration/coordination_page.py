@@ -217,6 +217,20 @@ def every_web_worker_sees_a_changed_flag(site):
             all_show("old shop")
 
 
+def the_web_application_starts_during_an_outage(site):
+    def all_show(text):
+        eventually(lambda: list(pages(port).values()) == [text] * WEB_WORKERS, f"{text!r} from all workers")
+
+    with PortHolder() as holder:
+        (port,) = holder.take(1)
+        site.write("gunicorn.conf.py", GUNICORN_SETTINGS.format(port=port))
+        site.type(f"{site.line('paxos-rsm put')} --command-timeout 60s")
+        with site.outage():
+            site.launch(site.line("gunicorn"))
+            all_show("old shop")
+        all_show("new shop")
+
+
 def the_task_never_overlaps(site):
     site.launch(site.line("celery -A tasks beat"))
     for _ in range(2):

@@ -54,6 +54,7 @@ while True:
     "promise",
     [
         page.every_web_worker_sees_a_changed_flag,
+        page.the_web_application_starts_during_an_outage,
         page.the_task_never_overlaps,
         page.each_interval_has_one_report,
         page.one_machine_runs_the_crontab_line,
