@@ -554,6 +554,7 @@ class AsyncClient:
         raise_if_lost: bool = False,
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
     ) -> AsyncLock:
         """Returns a cluster-wide mutual exclusion lock with a fencing token.
 
@@ -567,15 +568,17 @@ class AsyncClient:
         ``timeout_s`` is how long to wait for other holders before raising Busy, and 0 means no waiting. ``owner`` is
         the holder name that other clients see, by default the host name and process ID.
 
+        ``max_hold_s`` seconds after its admission, a holder loses the lock, even though its work may still be running.
+        The client then logs a warning, sets ``lost`` and deletes the key. By default there is no limit.
+
         The lock is also a decorator, and callers may share it. The keys have etcd's format, NAME/LEASE, so etcd's own
         lock command respects the lock.
         """
-        from paxos_rsm.client.coordination.hold import HoldRequest
+        from paxos_rsm.client.coordination.hold_request import HoldRequest
         from paxos_rsm.client.coordination.locks import AsyncLock
 
-        return AsyncLock(
-            HoldRequest(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost, timeout_s, owner
-        )
+        claim = HoldRequest(self, to_bytes(name, "a name"), ttl_s, lease, max_hold_s=max_hold_s)
+        return AsyncLock(claim, raise_if_lost, timeout_s, owner)
 
     def semaphore(
         self,
@@ -587,15 +590,16 @@ class AsyncClient:
         raise_if_lost: bool = False,
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
     ) -> AsyncSemaphore:
         """Returns a lock that admits up to ``limit`` holders, in order of arrival. See :meth:`lock`.
 
         Each caller applies its own limit, so the limit can change during a rolling deployment.
         """
-        from paxos_rsm.client.coordination.hold import HoldRequest
+        from paxos_rsm.client.coordination.hold_request import HoldRequest
         from paxos_rsm.client.coordination.locks import AsyncSemaphore, up_to
 
-        claim = HoldRequest(self, to_bytes(name, "a name"), ttl_s, lease, up_to(limit))
+        claim = HoldRequest(self, to_bytes(name, "a name"), ttl_s, lease, up_to(limit), max_hold_s)
         return AsyncSemaphore(claim, raise_if_lost, timeout_s, owner)
 
     def read_write_lock(
@@ -607,6 +611,7 @@ class AsyncClient:
         raise_if_lost: bool = False,
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
     ) -> AsyncReadWriteLock:
         """Returns a lock for many readers or one writer. First come, first served. See :meth:`lock`.
 
@@ -620,7 +625,13 @@ class AsyncClient:
 
         return AsyncReadWriteLock(
             self.lock(
-                name, ttl_s=ttl_s, lease=lease, raise_if_lost=raise_if_lost, timeout_s=timeout_s, owner=owner
+                name,
+                ttl_s=ttl_s,
+                lease=lease,
+                raise_if_lost=raise_if_lost,
+                timeout_s=timeout_s,
+                owner=owner,
+                max_hold_s=max_hold_s,
             )
         )
 
@@ -634,7 +645,7 @@ class AsyncClient:
     ) -> AsyncElection:
         """Returns an election, in which one candidate leads and any client can see which. See :meth:`lock`."""
         from paxos_rsm.client.coordination.elections import AsyncElection
-        from paxos_rsm.client.coordination.hold import HoldRequest
+        from paxos_rsm.client.coordination.hold_request import HoldRequest
 
         return AsyncElection(HoldRequest(self, to_bytes(name, "a name"), ttl_s, lease), raise_if_lost)
 

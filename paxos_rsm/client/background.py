@@ -36,7 +36,7 @@ class _ThreadCall(Generic[T]):
     def __init__(
         self, make: Callable[[], Any], undo: Callable[[], object] | None, is_plain: bool = False
     ) -> None:
-        """``make`` returns a coroutine, or with ``is_plain`` the result."""
+        """``make`` returns an awaitable, or the result if that is None or the call ``is_plain``."""
         self._is_plain = is_plain
         self.ended = threading.Lock()
         """Held until the call has ended."""
@@ -47,21 +47,22 @@ class _ThreadCall(Generic[T]):
         """The result, if it has succeeded."""
         self._make = make
         self._undo = undo
-        self._task: asyncio.Task[T] | None = None
+        self._task: asyncio.Future[T] | None = None
         """None before and after the call. So the loop deletes the task, not a thread that a signal may interrupt."""
 
     def start(self) -> None:
         try:
-            if not self._is_plain:
-                self._task = asyncio.get_running_loop().create_task(self._make())
+            made = self._make()
+            if not self._is_plain and made is not None:
+                self._task = asyncio.ensure_future(made)
                 self._task.add_done_callback(self._end)
                 return
-            self._results.append(self._make())
+            self._results.append(made)
         except Exception as error:
             self.error = error
         self._release()
 
-    def _end(self, task: asyncio.Task[T]) -> None:
+    def _end(self, task: asyncio.Future[T]) -> None:
         self._task = None
         if task.cancelled():
             self.error = Unavailable("the client was closed before an answer came")
@@ -144,13 +145,11 @@ class Background:
         """Calls ``question`` on the loop, where nothing changes meanwhile, and returns its result."""
         return self._wait_for(_ThreadCall(question, None, is_plain=True))
 
-    def run(
-        self, make: Callable[[], Coroutine[Any, Any, T]], *, undo: Callable[[], object] | None = None
-    ) -> T:
-        """Runs the coroutine that ``make`` returns on the loop. A signal handler may call this, too.
+    def run(self, make: Callable[[], Awaitable[T] | None], *, undo: Callable[[], object] | None = None) -> T:
+        """Calls ``make`` on the loop, and waits for the coroutine or future that it returns, if any.
 
-        A signal handler may also interrupt it with an exception. Then the coroutine is cancelled. If it has succeeded
-        already, ``undo`` runs on the loop.
+        A signal handler may call this, too, or interrupt it with an exception. Then the coroutine is cancelled. If it
+        has succeeded already, ``undo`` runs on the loop.
         """
         return self._wait_for(_ThreadCall(make, undo))
 

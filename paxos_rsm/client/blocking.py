@@ -9,22 +9,22 @@ import inspect
 import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator, Iterator
-from contextlib import AsyncContextDecorator, ContextDecorator, contextmanager
-from functools import wraps
+from contextlib import AsyncContextDecorator, ContextDecorator, contextmanager, suppress
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Self, TypeVar, cast
 
 from paxos_rsm.client.background import Background, blocking, described_by, gaining
-from paxos_rsm.client.blocks import Block, Exit, entered_by
-from paxos_rsm.client.coordination.callers import this_caller
+from paxos_rsm.client.blocks import Block, PairedExit, entered_block
 from paxos_rsm.client.coordination.elections import AsyncElection, Leader
 from paxos_rsm.client.coordination.hold import AsyncHold
 from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, Contender
+from paxos_rsm.client.coordination.owners import this_caller
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.scan import AsyncScan
 from paxos_rsm.client.subscription import WatchEvent
 from paxos_rsm.client.types import KeyValue
 from paxos_rsm.client.watch import AsyncWatch
-from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
+from paxos_rsm.errors import Busy, ClientError, InvalidArgument, Unavailable
 from paxos_rsm.util.arguments import checked_number, checked_wait
 from paxos_rsm.util.forks import after_fork, set_inherited
 from paxos_rsm.util.locking.kept_alive import KeptAlive
@@ -134,56 +134,32 @@ class Watch:
             self._background.run(self._twin.close)
 
 
-def _leave(
-    holder: "_Held[KeptAlive | Contender]", block: Block, kind: object, error: object, traceback: object
-) -> None:
-    async def leaving() -> None:
-        block.left = True  # in the coroutine, because a signal may cancel its task before the first step
-        await holder._twin.__aexit__(kind, error, traceback)
-
-    try:
-        holder._background.run(leaving)
-    except Unavailable:  # the client is closed, and has freed what it could
-        if not block.left:
-            block.left = True
-            holder._left_closed(error)
-
-
-def _look(background: Background, question: Callable[[], T]) -> T:
-    """Asks about a hold. After the client is closed nothing changes, so the question needs no event loop."""
-    this_caller()
-    try:
-        return background.look(question)
-    except Unavailable:
-        return question()
-
-
 class _Held(Generic[H]):
-    """Something that a block holds. It is given up, whatever ends the block."""
+    """Something that a block holds."""
 
     def __init__(self, background: Background, twin: H) -> None:
         self._background = background
         self._client = background.owner()
         self._twin = twin
 
-    __exit__ = Exit(_leave)
 
-    def _enter(self, enter: Callable[[], object]) -> Self:
-        block = entered_by(self)
-        block.entered = True
-        try:
-            enter()
-        except ClientError:
-            block.entered = False  # another block may hold it
-            raise
-        return self
+def _leave(holder: "_Held[Any]", kind: object, error: object, traceback: object) -> bool:
+    """Ends the block of a lease or an election. Returns False if the client is closed, and has freed what it could."""
+    try:
+        holder._background.run(lambda: holder._twin.__aexit__(kind, error, traceback))
+    except Unavailable:
+        return False
+    except BaseException:  # a signal may have cancelled the task before its first step
+        holder._background.soon(holder._twin.abandon)
+        raise
+    return True
 
-    def _dropped(self, block: Block) -> None:
-        """The block has ended without ``__exit__``."""
-        self._background.soon(lambda: block.left or self._twin.abandon())
 
-    def _left_closed(self, error: object) -> None:
-        """The block has ended after the client was closed."""
+def _report_overdue(background: Background, hold: AsyncHold | None) -> None:
+    """Lets the event loop report a loss that is overdue, so that ``lost`` is set before the caller learns of it."""
+    if hold is not None and hold._is_overdue():
+        with suppress(Unavailable):
+            background.look(hold._report_overdue)
 
 
 class _Kept(_Held[K]):
@@ -199,7 +175,17 @@ class _Kept(_Held[K]):
             set_inherited(self.lost)
 
     def __enter__(self) -> Self:
-        return self._enter(lambda: self._background.run(self._twin.grant, undo=self._twin.abandon))
+        try:
+            self._background.run(self._twin.grant)
+        except ClientError:  # another block may hold it
+            raise
+        except BaseException:
+            self._background.soon(self._twin.abandon)
+            raise
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        _leave(self, kind, error, traceback)
 
     @property
     def id(self) -> int:
@@ -263,16 +249,21 @@ class Hold:
     @property
     @described_by(AsyncHold.held)
     def held(self) -> bool:
-        return _look(self._background, lambda: self._twin.held)
+        return self._current.held
+
+    @property
+    def _current(self) -> AsyncHold:
+        _report_overdue(self._background, self._twin)
+        return self._twin
 
     @described_by(AsyncHold.check)
     def check(self) -> None:
-        _look(self._background, self._twin.check)
+        self._current.check()
 
     @property
     @described_by(AsyncHold.fencing_token)
     def fencing_token(self) -> int:
-        return _look(self._background, lambda: self._twin.fencing_token)
+        return self._current.fencing_token
 
     @property
     def key(self) -> bytes:
@@ -286,43 +277,48 @@ class _Contender(_Held[C]):
         self._shared = lease
         self._held_by: Lease | None = None
 
+    def _current(self) -> AsyncHold | None:
+        _report_overdue(self._background, hold := self._twin._current())
+        return hold
+
+    @property
+    def _is_held(self) -> bool:
+        return (hold := self._current()) is not None and hold.held
+
     @property
     @described_by(AsyncLock.fencing_token)
     def fencing_token(self) -> int:
-        return _look(self._background, lambda: self._twin.fencing_token)
+        return (self._current() or self._twin._hold()).fencing_token
 
     @property
     @described_by(AsyncLock.key)
     def key(self) -> bytes:
-        return _look(self._background, lambda: self._twin.key)
+        return self._twin.key
 
     @property
     @described_by(AsyncLock.lease)
     def lease(self) -> Lease | None:
-
-        def current() -> Lease | None:
-            if (lease := self._twin.lease) is None:
-                return None
-            if self._held_by is None or self._held_by._twin is not lease:
-                self._held_by = Lease(self._background, lease)
-            return self._held_by
-
-        return self._shared or _look(self._background, current)
+        if self._shared or (lease := self._twin.lease) is None:
+            return self._shared
+        held_by = self._held_by
+        if held_by is None or held_by._twin is not lease:
+            held_by = self._held_by = Lease(self._background, lease)
+        return held_by
 
     @property
     @described_by(AsyncLock.lost)
     def lost(self) -> threading.Event:
-        hold = _look(self._background, self._twin._at_risk)
+        hold = self._twin._at_risk()
         return self._shared.lost if self._shared and hold in self._twin._upcoming else hold._lost_for_threads
 
     @described_by(AsyncLock.check)
     def check(self) -> None:
-        _look(self._background, self._twin.check)
+        (self._current() or self._twin._hold()).check()
 
-    def _left_closed(self, error: object) -> None:
-        hold = self._twin._current()
-        if hold is not None and hold.loss is not None and not hold.is_released:
-            hold._report_loss(error, self._twin._raise_if_lost)
+    def _left_closed(self, hold: AsyncHold | None, error: object) -> None:
+        """The block has ended after the client was closed."""
+        if hold is not None and (loss := hold._loss_in_block(error, self._twin._raise_if_lost)):
+            raise loss from None
 
 
 class Lock(_Contender[AsyncLock]):
@@ -333,20 +329,27 @@ class Lock(_Contender[AsyncLock]):
         super().__init__(background, lock, lease)
 
     def __enter__(self) -> Self:
-        caller, hold, block = this_caller(), self._twin._own_hold(), entered_by(self)
-        block.gained, block.entered = hold, True
-        twin = self._background.run(
-            lambda: self._twin._enter_block(caller, hold), undo=lambda: self._twin._drop_block(hold)
-        )
-        if twin is self._twin:
-            return self
-        pinned = copy.copy(self)
-        pinned._twin = twin
-        return pinned
+        block = entered_block()
+        try:
+            self._background.run(partial(self._twin._begin, *self._twin._attempt(), block=block))
+            if (twin := self._twin._target(block)) is self._twin:
+                return self
+            pinned = copy.copy(self)
+            pinned._twin = twin
+            return pinned
+        except BaseException:
+            self._background.soon(partial(self._twin._drop, block))
+            raise
 
-    def _dropped(self, block: Block) -> None:
-        if isinstance(hold := block.gained, AsyncHold):
-            self._background.soon(lambda: None if block.left else self._twin._drop_block(hold))
+    @PairedExit
+    def __exit__(self, block: Block, kind: object, error: object, traceback: object) -> None:
+        try:
+            self._background.run(partial(self._twin._leave, block, this_caller(), error))
+        except Unavailable:  # the client is closed, and has freed what it could
+            self._left_closed(block.hold or self._twin._current(), error)
+        except BaseException:
+            self._background.soon(partial(self._twin._drop, block))
+            raise
 
     def __call__(self, function: Callable[P, T]) -> Callable[P, T]:
         """Decorates a function, so that each call holds the lock. With ``@contextmanager``, each block holds it."""
@@ -375,32 +378,30 @@ class Lock(_Contender[AsyncLock]):
 
     @described_by(AsyncLock.acquire)
     def acquire(self, *, timeout_s: float | None = None) -> int:
-        caller, hold = this_caller(), self._twin._own_hold()
-        return self._background.run(
-            lambda: self._twin._acquire(caller, hold, timeout_s, True), undo=hold._abandon
-        )
+        return self._acquire(timeout_s, waits=True)
 
     @described_by(AsyncLock.try_acquire)
     def try_acquire(self, *, timeout_s: float | None = None) -> bool:
-        caller, hold = this_caller(), self._twin._own_hold()
-        return self._background.run(
-            lambda: self._twin._try_acquire(caller, hold, timeout_s, True), undo=hold._abandon
-        )
+        with suppress(Busy):
+            return bool(self._acquire(timeout_s, waits=False))
+        return False
 
-    release = blocking(AsyncLock.release)
+    def _acquire(self, timeout_s: float | None, *, waits: bool) -> int:
+        caller, hold = self._twin._attempt()
+        try:
+            return self._background.run(partial(self._twin._begin, caller, hold, timeout_s, waits))
+        except BaseException:
+            self._background.soon(hold._abandon)
+            raise
 
-    @property
-    @described_by(AsyncLock.fencing_token)
-    def fencing_token(self) -> int:
-        hold = self._twin._pinned or self._twin._holds._of_lineage()
-        if hold is not None and hold.was_admitted and not hold.is_released and not hold.lost.is_set():
-            return hold._token  # without a switch to the loop's thread
-        return super().fencing_token
+    @described_by(AsyncLock.release)
+    def release(self, *, timeout_s: float | None = None) -> None:
+        self._background.run(partial(self._twin._release, this_caller(), timeout_s))
 
     @property
     @described_by(AsyncLock.held)
     def held(self) -> bool:
-        return not self._background.stopped and _look(self._background, lambda: self._twin.held)
+        return self._is_held
 
 
 def _is_lazy(function: object) -> bool:
@@ -442,7 +443,11 @@ class Election(_Contender[AsyncElection]):
     """
 
     def __enter__(self) -> Self:
-        return self._enter(lambda: None)
+        return self
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        if not _leave(self, kind, error, traceback):
+            self._left_closed(self._twin._current(), error)
 
     campaign = gaining(AsyncElection.campaign)
     resign = blocking(AsyncElection.resign)
@@ -452,7 +457,7 @@ class Election(_Contender[AsyncElection]):
     @property
     @described_by(AsyncElection.leads)
     def leads(self) -> bool:
-        return not self._background.stopped and self._background.look(lambda: self._twin.leads)
+        return self._is_held
 
     @described_by(AsyncElection.observe)
     def observe(self) -> Iterator[Leader]:

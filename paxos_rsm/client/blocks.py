@@ -1,59 +1,52 @@
-"""Notices that a ``with`` statement ended without its ``__exit__``.
+"""Pairs the end of each ``with`` block with its beginning, although many blocks share one context manager.
 
-A signal handler may raise an exception in any moment, also between the last line of a block and the first line of
-``__exit__``. Then the statement drops the function that it would have called, and that function notices.
+A ``with`` statement and ``ExitStack`` both look up ``__exit__`` just before they call ``__enter__``. The lookup makes
+a token for the block, ``__enter__`` takes it, and the function that was looked up brings it back from any thread.
 """
 
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Generic, TypeVar
 
-Leave = Callable[[Any, "Block", object, object, object], None]
+T = TypeVar("T")
 
 
 class Block:
     """One execution of a ``with`` statement."""
 
-    __slots__ = ("entered", "gained", "holder", "left")
-
-    def __init__(self, holder: object) -> None:
-        self.holder = holder
-        self.entered = False
-        self.gained: object = None
-        """What this block holds, if several blocks share the holder."""
-        self.left = False
-        """Whether ``__exit__`` has begun to give up what the block held."""
+    caller: object = None
+    hold: Any = None
+    """What the block must release."""
+    is_entered = False
 
 
 class _Thread(threading.local):
-    block = Block(None)
-    """The block that this thread enters."""
+    block: Block | None = None
+    """The block whose ``__exit__`` this thread has looked up, until it is entered or left."""
 
 
 _thread = _Thread()
 
 
-def entered_by(holder: object) -> Block:
+def entered_block() -> Block:
     """Returns the block whose ``__enter__`` is running."""
-    return _thread.block if _thread.block.holder is holder else Block(holder)
+    block, _thread.block = _thread.block, None
+    return block or Block()
 
 
-class Exit:
-    """An ``__exit__`` that calls ``leave``. If it is never called, the holder's ``_dropped`` is."""
+class PairedExit(Generic[T]):
+    """Decorates ``__exit__`` or ``__aexit__``, which then gets its block after ``self``."""
 
-    def __init__(self, leave: Leave) -> None:
+    def __init__(self, leave: Callable[[Any, Block, object, object, object], T]) -> None:
         self._leave = leave
 
-    def __get__(self, holder: Any, owner: type | None = None) -> Callable[..., None]:
-        if holder is None:  # contextlib.ExitStack looks it up like this
-            return lambda holder, *raised: self._leave(holder, Block(holder), *raised)
-        block = _thread.block = Block(holder)
-        return _Bound(self._leave, holder, block)
+    def __get__(self, manager: object, owner: type | None = None) -> Callable[..., T]:
+        block = _thread.block = Block()
+        leave = partial(self._call, block)
+        return leave if manager is None else partial(leave, manager)
 
-
-class _Bound(partial[None]):
-    def __del__(self) -> None:
-        holder, block = self.args
-        if block.entered and not block.left:
-            holder._dropped(block)
+    def _call(self, block: Block, manager: object, kind: object, error: object, traceback: object) -> T:
+        if _thread.block is block:  # it is called by hand, so no __enter__ follows
+            _thread.block = None
+        return self._leave(manager, block, kind, error, traceback)

@@ -309,12 +309,19 @@ class Client:
         raise_if_lost: bool = False,
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
     ) -> Lock:
         from paxos_rsm.client.blocking import Lock, twin_lease
 
         shared = twin_lease(lease)
         lock = self._twin.lock(
-            name, ttl_s=ttl_s, lease=shared, raise_if_lost=raise_if_lost, timeout_s=timeout_s, owner=owner
+            name,
+            ttl_s=ttl_s,
+            lease=shared,
+            raise_if_lost=raise_if_lost,
+            timeout_s=timeout_s,
+            owner=owner,
+            max_hold_s=max_hold_s,
         )
         return Lock(self._background, lock, lease)
 
@@ -329,6 +336,7 @@ class Client:
         raise_if_lost: bool = False,
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
     ) -> Semaphore:
         from paxos_rsm.client.blocking import Semaphore, twin_lease
 
@@ -341,6 +349,7 @@ class Client:
             raise_if_lost=raise_if_lost,
             timeout_s=timeout_s,
             owner=owner,
+            max_hold_s=max_hold_s,
         )
         return Semaphore(self._background, semaphore, lease)
 
@@ -354,12 +363,19 @@ class Client:
         raise_if_lost: bool = False,
         timeout_s: float | None = None,
         owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
     ) -> ReadWriteLock:
         from paxos_rsm.client.blocking import ReadWriteLock, twin_lease
 
         shared = twin_lease(lease)
         lock = self._twin.read_write_lock(
-            name, ttl_s=ttl_s, lease=shared, raise_if_lost=raise_if_lost, timeout_s=timeout_s, owner=owner
+            name,
+            ttl_s=ttl_s,
+            lease=shared,
+            raise_if_lost=raise_if_lost,
+            timeout_s=timeout_s,
+            owner=owner,
+            max_hold_s=max_hold_s,
         )
         return ReadWriteLock(self._background, lock, lease)
 

@@ -55,6 +55,14 @@ class RenewedLease(Protocol):
         """Reports its loss to its holder."""
 
 
+class OpenHold(Protocol):
+    def _client_closed(self) -> None:
+        """The client is being closed, so the hold must free its key."""
+
+    def _forked(self) -> None:
+        """This process is a fork, and the key belongs to the parent."""
+
+
 class RunningCall(Protocol):
     """A call that runs the program's work under a lock."""
 
@@ -87,8 +95,10 @@ class ClientCore:
             session.when_connected = self._connected
         self._end: AsyncGenerator[None, None] | None = None
         self.leases: set[RenewedLease] = set()
-        self.departures: dict[tuple[bytes, bytes], Any] = {}
-        """The watches that waiters of locks share, by namespace and name."""
+        self.holds: dict[OpenHold, None] = {}
+        """The holds of locks and elections that have begun, and may have a key."""
+        self.waiters: dict[object, Any] = {}
+        """What the waiters for a lock share; see ``coordination/waiters.py``."""
         self.runners: list[RunningCall] = []
         """The running calls of ``run_as_leader``, ``run_partitions`` and ``run_every``."""
         self.takes_runners = True
@@ -99,6 +109,8 @@ class ClientCore:
     def _forked(self) -> None:
         """Starts again in a child process. Every ``cached_property`` but ``clean_up`` is made again when needed."""
         _inherited.append(vars(self).copy())
+        for hold in self.holds:
+            hold._forked()
         session = self.session.for_child(self.endpoints)
         for each in (self.session, *self._made()):
             if isinstance(each, ServerStream):
@@ -186,6 +198,7 @@ class ClientCore:
         for each in (self.session, *self._made()):
             if isinstance(each, ServerStream):
                 each.cluster_replaced()
+        self.waiters.clear()
         for lease in list(self.leases):
             lease._lose(REPLACED)
         for object_lease in list(self.object_leases):
@@ -299,6 +312,8 @@ class ClientCore:
         self.closed = True
         for call in list(self.closers):
             call()
+        for hold in reversed(list(self.holds)):  # waiters first, so that none is admitted meanwhile
+            hold._client_closed()
         for lease in list(self.leases):
             lease.closed()
         if "clean_up" in vars(self):

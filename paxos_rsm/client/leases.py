@@ -4,14 +4,15 @@ import asyncio
 import logging
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Protocol, Self
+from functools import partial
+from typing import Any, Self
 
 from paxos_rsm._proto import lease_pb2
 from paxos_rsm.client.commands import checked_ttl, kv_command, open_result
 from paxos_rsm.client.core import ClientCore
 from paxos_rsm.client.transport.calls import Calls
 from paxos_rsm.client.undoable import UndoableCommand
-from paxos_rsm.errors import InvalidArgument, LeaseLost
+from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import checked_timeout
 from paxos_rsm.util.clean_up import UNDO_S
 from paxos_rsm.util.locking.kept_alive import KeptAlive
@@ -58,16 +59,6 @@ async def list_leases(calls: Calls, timeout_s: float) -> list[int]:
     return sorted(each.ID for each in told.leases)
 
 
-class LeaseUser(Protocol):
-    """A hold whose key belongs to a lease."""
-
-    def _lease_ended(self, loss: LeaseLost) -> None:
-        """The lease is lost or revoked."""
-
-    def _client_closed(self) -> None:
-        """The client is being closed, so the hold must free its key."""
-
-
 class AsyncLease(KeptAlive):
     """A lease of this client; see :meth:`AsyncClient.lease`.
 
@@ -90,13 +81,14 @@ class AsyncLease(KeptAlive):
         """The lease ID. Unless you supplied one, it is 0 until the lease is granted."""
         self.ttl_s = checked_ttl(ttl_s)
         """Time to live in seconds. Once the lease is granted, this is the TTL that the cluster chose."""
-        self.uses: dict[bytes, LeaseUser] = {}
-        """The holds that use this lease, by lock name."""
+        self.uses: dict[bytes, dict[Any, None]] = {}
+        """The holds that use this lease, by lock name. The first has the key, and the others wait for their turn."""
         self.protects = True
         """Whether work may depend on this lease, in which case its loss is reported."""
         self._core = core
         self._timeout_s = timeout_s
         self._requested = False
+        self._requested_at = 0.0
 
     # ---- grant and revoke --------------------------------------------------------------------------------
 
@@ -110,31 +102,34 @@ class AsyncLease(KeptAlive):
         if self._requested:
             raise InvalidArgument(f"lease {self.id:x} was granted before; create a new one")
         timeout_s = self._timeout(timeout_s)
-        return await with_lease_id(self.id, lambda number: self._grant(self._request(number), timeout_s))
+        return await with_lease_id(self.id, partial(self._grant, timeout_s))
 
-    def _request(self, number: int) -> UndoableCommand:
-        """Queues the grant. The caller may queue more commands for the same batch, and then awaits :meth:`_grant`."""
-        granting = UndoableCommand(self._core, kv_command("lease_grant", ID=number, TTL=self.ttl_s))
-        self.id, self._requested, self._over = number, True, False
-        return granting
-
-    async def _grant(self, granting: UndoableCommand, timeout_s: float) -> Self:
-        sent_at, revocation = steady_s(), self._revocation
+    async def _grant(self, timeout_s: float, number: int) -> Self:
+        granting, revocation = UndoableCommand(self._core, self._grant_command(number)), self._revocation
 
         def revoke_if_granted(result: bytes) -> bytes:
             open_result(result, "lease_grant")
             return revocation
 
         try:
-            self.ttl_s = open_result(await granting.result(timeout_s), "lease_grant").lease_grant.TTL
+            result = await granting.result(timeout_s)
             self._core._check_open()
+            self._granted(result)
         except BaseException:
             self._over = True
             granting.undo(revoke_if_granted)
             raise
-        self._core.leases.add(self)
-        self._renewed(sent_at)
         return self
+
+    def _grant_command(self, number: int) -> bytes:
+        """The caller sends this command at once, and passes its result to :meth:`_granted`."""
+        self.id, self._requested, self._over, self._requested_at = number, True, False, steady_s()
+        return kv_command("lease_grant", ID=number, TTL=self.ttl_s)
+
+    def _granted(self, result: bytes) -> None:
+        self.ttl_s = open_result(result, "lease_grant").lease_grant.TTL
+        self._core.leases.add(self)
+        self._renewed(self._requested_at)
 
     @property
     def _revocation(self) -> bytes:
@@ -182,12 +177,13 @@ class AsyncLease(KeptAlive):
         """Called when the client is being closed."""
         if self.protects:
             self._lose("the client was closed", logging.INFO)
-        for hold in list(self.uses.values()):
-            hold._client_closed()
         self._over = True
+
+    def _lose(self, why: str, level: int = logging.WARNING) -> None:
+        super()._lose(why, level if self.protects else logging.INFO)
 
     def _stop(self) -> None:
         super()._stop()
         self._core.forget(self)
-        for hold in list(self.uses.values()):
+        for hold in [hold for holds in self.uses.values() for hold in holds]:
             hold._lease_ended(self.loss())

@@ -14,14 +14,15 @@ class UndoableCommand:
     def __init__(self, core: ClientCore, command: bytes) -> None:
         """Queues ``command``."""
         self._core = core
-        self._result = core.clean_up.keep(core.session.submit(command, math.inf))
+        self._command = core.session.queue(command, math.inf)
+        self._result = core.clean_up.keep(self._command.future)
 
     async def result(self, timeout_s: float) -> bytes:
         if not self._result.done():
             await asyncio.wait([self._result], timeout=timeout_s)
         if self._result.done():
             return self._result.result()
-        if self._core.session.withdraw(self._result):
+        if self._command.withdraw():
             raise self._core.session._too_late()
         raise UnknownOutcome(f"a command was sent, and its result has not come within {timeout_s:g} s")
 
@@ -33,7 +34,7 @@ class UndoableCommand:
                 if (command := reverse(result.result())) is not None:
                     self._core.undo(command, UNDO_S)
 
-        self._core.session.withdraw(self._result)
+        self._command.withdraw()
         if self._result.done():
             ended(self._result)  # at once, because the client may be closing
         else:

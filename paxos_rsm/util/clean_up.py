@@ -31,17 +31,19 @@ class CleanUp:
         """This process is a fork. The work so far is that of the parent."""
         self._work, self.when_closed = set(), set()
 
-    def keep(self, work: Awaitable[T]) -> "asyncio.Future[T]":
-        """Finishes ``work``. If nobody waits for it, asyncio does not log its exception."""
+    def keep(self, work: Awaitable[T], then: Callable[[], object] = lambda: None) -> "asyncio.Future[T]":
+        """Finishes ``work``, and calls ``then``. If nobody waits for it, asyncio does not log its exception."""
+
+        def ended(done: "asyncio.Future[T]") -> None:
+            self._work.discard(done)
+            if not done.cancelled():
+                done.exception()
+            then()
+
         done = asyncio.ensure_future(work)
         self._work.add(done)
-        done.add_done_callback(self._ended)
+        done.add_done_callback(ended)
         return done
-
-    def _ended(self, done: "asyncio.Future[Any]") -> None:
-        self._work.discard(done)
-        if not done.cancelled():
-            done.exception()
 
     async def finish(self, send: Callable[[float], Awaitable[T]], timeout_s: float) -> T:
         """Sends a command that cleans up. If it fails or the caller is cancelled, :meth:`undo` sends it again."""

@@ -21,7 +21,6 @@ from typing import cast
 from paxos_rsm.client.background import Background, blocking, described_by
 from paxos_rsm.client.commands import checked_ttl, to_bytes
 from paxos_rsm.client.coordination.follower import back_off
-from paxos_rsm.client.coordination.hold import NO_LEASE
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.txn import Compare, Op
@@ -36,6 +35,7 @@ from paxos_rsm.errors import (
 )
 from paxos_rsm.util.arguments import checked_wait
 from paxos_rsm.util.locking.admission import MEMBER
+from paxos_rsm.util.locking.lease_ids import NO_LEASE
 from paxos_rsm.util.locking.places import is_place, place_key, shown
 
 PARTIES_MAX = 1_024

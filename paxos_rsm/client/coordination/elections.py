@@ -7,13 +7,13 @@ from typing import Self
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.commands import to_bytes
-from paxos_rsm.client.coordination.hold import AsyncHold, HoldRequest, checked_lock_wait
+from paxos_rsm.client.coordination.hold import AsyncHold
+from paxos_rsm.client.coordination.hold_request import HoldRequest, checked_lock_wait
 from paxos_rsm.client.coordination.locks import Contender
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.types import StrOrBytes
-from paxos_rsm.errors import LeaseLost
-from paxos_rsm.util.locking.lock_queue import LockQueue
-from paxos_rsm.util.locking.places import proclamation, shown
+from paxos_rsm.util.locking.lock_queue import LockQueue, gone
+from paxos_rsm.util.locking.places import proclamation, refuse_members
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,9 +83,8 @@ class AsyncElection(Contender):
         key, token = hold.key, hold.fencing_token
         txn = proclamation(key, token, hold.lease.id if hold.lease else 0, to_bytes(value, "a value"))
         if not (await RemoteKv(self._claim.client, timeout_s).write(txn)).succeeded:
-            why = f"the key {shown(key)} is gone: its lease has expired, or it was deleted"
-            hold._lose_key(why)
-            raise LeaseLost(why)
+            hold._key.lose(gone(key))
+            raise gone(key)
 
     @property
     def leads(self) -> bool:
@@ -97,7 +96,7 @@ class AsyncElection(Contender):
     async def leader(self, *, timeout_s: float | None = None) -> Leader | None:
         """Returns the leader, or None if there is none."""
         first, revision = await LockQueue(RemoteKv(self._claim.client, timeout_s), self._claim.name).leader()
-        return None if first is None else _leader(first, revision)
+        return None if first is None else self._leader(first, revision)
 
     async def observe(self) -> AsyncGenerator[Leader, None]:
         """Yields the current leader, each later leader, and each value that they proclaim. Never ends.
@@ -106,8 +105,8 @@ class AsyncElection(Contender):
         """
         async with aclosing(LockQueue(RemoteKv(self._claim.client), self._claim.name).leaders()) as leaders:
             async for first, revision in leaders:
-                yield _leader(first, revision)
+                yield self._leader(first, revision)
 
-
-def _leader(first: pb.KeyValue, revision: int) -> Leader:
-    return Leader(first.key, first.value, first.create_revision, revision)
+    def _leader(self, first: pb.KeyValue, revision: int) -> Leader:
+        refuse_members(self._claim.name, [first])
+        return Leader(first.key, first.value, first.create_revision, revision)

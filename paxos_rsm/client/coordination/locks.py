@@ -11,11 +11,13 @@ from dataclasses import replace
 from functools import wraps
 from typing import Any, ParamSpec, Self, TypeVar
 
-from paxos_rsm.client.coordination.callers import HoldCaller, HoldsByCaller, this_caller
-from paxos_rsm.client.coordination.hold import AsyncHold, HoldRequest, checked_lock_wait, owner_value
+from paxos_rsm.client.blocks import Block, PairedExit, entered_block
+from paxos_rsm.client.coordination.hold import AsyncHold
+from paxos_rsm.client.coordination.hold_request import HoldRequest, checked_lock_wait, owner_value
+from paxos_rsm.client.coordination.owners import HoldCaller, HoldOwners, OpenBlocks, this_caller
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.types import StrOrBytes
-from paxos_rsm.errors import InvalidArgument, LeaseLost
+from paxos_rsm.errors import Busy, InvalidArgument, LeaseLost
 from paxos_rsm.util.arguments import checked_flag
 from paxos_rsm.util.locking.admission import Admission
 
@@ -40,10 +42,6 @@ class Contender(abc.ABC):
     @abc.abstractmethod
     def _current(self) -> AsyncHold | None:
         """Returns the hold that the caller sees. It may be waiting, lost or released."""
-
-    @abc.abstractmethod
-    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
-        """Releases the hold of a block."""
 
     def _hold(self) -> AsyncHold:
         hold = self._current()
@@ -85,15 +83,15 @@ class Contender(abc.ABC):
 
     def _at_risk(self) -> AsyncHold:
         hold = self._current()
-        if hold is not None and (hold.loss is not None or not hold.is_released):
+        if hold is not None and (hold.loss is not None or hold._is_open):
             return hold
         self._upcoming.append(hold := self._new_hold(b""))
         return hold
 
     def _new_hold(self, value: bytes) -> AsyncHold:
         with suppress(IndexError):  # other threads pop, too
-            if self._upcoming and not (hold := self._upcoming.pop())._is_inherited:
-                hold._value = value
+            if self._upcoming:
+                (hold := self._upcoming.pop())._value = value
                 return hold
         return AsyncHold(self._claim, value)
 
@@ -112,7 +110,7 @@ class Contender(abc.ABC):
 
     def _refuse_second(self, hold: AsyncHold) -> None:
         """Raises InvalidArgument if an earlier hold of the caller is held or waits."""
-        if hold.held or not (hold.was_admitted or hold.is_released):
+        if hold.held or (hold._is_open and not hold.was_admitted):
             raise InvalidArgument(
                 f"{self._claim} is held or waited for by this object already, and it is not reentrant; "
                 "release it first"
@@ -122,14 +120,13 @@ class Contender(abc.ABC):
 class AsyncLock(Contender):
     """A distributed lock; see :meth:`AsyncClient.lock`.
 
-    Tasks may share the lock object. Each block, decorated call or ``acquire`` has its own hold, and its task sees only
-    that one. A task inherits the hold of the task that started it.
+    Tasks may share the lock object. Each block, decorated call or ``acquire`` has its own hold. A block ends exactly
+    that hold, in whichever task or thread it exits. A task sees only its own hold, or that of the task that started it.
 
-    A thread without a hold sees the oldest one, so it can monitor or release a lock that another thread has acquired.
-    If that hold is lost, the thread sees the loss until the owner acquires again. After a normal release it sees the
-    next hold, so end helper threads, tasks and :meth:`guard` before you release. To show a thread one particular hold,
-    pass it the ``lock`` of ``with semaphore as lock``. Once threads have competed for the object, a thread that failed
-    to acquire, or has already released, cannot release another thread's hold.
+    A thread without a hold sees the oldest one, so it can monitor a lock that another thread has acquired. If that hold
+    is lost, the thread sees the loss until the owner acquires again. After a normal release it sees the next hold, so
+    end helper threads, tasks and :meth:`guard` before you release. To show a thread one particular hold, or let it
+    release that hold, pass it the ``lock`` of ``with semaphore as lock``.
 
     Between holds, ``lost`` is the previous hold's event if that hold was lost, and the next hold's event otherwise.
     ``lease`` may then be None, and ``put(..., lease=None)`` writes a key that never expires. A lease has one place in
@@ -151,19 +148,26 @@ class AsyncLock(Contender):
             owner_value(owner)
         self._owner = owner
         self._timeout_s = checked_lock_wait(timeout_s)
-        self._holds = HoldsByCaller()
-        self._pinned: AsyncHold | None = None
-        """The hold that this copy shows to all callers, until it acquires again; see :meth:`_enter_block`."""
+        self._holds, self._blocks = HoldOwners(), OpenBlocks()
+        self._pinned: Block | None = None
+        """The block whose hold this copy shows to all callers, until it acquires again; see :meth:`_target`."""
 
     def _current(self) -> AsyncHold | None:
-        return self._pinned or self._holds.current()
+        return self._holds.shown() if self._pinned is None else self._pinned.hold
 
     async def __aenter__(self) -> Self:
-        return await self._enter_block(this_caller(), self._own_hold())
+        block = entered_block()
+        try:
+            await self._begin(*self._attempt(), block=block)
+        except BaseException:
+            self._drop(block)
+            raise
+        return self._target(block)
 
-    async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
-        if (hold := self._holds.end_block()) is not None:
-            await hold._end_block(error, self._raise_if_lost)
+    @PairedExit
+    async def __aexit__(self, block: Block, kind: object, error: object, traceback: object) -> None:
+        if (released := self._leave(block, this_caller(), error)) is not None:
+            await released
 
     def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """Decorates a coroutine function, so that each call holds the lock."""
@@ -192,97 +196,123 @@ class AsyncLock(Contender):
         Raises Busy, DeadlineExceeded, Unavailable, LeaseLost if the given lease is lost, and InvalidArgument if the
         caller already holds the lock. After an error or a cancellation, the caller's key is deleted.
         """
-        return self._acquire(this_caller(), self._own_hold(), timeout_s)
+        return self._acquire(*self._attempt(), timeout_s)
 
     def try_acquire(self, *, timeout_s: float | None = None) -> Coroutine[Any, Any, bool]:
         """Takes the lock if it is free. Returns whether it did. ``timeout_s`` limits the wait for the servers."""
-        return self._try_acquire(this_caller(), self._own_hold(), timeout_s)
+        return self._try_acquire(*self._attempt(), timeout_s)
 
     async def release(self, *, timeout_s: float | None = None) -> None:
-        """Releases the lock. After Unavailable or UnknownOutcome it may still be held until its lease expires."""
-        hold = self._pinned or self._holds.to_release()
-        if hold is None or hold.is_released:
-            if (seen := self._current()) is not None and seen._is_inherited:
-                return
-            raise InvalidArgument(f"the lock {self._claim} was not acquired by this caller, or is released")
-        await hold._release(timeout_s)
+        """Releases the caller's hold. After Unavailable or UnknownOutcome, the client keeps trying to delete the key.
+
+        A caller without a hold may release the object's only plain ``acquire``, but never another caller's block. It
+        gets InvalidArgument if its own attempt has failed, or if it has already released and callers have competed.
+        """
+        if (released := self._release(this_caller(), timeout_s)) is not None:
+            await released
 
     @property
     def held(self) -> bool:
         """Whether the caller holds the lock, according to the local clock and the last known state of its key."""
         return self._is_held
 
-    def _own_hold(self) -> AsyncHold:
-        return self._new_hold(owner_value(self._owner))
-
-    def _begin(
-        self, caller: HoldCaller, hold: AsyncHold, is_direct: bool, timeout_s: float | None = None
-    ) -> None:
-        """``is_direct``: the caller itself waits, and not a task that it has started."""
-        for earlier in self._holds.of(caller):
-            if is_direct:
-                self._refuse_second(earlier)
-            if earlier.was_admitted and not earlier.held:
-                earlier._abandon()
-        self._pinned = None
-        self._holds.add(caller, hold)
-        caller.holds = [*(each for each in caller.holds if not each.is_released), hold]
+    async def _acquire(
+        self, caller: HoldCaller, hold: AsyncHold, timeout_s: float | None, waits: bool = True
+    ) -> int:
         try:
-            checked_lock_wait(timeout_s)  # only now, so that the attempt counts as a failed one
-        except InvalidArgument:
+            return await self._begin(caller, hold, timeout_s, waits, is_direct=caller is this_caller())
+        except BaseException:
             hold._abandon()
             raise
 
-    async def _acquire(
-        self, caller: HoldCaller, hold: AsyncHold, timeout_s: float | None, is_direct: bool = False
-    ) -> int:
-        is_direct = is_direct or caller.is_running
-        self._begin(caller, hold, is_direct, timeout_s)
-        timeout_s = self._timeout_s if timeout_s is None else timeout_s
-        if is_direct and timeout_s is None and self._is_nested(caller, hold):
-            if await hold._enter(None, waits=False):
-                return hold._token
-            raise InvalidArgument(
-                f"{self._claim} is held by this caller already, which would wait for itself; release it first"
-            )
-        return await hold._acquire(timeout_s)
+    async def _try_acquire(self, caller: HoldCaller, hold: AsyncHold, timeout_s: float | None) -> bool:
+        with suppress(Busy):
+            return bool(await self._acquire(caller, hold, timeout_s, waits=False))
+        return False
+
+    # ---- shared with the blocking Lock, which calls ``_attempt`` and ``_target`` in the caller's thread ------
+
+    def _attempt(self) -> tuple[HoldCaller, AsyncHold]:
+        caller, hold = this_caller(), self._new_hold(owner_value(self._owner))
+        self._holds.note_attempt(caller, hold)
+        return caller, hold
+
+    def _begin(
+        self,
+        caller: HoldCaller,
+        hold: AsyncHold,
+        timeout_s: float | None = None,
+        waits: bool = True,
+        *,
+        block: Block | None = None,
+        is_direct: bool = True,
+    ) -> Awaitable[int]:
+        """``is_direct``: the caller itself waits, and not a task that it has started."""
+        if checked_lock_wait(timeout_s) is None and waits:
+            timeout_s = self._timeout_s
+        for earlier in list(self._holds.of(caller)) if is_direct else ():
+            self._refuse_second(earlier)
+            earlier._abandon()  # it is lost
+        is_nested = is_direct and waits and timeout_s is None and self._is_nested(caller, hold)
+        self._pinned = None
+        self._register(caller, hold, block)
+        return (
+            self._unless_busy(hold._start(waits=False)) if is_nested else hold._start(timeout_s, waits=waits)
+        )
+
+    def _register(self, caller: HoldCaller, hold: AsyncHold, block: Block | None) -> None:
+        caller.add(hold)
+        self._holds.begin(caller, hold, block)
+        if block is not None:
+            self._blocks.add(block, caller, hold)
 
     def _is_nested(self, caller: HoldCaller, hold: AsyncHold) -> bool:
         """Whether the caller has holds of other lock objects that only it can end, and that may keep it out."""
-        own = [each for each in caller.holds if each._full_name == hold._full_name and each.held]
-        own = [each for each in own if each._core is hold._core]
-        limit = self._claim.admission.limit
-        if sum(each.in_block or each._claim.origin is self._claim.origin for each in own) >= limit:
+        own, limit = caller.holds.get(hold._full_name, ()), self._claim.admission.limit
+        if len(own) < limit:
+            return False
+        held = [each for each in own if each.held and each._core is hold._core]
+        if sum(each.in_block or each._claim.origin is self._claim.origin for each in held) >= limit:
             return True
-        if len(own) >= limit and not self._claim.admission.reads:
+        if len(held) >= limit and not self._claim.admission.reads:
             log.warning(
                 "%s is held by this caller already, so it waits until another one releases it", self._claim
             )
         return False
 
-    async def _try_acquire(
-        self, caller: HoldCaller, hold: AsyncHold, timeout_s: float | None, is_direct: bool = False
-    ) -> bool:
-        self._begin(caller, hold, is_direct or caller.is_running, timeout_s)
-        return await hold._enter(timeout_s, waits=False)
+    async def _unless_busy(self, acquired: Awaitable[int]) -> int:
+        with suppress(Busy):
+            return await acquired
+        raise InvalidArgument(
+            f"{self._claim} is held by this caller already, which would wait for itself; release it first"
+        )
 
-    async def _enter_block(self, caller: HoldCaller, hold: AsyncHold) -> Self:
+    def _target(self, block: Block) -> Self:
         """Returns the target of ``as``. It shows the block's hold also to other threads and tasks."""
-        hold.in_block = True
-        try:
-            await self._acquire(caller, hold, None, True)
-        except BaseException:
-            hold.in_block = False
-            raise
-        if self._holds.is_shown_to_all(hold):
+        block.is_entered = True
+        if self._holds.shows_one_hold:
             return self
         pinned = copy.copy(self)
-        pinned._pinned = hold
+        pinned._pinned = block
         return pinned
 
-    def _drop_block(self, hold: AsyncHold) -> None:
-        """A signal has ended the block of a thread without its ``__exit__``."""
-        (self._holds.end_block(hold) or hold)._abandon()
+    def _release(self, caller: HoldCaller, timeout_s: float | None) -> Awaitable[None] | None:
+        hold = self._holds.to_release(caller) if self._pinned is None else self._pinned.hold
+        if hold is not None and not hold.is_released:
+            return hold._release(timeout_s)
+        if (seen := self._current()) is None or not seen._is_inherited:
+            raise InvalidArgument(f"the lock {self._claim} was not acquired by this caller, or is released")
+        return None
+
+    def _leave(self, block: Block, caller: HoldCaller, error: object) -> Awaitable[None] | None:
+        """Ends a block. The session keeps the order of releases, so only the last one needs to be awaited."""
+        released = [hold._end_block(error, self._raise_if_lost) for hold in self._blocks.exit(block, caller)]
+        return released[-1] if released else None
+
+    def _drop(self, block: Block) -> None:
+        """Ends a block whose entry has failed, or whose exit a signal has interrupted."""
+        for hold in self._blocks.remove(block):
+            hold._abandon()
 
 
 class AsyncSemaphore(AsyncLock):
@@ -302,7 +332,7 @@ class AsyncReadWriteLock:
     def __init__(self, plain: AsyncLock) -> None:
         """``plain`` is the ordinary lock that supplies the name and the options."""
         self._plain = plain
-        self._readers, self._writers = HoldsByCaller(), HoldsByCaller()
+        self._sides = {reads: (HoldOwners(), OpenBlocks()) for reads in (True, False)}
 
     def read(self, *, timeout_s: float | None = None) -> AsyncLock:
         """Returns a lock for readers. It waits for the writers that came earlier."""
@@ -321,13 +351,16 @@ class ReaderOrWriter(AsyncLock):
         claim = replace(plain._claim, admission=Admission(reads=reads))
         wait_s = plain._timeout_s if timeout_s is None else timeout_s
         super().__init__(claim, plain._raise_if_lost, wait_s, plain._owner)
-        self._side = self._holds = whole._readers if reads else whole._writers
-        """The holds of all locks of this side. It shows them until it acquires, so ``write().release()`` works."""
+        self._side, self._blocks = whole._sides[reads]
+        self._holds = self._side
+        """Until its first attempt, the holds of all locks of this side. So ``write().release()`` works."""
+        self._own_holds = HoldOwners()
 
-    def _begin(
-        self, caller: HoldCaller, hold: AsyncHold, is_direct: bool, timeout_s: float | None = None
-    ) -> None:
-        if self._holds is self._side:
-            self._holds = HoldsByCaller()
-        super()._begin(caller, hold, is_direct, timeout_s)
-        self._side.add(caller, hold)
+    def _attempt(self) -> tuple[HoldCaller, AsyncHold]:
+        self._holds = self._own_holds
+        self._side.note_attempt(*(attempt := super()._attempt()))
+        return attempt
+
+    def _register(self, caller: HoldCaller, hold: AsyncHold, block: Block | None) -> None:
+        super()._register(caller, hold, block)
+        self._side.begin(caller, hold, None)

@@ -19,7 +19,6 @@ from contextlib import suppress
 from numbers import Integral
 from typing import Any, TypeAlias
 
-from paxos_rsm.client.coordination.hold import NO_LEASE
 from paxos_rsm.client.coordination.json_values import JsonCodec
 from paxos_rsm.client.coordination.runner import Runner, WorkEnding, outlast
 from paxos_rsm.client.leases import AsyncLease
@@ -27,6 +26,7 @@ from paxos_rsm.client.txn import Compare, Op
 from paxos_rsm.errors import Compacted, InvalidArgument, LeaseLost
 from paxos_rsm.util.clean_up import is_cancelled
 from paxos_rsm.util.locking.admission import MEMBER
+from paxos_rsm.util.locking.lease_ids import NO_LEASE
 from paxos_rsm.util.locking.places import is_place, place_key, shown
 
 AGAIN_S = 1.0

@@ -16,9 +16,10 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from paxos_rsm.client.commands import to_bytes
-from paxos_rsm.client.coordination.callers import this_caller
 from paxos_rsm.client.coordination.follower import PAUSE_S_MAX, back_off
-from paxos_rsm.client.coordination.hold import AsyncHold, HoldRequest, owner_value
+from paxos_rsm.client.coordination.hold import AsyncHold
+from paxos_rsm.client.coordination.hold_request import HoldRequest, owner_value
+from paxos_rsm.client.coordination.owners import this_caller
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.types import StrOrBytes
@@ -118,7 +119,7 @@ class Runner:
 
     def _call_work(self, lock: AsyncHold, *arguments: object) -> object:
         """Calls ``work`` as the holder of ``lock``, so that it gets an error if it would wait for itself."""
-        this_caller().holds.append(lock)
+        this_caller().add(lock)
         return self._work(*arguments)
 
     def _start(self, arguments: tuple[object, ...], lock: AsyncHold, ended: Ended) -> Callable[[], object]:

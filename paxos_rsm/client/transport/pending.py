@@ -15,13 +15,14 @@ SWEEP_MIN = 1024
 
 
 class PendingCall(Generic[R]):
-    __slots__ = ("data", "deadline", "future", "traceparent")
+    __slots__ = ("data", "deadline", "future", "is_sent", "traceparent")
 
     def __init__(self, data: bytes, deadline: float, future: "Future[R]", traceparent: str = "") -> None:
         self.data = data
         self.deadline = deadline
         self.future = future
         self.traceparent = traceparent
+        self.is_sent = False
 
     def fail(self, error: ClientError) -> None:
         """Does nothing if the caller has a result or has gone."""

@@ -147,27 +147,31 @@ class SessionStream(ServerStream[pb.ServerMessage]):
 
     def submit(self, data: bytes, timeout_s: float) -> "asyncio.Future[bytes]":
         """Queues a command. The future gets its result, or the error for the caller."""
-        if (here := self.here) is not self:
-            return here.submit(data, timeout_s)
-        loop = self._running_loop()
-        future: asyncio.Future[bytes] = loop.create_future()
-        deadline = loop.time() + timeout_s
-        self._window.add(Command(data, deadline, future, traceparent()))
-        if deadline < self._alarm_at:
-            self._set_alarm(deadline)
-        self._wake()
-        return future
+        return self.queue(data, timeout_s).future
 
-    def withdraw(self, result: "asyncio.Future[bytes]") -> bool:
-        """Cancels a command unless it was sent. Returns whether it did."""
-        return any(each.future is result for each in self._window.pending) and result.cancel()
+    def queue(self, data: bytes, timeout_s: float) -> Command:
+        """Like :meth:`submit`, for a caller that may withdraw the command."""
+        if (here := self.here) is not self:
+            return here.queue(data, timeout_s)
+        loop = self.running_loop()
+        command = Command(data, loop.time() + timeout_s, loop.create_future(), traceparent())
+        self._window.add(command)
+        if command.deadline < self._alarm_at:
+            self._set_alarm(command.deadline)
+        self._wake()
+        return command
+
+    @property
+    def answered(self) -> int:
+        """A number that changes whenever the oldest command in flight gets its result."""
+        return self._window.received_below
 
     def query(
         self, data: bytes, serializable: bool, timeout_s: float, wait_ms: int = 0
     ) -> "asyncio.Future[Answer]":
         if (here := self.here) is not self:
             return here.query(data, serializable, timeout_s, wait_ms)
-        loop = self._running_loop()
+        loop = self.running_loop()
         future: asyncio.Future[Answer] = loop.create_future()
         deadline = loop.time() + timeout_s
         self._reads.add(Query(data, deadline, future, traceparent(), wait_ms), serializable)
@@ -205,7 +209,8 @@ class SessionStream(ServerStream[pb.ServerMessage]):
             self._alarm.cancel()
             self._alarm, self._alarm_at = None, math.inf
 
-    def _running_loop(self) -> asyncio.AbstractEventLoop:
+    def running_loop(self) -> asyncio.AbstractEventLoop:
+        """Raises if the caller cannot use this stream."""
         try:
             loop = asyncio.get_running_loop()
         except RuntimeError:

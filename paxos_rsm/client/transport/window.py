@@ -24,7 +24,7 @@ from collections.abc import Callable, Container, Iterable
 
 from paxos_rsm.client.transport.pending import PendingCall, UnsentCalls, expire
 from paxos_rsm.client.transport.wire import COMMAND_OVERHEAD_BYTES, FRAME_HEAD_BYTES_MAX, submit_message
-from paxos_rsm.errors import ClientError, InvalidArgument, UnknownOutcome
+from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable, UnknownOutcome
 
 IN_FLIGHT_BYTES_MAX = 16 * 1024 * 1024
 """Maximum total size of commands that are sent and not answered. A single one may be larger."""
@@ -34,6 +34,20 @@ FRAME_COMMANDS_MAX = 256
 
 class Command(PendingCall[bytes]):
     __slots__ = ()
+
+    def withdraw(self) -> bool:
+        """Cancels it unless it was sent. Returns whether it did."""
+        return not self.is_sent and self.future.cancel()
+
+    def result(self) -> bytes:
+        """Returns the result of a command that has ended, or raises its error."""
+        if self.future.cancelled():
+            raise (
+                UnknownOutcome("the command was cancelled")
+                if self.is_sent
+                else Unavailable("not executed: withdrawn")
+            )
+        return self.future.result()
 
 
 class Window:
@@ -153,7 +167,7 @@ class Window:
             if size > room or (len(data) > window_room and in_flight):
                 break
             pending.popleft()
-            in_flight[seq] = command
+            in_flight[seq], command.is_sent = command, True
             commands.append(data)
             room -= size
             window_room -= len(data)

@@ -20,7 +20,7 @@ from weakref import WeakValueDictionary
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.core.api.identity import Login
-from paxos_rsm.errors import LeaseLost, PaxosRsmError
+from paxos_rsm.errors import InvalidArgument, LeaseLost, PaxosRsmError
 from paxos_rsm.etcd.locks.local_kv import LocalKv
 from paxos_rsm.machines.kv.types import Put, Range, Txn
 from paxos_rsm.util.locking.lease_ids import new_lease_id
@@ -78,6 +78,8 @@ class QueueCallers:
                 self._spawn(self._withdraw(name, place, login))
                 if isinstance(error, LeaseLost):
                     raise StatusError(StatusCode.UNKNOWN, lost) from None
+                if isinstance(error, InvalidArgument):
+                    raise StatusError(StatusCode.INVALID_ARGUMENT, str(error)) from None
                 raise
         return place, header
 

@@ -6,7 +6,7 @@
 """
 
 import operator
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any, TypeAlias, Union
 
 from paxos_rsm.errors import InvariantViolation
@@ -126,17 +126,19 @@ def conditions_hold(store: MultiVersionStore, txn: Txn) -> bool:
     A condition must hold for every key of its range. An empty range counts as one key with all fields 0. A condition on
     the value never holds for an empty range, because no operand could stand for a missing value.
     """
-    records: Sequence[Record]
+    others: Iterable[Record]
     for key, target, result, operand, range_end in txn.compare:
         if range_end:
-            records = list(store.scan(key, range_end))
+            others = store.scan(key, range_end)  # lazy, so that the first mismatch ends a long scan
+            first = next(others, None)
         else:
-            record = store.get(key)
-            records = () if record is None else (record,)
-        if not records and target == _BY_VALUE:
+            first, others = store.get(key), ()
+        if first is None and target == _BY_VALUE:
             return False
         field, relation = _FIELDS[target], _RELATIONS[result]
-        for record in records or (_MISSING,):
+        if not relation((first or _MISSING)[field], operand):
+            return False
+        for record in others:
             if not relation(record[field], operand):
                 return False
     return True

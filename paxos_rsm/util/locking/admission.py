@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice, takewhile
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.util.structs import frozen
@@ -9,7 +10,7 @@ from paxos_rsm.util.structs import frozen
 READING = b" (reading)"
 """Ends the value of a reader's key. Every other place is a writer, so a plain lock excludes readers."""
 MEMBER = b" (member)"
-"""Ends the value of a place that neither holds nor waits, as in a group. Only the overview needs it."""
+"""Ends the value of a place that neither holds nor waits, as in a group."""
 LIMIT = re.compile(rb" \(limit ([1-9]\d{0,9})\)\Z")
 """Ends the value of a semaphore's key. Only the overview needs it."""
 READERS_PAGE = 64
@@ -33,13 +34,16 @@ class Admission:
         """The end of the value of a place with this rule."""
         return READING if self.reads else b" (limit %d)" % self.limit if self.limit > 1 else b""
 
-    def obstacles(self, ahead: Sequence[pb.KeyValue]) -> list[pb.KeyValue]:
-        """Returns the places of which one must leave before the admission; none if the place is admitted.
-
-        Both lists begin with the nearest place. So a release concerns at most ``limit`` waiters, or the next readers.
-        """
+    def blockers(self, ahead: Sequence[pb.KeyValue]) -> list[pb.KeyValue]:
+        """Returns places of which one must leave before the place behind ``ahead`` is admitted, or none."""
         counted = [each for each in ahead if not (self.reads and each.value.endswith(READING))]
         return counted[: self.limit] if len(counted) >= self.limit else []
+
+    def admitted(self, front: Iterable[pb.KeyValue]) -> list[pb.KeyValue]:
+        """Returns the places that are admitted if they have this rule. ``front`` has the oldest places, in order."""
+        if self.reads:
+            return list(takewhile(lambda each: each.value.endswith(READING), front))
+        return list(islice(front, self.limit))
 
 
 FIRST = Admission()

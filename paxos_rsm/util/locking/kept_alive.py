@@ -107,6 +107,8 @@ class KeptAlive(abc.ABC):
         """The process that was granted the lease."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._deadline = -math.inf
+        self._late_s = 0.0
+        """Seconds by which the event loop's timers have been late since the last renewal."""
         self._timer: asyncio.TimerHandle | None = None
         """Sends the next keep-alive."""
         self._alarm: asyncio.TimerHandle | None = None
@@ -232,7 +234,7 @@ class KeptAlive(abc.ABC):
         if waited_s >= self.ttl_s:
             self._lose(f"the answer took longer than its {self.ttl_s:.15g} s")
             return
-        self._deadline, self._loop = sent_at + self.ttl_s, loop
+        self._deadline, self._loop, self._late_s = sent_at + self.ttl_s, loop, 0.0
         for call in self._calls_when_renewed:
             call(self._deadline)
         if self._alarm is not None:
@@ -245,7 +247,7 @@ class KeptAlive(abc.ABC):
         self._timer = loop.call_at(min(max(due, now + SOON_S), began + self.ttl_s), self._keep_alive)
         if loop not in _kept:
             _kept[loop] = WeakSet()
-            loop.call_later(LOOK_S, _look_for_sleep, loop, _slept_s(loop))
+            loop.call_later(LOOK_S, _look_for_sleep, loop, _slept_s(loop), now)
         self._kept_with = _kept[loop]
         self._kept_with.add(self)
 
@@ -265,7 +267,7 @@ class KeptAlive(abc.ABC):
         loop = asyncio.get_running_loop()
         sent_at = steady_s()
         if self._alarm is None:
-            self._alarm = loop.call_later(self._deadline - sent_at, self._lose, self._silence())
+            self._alarm = loop.call_later(self._deadline - sent_at, lambda: self._lose(self._silence()))
         try:
             asked = self._ask(max(self._deadline - sent_at, SOON_S))
         except ClientError as error:
@@ -297,7 +299,13 @@ class KeptAlive(abc.ABC):
             self._renewed(sent_at)
 
     def _silence(self) -> str:
-        return f"no keep-alive of it was acknowledged within its {self.ttl_s:.15g} s"
+        why = f"no keep-alive of it was acknowledged within its {self.ttl_s:.15g} s"
+        late_s = self._late_s + max(steady_s() - self._deadline, 0)
+        if late_s > self.ttl_s * KEEP_ALIVE_SHARE:
+            why += (
+                f". This process was paused for {late_s:.1f} s, or code kept its event loop or the GIL busy"
+            )
+        return why
 
     def _lose(self, why: str, level: int = logging.WARNING) -> None:
         if not self._over and not self.lost.was_set:
@@ -333,12 +341,15 @@ def _slept_s(loop: asyncio.AbstractEventLoop) -> float:
     return steady_s() - loop.time()
 
 
-def _look_for_sleep(loop: asyncio.AbstractEventLoop, slept_before_s: float) -> None:
+def _look_for_sleep(loop: asyncio.AbstractEventLoop, slept_before_s: float, before: float) -> None:
     if not _kept[loop]:
         del _kept[loop]
         return
     slept_s = _slept_s(loop)
-    loop.call_later(LOOK_S, _look_for_sleep, loop, slept_s)
+    loop.call_later(LOOK_S, _look_for_sleep, loop, slept_s, now := loop.time())
+    if (late_s := now - before - LOOK_S) > SOON_S:
+        for lease in _kept[loop]:
+            lease._late_s += late_s
     if slept_s - slept_before_s > SOON_S:
         for lease in list(_kept[loop]):
             lease._woke()

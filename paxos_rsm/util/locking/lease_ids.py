@@ -16,6 +16,7 @@ NEW_ID_MAX = 2**53 - 1
 """Largest ID of a new lease. jq and JavaScript round larger numbers. An ID that a caller chooses may have 63 bits."""
 
 TAKEN = "etcdserver: lease already exists"
+NO_LEASE = "requested lease not found"
 
 _RANDOM = SystemRandom()
 

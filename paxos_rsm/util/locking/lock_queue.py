@@ -6,18 +6,21 @@ Each step reads a few keys, however long the queue is. It lists all places only 
 import asyncio
 from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing
-from operator import attrgetter
 from typing import Protocol
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.errors import LeaseLost
 from paxos_rsm.util.locking.admission import FIRST, Admission
-from paxos_rsm.util.locking.places import QueuePlace, is_place, keys_below, oldest_below, query, shown
-
-WATCHES_MAX = 32
-"""Number of obstacles up to which a waiter watches each one. Beyond it, the waiter filters one watch of the queue."""
-
-_created = attrgetter("create_revision")
+from paxos_rsm.util.locking.places import (
+    QueuePlace,
+    by_age,
+    in_order,
+    is_place,
+    keys_below,
+    query,
+    refuse_members,
+    shown,
+)
 
 
 class QueueStore(Protocol):
@@ -42,53 +45,49 @@ class QueueStore(Protocol):
 class LockQueue:
     """The queue of one name. It keeps no state, so any number of them may read the same queue."""
 
-    def __init__(self, store: QueueStore, name: bytes, admission: Admission = FIRST) -> None:
+    def __init__(self, store: QueueStore, name: bytes, admission: Admission = FIRST, after: int = 0) -> None:
+        """Its reads leave out the places that were created up to the revision ``after``."""
         self._store = store
         self._name = name
         self._admission = admission
+        self._after = after
 
     async def wait(self, place: QueuePlace) -> None:
         """Waits until ``place`` is admitted. Raises LeaseLost if its key is gone."""
-        await self.wait_behind(place, *await self.obstacles(place))
+        while await self.until_blocker_left(place):
+            pass
 
-    async def wait_behind(self, place: QueuePlace, obstacles: list[pb.KeyValue], revision: int) -> None:
-        """Like :meth:`wait`, with a result of :meth:`obstacles`."""
-        watches: dict[bytes, asyncio.Task[None]] = {}
-        try:
-            while obstacles:
-                if len(obstacles) == 1:
-                    await self._store.until_deleted(obstacles[0].key, revision, place.key)
-                elif len(obstacles) > WATCHES_MAX:
-                    await self._until_one_left({each.key for each in obstacles}, revision)
-                else:
-                    for key in (each.key for each in obstacles if each.key not in watches):
-                        watches[key] = asyncio.create_task(
-                            self._store.until_deleted(key, revision, place.key)
-                        )
-                    await asyncio.wait(watches.values(), return_when=asyncio.FIRST_COMPLETED)
-                    for key in [key for key, watch in watches.items() if watch.done()]:
-                        watches.pop(key).result()
-                obstacles, revision = await self.obstacles(place)
-        finally:
-            for watch in watches.values():
-                if not watch.cancel() and not watch.cancelled():
-                    watch.exception()  # asyncio warns if nothing reads it
-
-    async def _until_one_left(self, keys: set[bytes], after: int) -> None:
-        async with aclosing(self._store.changes(*keys_below(self._name), after)) as changes:
-            async for changed in changes:
-                if changed.key in keys and not self._is_place(changed):
-                    return
+    async def until_blocker_left(self, place: QueuePlace) -> bool:
+        """Waits until one of the nearest places that block ``place`` has left. Returns False if there are none."""
+        blockers, revision = await self._nearest_blockers(place)
+        waits = [self._store.until_deleted(each.key, revision, place.key) for each in blockers]
+        if len(waits) == 1:
+            await waits[0]
+        elif waits:
+            await _first_of([asyncio.ensure_future(each) for each in waits])
+        return bool(waits)
 
     async def is_first(self, place: QueuePlace) -> bool:
         """Whether ``place`` is admitted. It then stays so. Raises LeaseLost if its key is gone."""
-        obstacles, _ = await self.obstacles(place)
-        return not obstacles
+        blockers, _ = await self._nearest_blockers(place)
+        return not blockers
 
-    async def is_taken(self) -> bool:
-        """Whether a new place would have to wait."""
-        places, _ = await self._places()
-        return bool(self._admission.obstacles(list(places)))
+    def blockers(self, ahead: list[pb.KeyValue]) -> list[pb.KeyValue]:
+        """Applies the rule to the places ahead of a contender. Raises InvalidArgument if a group's member is there."""
+        refuse_members(self._name, ahead)
+        return self._admission.blockers(ahead)
+
+    async def front(self, count: int = 0) -> tuple[list[pb.KeyValue], int]:
+        """Returns the oldest places in order, and the revision. They include all that the rule admits."""
+        oldest = by_age(
+            self._name, max(count, self._admission.page), min_create_revision=self._after and self._after + 1
+        )
+        seen = await self._store.read(pb.TxnRequest(success=[oldest]))
+        found = seen.responses[0].response_range
+        places = in_order(self._name, found.kvs)
+        if found.more and not self._admission.blockers(places):
+            return await self._places()
+        return places, seen.header.revision
 
     async def confirm(self, place: QueuePlace) -> int:
         """Returns a revision at which ``place`` still exists. Raises LeaseLost if its key is gone."""
@@ -98,12 +97,8 @@ class LockQueue:
 
     async def leader(self) -> tuple[pb.KeyValue | None, int]:
         """Returns the first place, if there is one, and the revision of the read."""
-        seen = await self._store.read(pb.TxnRequest(success=[oldest_below(self._name)]))
-        oldest = _found(seen.responses[0])
-        if oldest is None or self._is_place(oldest):
-            return oldest, seen.header.revision
-        places, revision = await self._places()
-        return min(places, key=_created, default=None), revision
+        places, revision = await self.front()
+        return places[0] if places else None, revision
 
     async def leaders(self) -> AsyncGenerator[tuple[pb.KeyValue, int], None]:
         """Yields the present leader, each later one, and each value that they proclaim, with the revision.
@@ -126,45 +121,47 @@ class LockQueue:
     async def _until_entered(self, after: int) -> None:
         async with aclosing(self._store.changes(*keys_below(self._name), after)) as changes:
             async for changed in changes:
-                if self._is_place(changed):
+                if is_place(self._name, changed.key, changed.lease):
                     return
 
-    async def obstacles(self, place: QueuePlace) -> tuple[list[pb.KeyValue], int]:
-        """Returns the places that keep ``place`` waiting, and the revision of the read. Raises LeaseLost."""
-        page = self._admission.page
-        last_older = query(
-            *keys_below(self._name),
-            limit=page,
-            sort_order=pb.RangeRequest.DESCEND,
-            sort_target=pb.RangeRequest.CREATE,
-            max_create_revision=place.revision - 1,
-        )
-        seen = await self._store.read(pb.TxnRequest(success=[query(place.key), last_older]))
+    async def _nearest_blockers(self, place: QueuePlace) -> tuple[list[pb.KeyValue], int]:
+        """So a release concerns at most ``limit`` waiters, or the next readers."""
+        ages = {
+            "min_create_revision": self._after and self._after + 1,
+            "max_create_revision": place.revision - 1,
+        }
+        nearest = by_age(self._name, self._admission.page, newest_first=True, **ages)
+        seen = await self._store.read(pb.TxnRequest(success=[query(place.key), nearest]))
         _check(place, seen.responses[0])
-        nearest = seen.responses[1].response_range.kvs
-        obstacles = self._admission.obstacles(list(filter(self._is_place, nearest)))
-        if obstacles or len(nearest) < page:
-            return obstacles, seen.header.revision
+        found = seen.responses[1].response_range
+        if (blockers := self.blockers(in_order(self._name, found.kvs)[::-1])) or not found.more:
+            return blockers, seen.header.revision
         places, revision = await self._places()
-        older = (each for each in places if each.create_revision < place.revision)
-        return self._admission.obstacles(sorted(older, key=_created, reverse=True)), revision
+        return self.blockers(
+            [each for each in places[::-1] if each.create_revision < place.revision]
+        ), revision
 
-    async def _places(self) -> tuple[Iterable[pb.KeyValue], int]:
+    async def _places(self) -> tuple[list[pb.KeyValue], int]:
         candidates, revision = await self._store.candidates(self._name)
-        return filter(self._is_place, candidates), revision
+        return in_order(self._name, candidates), revision
 
-    def _is_place(self, kv: pb.KeyValue) -> bool:
-        return is_place(self._name, kv.key, kv.lease)
+
+async def _first_of(watches: "list[asyncio.Future[None]]") -> None:
+    try:
+        await next(iter((await asyncio.wait(watches, return_when=asyncio.FIRST_COMPLETED))[0]))
+    finally:
+        for watch in watches:
+            if not watch.cancel() and not watch.cancelled():
+                watch.exception()  # asyncio warns if nothing reads it
+
+
+def gone(key: bytes) -> LeaseLost:
+    return LeaseLost(f"the key {shown(key)} is gone: its lease has ended, or it was deleted")
 
 
 def _check(place: QueuePlace, response: pb.ResponseOp) -> None:
-    own = _found(response)
-    if own is None or own.create_revision != place.revision:
-        raise LeaseLost(f"the key {shown(place.key)} is gone: its lease has ended, or it was deleted")
-    if own.lease != place.lease:
+    found = response.response_range.kvs
+    if not found or found[0].create_revision != place.revision:
+        raise gone(place.key)
+    if found[0].lease != place.lease:
         raise LeaseLost(f"the key {shown(place.key)} was overwritten, and no longer belongs to its lease")
-
-
-def _found(response: pb.ResponseOp) -> pb.KeyValue | None:
-    kvs = response.response_range.kvs
-    return kvs[0] if kvs else None

@@ -1,10 +1,18 @@
 """Places in the queue of a lock or an election, and the transactions that create, change and delete them."""
 
+import re
+from collections.abc import Iterable
+from operator import attrgetter
 from typing import Any
 
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.key_ranges import prefix_end
+from paxos_rsm.util.locking.admission import MEMBER
 from paxos_rsm.util.structs import frozen
+
+MEMBER_VALUE = re.compile(rb"[^=]+=|\d+( passed \d+)? \(")
+"""Begins the value of a group's member, or of a barrier's party."""
 
 
 @frozen
@@ -21,8 +29,8 @@ class QueuePlace:
     """Upper limit for the number of places ahead."""
     may_be_held: bool
     """Whether the key existed before the entry, and the entry saw no place before it."""
-    ahead: list[pb.KeyValue] | None = None
-    """All places ahead at the revision of the entry, in any order. None if the entry has not listed all."""
+    front: list[pb.KeyValue] | None = None
+    """All places at the revision of the entry, the oldest first and its own last. None in a long queue."""
 
     @property
     def is_first(self) -> bool:
@@ -47,16 +55,36 @@ def is_place(name: bytes, key: bytes, lease: int) -> bool:
     return lease != 0 and key == place_key(name, lease)
 
 
+def in_order(name: bytes, found: Iterable[pb.KeyValue]) -> list[pb.KeyValue]:
+    """Returns the places of ``name`` among some keys, the oldest first."""
+    places = [each for each in found if is_place(name, each.key, each.lease)]
+    return sorted(places, key=attrgetter("create_revision"))
+
+
+def refuse_members(name: bytes, ahead: Iterable[pb.KeyValue]) -> None:
+    """Raises InvalidArgument if a group or a barrier uses ``name``. Its members would block the queue indefinitely."""
+    for each in ahead:
+        if (
+            each.value.endswith(MEMBER)
+            and MEMBER_VALUE.match(each.value)
+            and is_place(name, each.key, each.lease)
+        ):
+            raise InvalidArgument(
+                f"{shown(name)} is a group or a barrier; give the lock or election another name"
+            )
+
+
 def keys_below(name: bytes) -> tuple[bytes, bytes]:
     """Returns the range with the places of ``name``. It may have other keys, too."""
     return name + b"/", prefix_end(name + b"/")
 
 
-def oldest_below(name: bytes, *, keys_only: bool = False) -> pb.RequestOp:
-    """Returns the query for the oldest key below ``name``."""
-    key, end = keys_below(name)
-    order, target = pb.RangeRequest.ASCEND, pb.RangeRequest.CREATE
-    return query(key, end, limit=1, sort_order=order, sort_target=target, keys_only=keys_only)
+def by_age(name: bytes, limit: int, *, newest_first: bool = False, **options: Any) -> pb.RequestOp:
+    """Returns the query for the oldest or the newest keys below ``name``."""
+    order = pb.RangeRequest.DESCEND if newest_first else pb.RangeRequest.ASCEND
+    return query(
+        *keys_below(name), limit=limit, sort_order=order, sort_target=pb.RangeRequest.CREATE, **options
+    )
 
 
 def query(key: bytes, end: bytes = b"", **options: Any) -> pb.RequestOp:
@@ -72,8 +100,15 @@ def entry(name: bytes, lease: int, value: bytes, listed: int = 1, *, keys_only: 
     return pb.TxnRequest(
         compare=[_is_created_at(key, 0)],
         success=[put, query(*keys_below(name), limit=listed, keys_only=keys_only)],
-        failure=[put, oldest_below(name, keys_only=True)],
+        failure=[put, by_age(name, 1, keys_only=True)],
     )
+
+
+def none_created_after(name: bytes, revision: int) -> pb.Compare:
+    """Returns the condition that no existing key below ``name`` was created after ``revision``."""
+    key, end = keys_below(name)
+    less, target = pb.Compare.LESS, pb.Compare.CREATE
+    return pb.Compare(key=key, range_end=end, result=less, target=target, create_revision=revision + 1)
 
 
 def entered(name: bytes, lease: int, response: pb.TxnResponse) -> QueuePlace:
@@ -81,8 +116,8 @@ def entered(name: bytes, lease: int, response: pb.TxnResponse) -> QueuePlace:
     key, written = place_key(name, lease), response.header.revision
     found = response.responses[1].response_range
     if response.succeeded:
-        ahead = [each for each in found.kvs if each.key != key and is_place(name, each.key, each.lease)]
-        return QueuePlace(key, lease, written, written, found.count - 1, False, None if found.more else ahead)
+        front = None if found.more else in_order(name, found.kvs)
+        return QueuePlace(key, lease, written, written, found.count - 1, False, front)
     oldest, own = found.kvs[0], response.responses[0].response_put.prev_kv
     may_be_held = oldest.key == key or not is_place(name, oldest.key, oldest.lease)
     older_max = 0 if oldest.key == key else found.count - 1

@@ -52,8 +52,8 @@ CLIENT = (
     Mutant(
         name="released-lock-keeps-its-lease-busy",
         at="client.coordination.hold:AsyncHold._forget",
-        old="self._leave_lease() self._vacated.set()",
-        new="pass",
+        old="del turns[self]",
+        new="return",
         rule="a lock can be acquired again after a release",
         why="a shared lease can acquire each lock only once",
         tests=(

@@ -22,8 +22,10 @@ class Interrupted(BaseException):
     """Raised by the signal handler, like KeyboardInterrupt."""
 
 
-def interrupt(*_: object) -> None:
-    raise Interrupted
+def interrupt(_: int, frame) -> None:
+    """Spares the functions with which an exit begins, because no code can catch a signal before their ``try``."""
+    if frame.f_code.co_name not in ("__exit__", "_call", "_leave"):
+        raise Interrupted
 
 
 def lock(kv: Client) -> None:

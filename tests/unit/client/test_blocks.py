@@ -1,50 +1,48 @@
-"""A block that ends without ``__exit__`` is noticed, and only then."""
+"""Each exit gets the token that its entry got, whatever the order and the thread."""
 
 import contextlib
-import sys
+from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
-from paxos_rsm.client.blocks import Exit, entered_by
+from paxos_rsm.client.blocks import PairedExit, entered_block
 
 
-class Holder:
+class Manager:
     def __init__(self):
-        self.said = []
+        self.entered, self.left = [], []
 
     def __enter__(self):
-        entered_by(self).entered = True
-        return self
+        self.entered.append(entered_block())
 
-    def _leave(self, block, *raised):
-        block.left = True
-        self.said.append("left")
-
-    def _dropped(self, block):
-        self.said.append("dropped")
-
-    __exit__ = Exit(_leave)
+    @PairedExit
+    def __exit__(self, block, *raised):
+        self.left.append(block)
 
 
-def test_a_signal_between_the_block_and_its_exit():
-    def interrupt(*_):
-        raise KeyboardInterrupt
+def test_with_statements_that_end_in_another_order():
+    def block():
+        with manager:
+            yield
 
-    def end_of_block(frame, event, arg):
-        if frame.f_code.co_name == "_leave":
-            interrupt()
-
-    holder = Holder()
-    with pytest.raises(KeyboardInterrupt), holder:
-        sys.setprofile(end_of_block)
-    sys.setprofile(None)
-    assert holder.said == ["dropped"]
+    manager = Manager()
+    first, second = block(), block()
+    for each in (first, second, first, second):
+        next(each, None)
+    assert manager.left == manager.entered
+    assert len(set(manager.left)) == 2
 
 
-def test_whole_blocks():
-    holder = Holder()
-    with holder:
-        pass
-    with contextlib.ExitStack() as stack:
-        stack.enter_context(holder)
-    assert holder.said == ["left", "left"]
+def test_exit_stacks_that_are_closed_in_another_thread():
+    manager, stacks = Manager(), [contextlib.ExitStack(), contextlib.ExitStack()]
+    for stack in stacks:
+        stack.enter_context(manager)
+    with ThreadPoolExecutor(1) as pool:
+        list(pool.map(contextlib.ExitStack.close, stacks))
+    assert manager.left == manager.entered
+
+
+def test_calls_by_hand_are_not_paired():
+    manager = Manager()
+    for _ in range(2):
+        manager.__enter__()
+        manager.__exit__(None, None, None)
+    assert len({*manager.entered, *manager.left}) == 4

@@ -1,21 +1,24 @@
 """Whom semaphores and read-write locks admit, and whom a release wakes."""
 
 import asyncio
+from contextlib import AsyncExitStack
+from unittest.mock import Mock
 
 import pytest
 
 from paxos_rsm import Busy, InvalidArgument
-from paxos_rsm.client.coordination import departures, hold
-from paxos_rsm.util.locking import admission, lock_queue
+from paxos_rsm.client.coordination import hold_key, waiters
+from paxos_rsm.client.subscription import Subscription
+from paxos_rsm.util.locking import admission
 from tests.stage import settle, simulated
 from tests.unit.util.locking.contenders import begin, keys
 
 pytestmark = simulated
 
 
-@pytest.fixture(params=[1, hold.SHORT_QUEUE], ids=["long", "short"])
+@pytest.fixture(params=[1, waiters.SHORT_QUEUE], ids=["long", "short"])
 async def kv(stage, monkeypatch, request):
-    monkeypatch.setattr(hold, "SHORT_QUEUE", request.param)
+    monkeypatch.setattr(hold_key, "SHORT_QUEUE", request.param)
     async with stage.client() as client:
         yield client.namespace("app/")
 
@@ -31,9 +34,7 @@ async def holders(locks):
     return [number for number, lock in enumerate(locks) if lock.held]
 
 
-@pytest.mark.parametrize("watches_max", [1, 32])
-async def test_a_semaphore_admits_the_next_whichever_holder_leaves(kv, monkeypatch, watches_max):
-    monkeypatch.setattr(lock_queue, "WATCHES_MAX", watches_max)
+async def test_a_semaphore_admits_the_next_whichever_holder_leaves(kv):
     await kv.put("s/1", "no place")
     locks = await queued([kv.semaphore("s", 3) for _ in range(7)])
     assert await holders(locks) == [0, 1, 2]
@@ -79,16 +80,18 @@ async def test_a_caller_never_waits_for_itself_without_a_limit(kv, stage):
 
 
 @pytest.mark.parametrize(("kind", "woken"), [("lock", 1), ("semaphore", 3), ("readers", 1)])
-async def test_a_release_wakes_only_the_next_waiters(kv, monkeypatch, kind, woken):
-    def make(number):
+async def test_a_release_wakes_only_the_next_clients(stage, monkeypatch, kind, woken):
+    def make(kv, number):
         if kind == "readers":
             return kv.read_write_lock("l").read() if number % 2 else kv.lock("l")
         return kv.lock("l") if kind == "lock" else kv.semaphore("l", 3)
 
-    locks, looks = await queued([make(number) for number in range(12)]), []
-    await asyncio.sleep(2 * departures.FOLLOW_S)
-    look = lock_queue.LockQueue.obstacles
-    monkeypatch.setattr(lock_queue.LockQueue, "obstacles", lambda *both: looks.append(both) or look(*both))
-    await locks[0].release()
-    await asyncio.sleep(1)
-    assert 1 <= len(looks) <= woken
+    async with AsyncExitStack() as stack:
+        clients = [await stack.enter_async_context(stage.client()) for _ in range(12)]
+        locks = await queued([make(kv, number) for number, kv in enumerate(clients)])
+        await asyncio.sleep(4 * waiters.FOLLOW_S)
+        events = Mock(side_effect=Subscription.took)
+        monkeypatch.setattr(Subscription, "took", lambda *all_three: events(*all_three))
+        await locks[0].release()
+        await asyncio.sleep(1)
+        assert 1 <= events.call_count <= woken + 1, "the holder watches its own key"

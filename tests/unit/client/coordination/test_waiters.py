@@ -6,10 +6,10 @@ from unittest.mock import Mock
 import pytest
 
 from paxos_rsm import LeaseLost
-from paxos_rsm.client.coordination import departures
-from paxos_rsm.client.coordination.departures import SHORT_QUEUE
+from paxos_rsm.client.coordination import waiters
+from paxos_rsm.client.coordination.hold_key import HoldKey
+from paxos_rsm.client.coordination.waiters import SHORT_QUEUE
 from paxos_rsm.client.subscription import Subscription
-from paxos_rsm.client.undoable import UndoableCommand
 from tests.stage import settle, simulated, until
 from tests.unit.client.coordination.test_admission import holders, queued
 from tests.unit.util.locking.contenders import begin, watched
@@ -57,7 +57,7 @@ async def test_a_waiter_that_gives_up_in_the_middle_lets_nobody_in(kv):
 
 @pytest.mark.parametrize("remembered", [1, 64])
 async def test_a_waiter_whose_key_goes_with_the_holders_is_not_admitted(kv, monkeypatch, remembered):
-    monkeypatch.setattr(departures, "REMEMBERED", remembered)
+    monkeypatch.setattr(waiters, "REMEMBERED", remembered)
     await kv.lock("l", lease=await kv.lease(60, id=2).grant()).acquire()
     waiting = await begin(kv.lock("l", lease=await kv.lease(60, id=1).grant()).acquire())
     await kv.delete(prefix="l/")
@@ -75,13 +75,11 @@ async def test_an_earlier_deletion_of_the_same_key_does_not_count(kv):
 
 
 async def test_a_deletion_may_arrive_before_the_response_to_the_entry(kv, stage, monkeypatch):
-    async def late(*both):
-        await settle()
-        return await result(*both)
-
-    locks, result = await queued([kv.lock("l"), kv.lock("l")]), UndoableCommand.result
-    monkeypatch.setattr(UndoableCommand, "result", late)
+    locks, entered, late = await queued([kv.lock("l"), kv.lock("l")]), HoldKey._entered, []
+    monkeypatch.setattr(HoldKey, "_entered", lambda *both: late.append(both))
     stage.node.read = None
     waiting = await begin(kv.lock("l").acquire())
     await asyncio.gather(*(each.abandon() for each in locks))
-    await asyncio.wait_for(waiting, departures.FOLLOW_S / 2)
+    await settle()
+    entered(*late.pop())
+    await asyncio.wait_for(waiting, waiters.FOLLOW_S / 2)

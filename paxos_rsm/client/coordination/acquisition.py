@@ -1,0 +1,140 @@
+"""The caller's wait for a hold: its timeout, the pauses between retries, and the error that names the true cause."""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from typing import TypeVar
+
+from paxos_rsm.client.coordination.hold_request import HoldRequest
+from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.errors import Busy, ClientError, DeadlineExceeded, ResourceExhausted
+from paxos_rsm.util.locking.kept_alive import TRANSIENT
+from paxos_rsm.util.locking.lock_queue import LockQueue
+
+T = TypeVar("T")
+
+PAUSE_S = 0.1
+PAUSE_S_MAX = 1.0
+"""Seconds before the second retry, and the limit of the exponential back-off. The first retry is immediate."""
+ANSWER_S = 1.5
+ANSWER_TRIPS = 10
+"""Seconds, and round trips in addition, that a caller with a timeout of 0 waits for a server."""
+FIRST_TRIP_S = 0.3
+"""Seconds of a round trip to a server that has neither answered nor failed yet."""
+CLEANUP_S = 1.0
+"""Seconds without a reply after which a refused caller stops waiting for its key's removal or the holder's name."""
+
+log = logging.getLogger(__name__)
+
+
+class Acquisition:
+    """Calls ``abort`` when the caller's time is over: with the error to raise, or None if that is not known yet."""
+
+    def __init__(
+        self, claim: HoldRequest, timeout_s: float | None, abort: Callable[[ClientError | None], None]
+    ):
+        self._claim, self._timeout_s, self._abort = claim, timeout_s, abort
+        self._session = claim.client._core.session.here
+        self.loop = self._session.running_loop()
+        self.token: asyncio.Future[int] = self.loop.create_future()
+        self._is_key_gone: asyncio.Future[None] | None = None
+        self._has_waited = False
+        self._cause: ClientError | None = None
+        """The reason for the last retry, until the hold is in the queue again."""
+        self._pause_s = 0.0
+        self._timer: asyncio.TimerHandle | None = None
+        if timeout_s is None:
+            self._set_timer(claim.client._timeout(None), self._no_answer)
+        elif timeout_s <= 0:
+            self._set_timer(ANSWER_S, self._allow_round_trips)
+        else:
+            self._set_timer(timeout_s, lambda: abort(self._refusal()))
+
+    def _set_timer(self, seconds: float, call: Callable[[], None] = lambda: None) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self.loop.call_later(seconds, call) if seconds < math.inf else None
+
+    def _allow_round_trips(self) -> None:
+        ring = self._session.ring
+        trip_s = ring.round_trip_s or (0 if ring.failures else FIRST_TRIP_S)
+        self._set_timer(ANSWER_TRIPS * trip_s, self._no_answer)
+
+    def _no_answer(self) -> None:
+        self._abort(self._refusal() or self._session._too_late())
+
+    def _refusal(self) -> ClientError | None:
+        """Returns the error of servers that answer, but refuse the key."""
+        if isinstance(self._cause, ResourceExhausted) and not self._session.trouble:
+            return ResourceExhausted(f"{self._claim} was not acquired: {self._cause}")
+        return None
+
+    def queued(self) -> None:
+        """The hold waits behind others. From now on, a caller without a timeout outlasts any outage."""
+        self._has_waited, self._cause, self._pause_s = True, None, 0
+        if self._timeout_s is None:
+            self._set_timer(math.inf)
+
+    def retries(self, cause: ClientError | None) -> None:
+        needs_operator = isinstance(cause, ResourceExhausted) and not isinstance(
+            self._cause, ResourceExhausted
+        )
+        level, self._cause = logging.WARNING if needs_operator else logging.INFO, cause
+        log.log(level, "could not acquire %s, trying again: %s", self._claim, cause)
+
+    def next_pause_s(self) -> float:
+        pause_s, self._pause_s = self._pause_s, min(2 * self._pause_s or PAUSE_S, PAUSE_S_MAX)
+        return pause_s
+
+    def succeed(self, token: int) -> None:
+        self._set_timer(math.inf)
+        settle(self.token, token, None)
+
+    def fail(self, error: ClientError | None) -> None:
+        """A caller that was kept out returns only when its key is gone, so that its next attempt finds no trace."""
+        self._set_timer(math.inf)
+        if error is None or isinstance(error, Busy):
+            self._is_key_gone = self.loop.create_future()
+            self._claim.client._core.clean_up.keep(self._fail_later(error, self._is_key_gone))
+        else:
+            settle(self.token, 0, error)
+
+    def key_is_gone(self) -> None:
+        if self._is_key_gone is not None:
+            self._is_key_gone.set_result(None)
+
+    async def _fail_later(self, error: ClientError | None, is_key_gone: "asyncio.Future[None]") -> None:
+        answered = None
+        while not is_key_gone.done() and answered != self._session.answered:
+            answered = self._session.answered  # the removal may be behind thousands of others
+            await asyncio.wait([is_key_gone], timeout=CLEANUP_S)
+        settle(self.token, 0, error or await self._timeout_error(is_key_gone.done()))
+
+    async def _timeout_error(self, is_key_gone: bool) -> ClientError:
+        """Returns Busy only if a server has answered since the timeout."""
+        claim, waited_s = self._claim, self._timeout_s or 0
+        queue = LockQueue(RemoteKv(claim.client, CLEANUP_S), claim.name, claim.admission)
+        try:
+            front, _ = await queue.front()
+            if queue.blockers(front) or self._has_waited:
+                return claim.busy(front[0].value if front else b"", waited_s)
+        except TRANSIENT:
+            if is_key_gone and self._has_waited and self._cause is None:
+                return claim.busy(b"", waited_s)
+        except ClientError as error:
+            return error
+        cause = self._session.trouble or self._cause
+        text = f"{claim} was not acquired within {waited_s:g} s: no server answers in time"
+        return DeadlineExceeded(f"{text}; the last error: {cause}" if cause else text)
+
+
+def settle(future: "asyncio.Future[T]", result: T, error: ClientError | None) -> None:
+    """Does nothing if the caller was cancelled."""
+    if future.done():
+        return
+    if error is None:
+        future.set_result(result)
+    else:
+        future.set_exception(error)
+        future.exception()  # asyncio would log it if the caller has gone

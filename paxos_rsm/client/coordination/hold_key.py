@@ -1,0 +1,234 @@
+"""The requests that write, check, watch and remove the key of a hold. Each result becomes an event of its machine."""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from contextlib import suppress
+
+from paxos_rsm.client.commands import open_result
+from paxos_rsm.client.coordination.hold_machine import Event
+from paxos_rsm.client.coordination.hold_request import HoldRequest
+from paxos_rsm.client.coordination.waiters import POLL_S, SHORT_QUEUE, QueueWaiters
+from paxos_rsm.client.remote_kv import RemoteKv
+from paxos_rsm.client.transport.window import Command
+from paxos_rsm.errors import ClientError, LeaseLost, UnknownOutcome
+from paxos_rsm.util.locking.kept_alive import TRANSIENT
+from paxos_rsm.util.locking.lease_ids import NO_LEASE, TAKEN, new_lease_id
+from paxos_rsm.util.locking.lock_queue import LockQueue, gone
+from paxos_rsm.util.locking.places import (
+    QueuePlace,
+    entered,
+    entry,
+    none_created_after,
+    place_key,
+    refuse_members,
+    release,
+)
+
+WATCH_DELAY_S = 0.1
+"""Seconds after which a hold starts to watch its key, from the revision of its entry. Shorter holds need no watch."""
+
+log = logging.getLogger(__name__)
+
+
+class HoldKey:
+    """The key NAME/LEASE, and its lease unless that is the caller's. A hold that enters again makes a new one."""
+
+    place: QueuePlace
+    """Set once the key is written."""
+
+    def __init__(self, claim: HoldRequest, value: bytes, report: Callable[[Event, ClientError | None], None]):
+        self._claim, self._value, self._report = claim, value + claim.admission.mark, report
+        self._core, self._store = claim.client._core, RemoteKv(claim.client, math.inf)
+        self._queue = LockQueue(self._store, claim.name, claim.admission)
+        self.lease = claim.lease or claim.client.lease(claim.ttl_s)
+        self._grant: Command | None = None
+        """The grant of its lease, while that is in flight."""
+        if claim.lease is None:
+            self._grant = self._send(self.lease._grant_command(new_lease_id()))
+            self.lease.protects = False
+        self.key = place_key(claim.name, self.lease.id)
+        self.is_written = self._may_exist = False
+        self._revokes = False
+        """Whether its own lease may have been granted."""
+        self._is_leaving = False
+        self._free_at = 0
+        """Revision at which the queue would have admitted a new key."""
+        self.removal: asyncio.Future[bytes] | None = None
+        """The result of the last attempt to remove it."""
+        self._awaited: tuple[float, Callable[[ClientError | None], None]] | None = None
+        self._watcher: asyncio.TimerHandle | asyncio.Task[None] | None = None
+
+    def _send(self, command: bytes, timeout_s: float = math.inf) -> Command:
+        return self._core.session.queue(command, timeout_s)
+
+    def enter(self, *, if_free: bool) -> None:
+        """Writes the key. The grant of its lease is in the same batch, so both take one commit."""
+        name, rule = self._claim.name, self._claim.admission
+        keys_only = rule.limit == 1 and not rule.reads
+        txn = entry(name, self.lease.id, self._value, SHORT_QUEUE, keys_only=keys_only)
+        if if_free:
+            txn.compare.append(none_created_after(name, self._free_at))
+        if if_free or self._claim.lease is None:  # if the drawn id is taken, an existing key is another's
+            del txn.failure[:]
+        self._entry = self._send(self._store.encode(txn))
+        self._core.clean_up.keep(self._entry.future, lambda: self._entered(if_free))
+
+    def withdraw(self) -> None:
+        for command in filter(None, (self._entry, self._grant)):
+            command.withdraw()
+
+    def _entered(self, if_free: bool) -> None:
+        if self._grant is not None and not self._grant.future.done():  # it was refused, and is sent again
+            self._core.clean_up.keep(self._grant.future, lambda: self._entered(if_free))
+            return
+        errors: list[ClientError] = []
+        for take_result in (self._take_grant, self._take_entry):
+            try:
+                take_result()
+            except ClientError as error:
+                errors.append(error)
+        if errors or not self.lease.alive:
+            self._failed(errors[0] if errors else self.lease.loss())
+        elif not self.is_written:
+            self._report(Event.CONFLICT if if_free else Event.FAILED, None)
+        else:
+            self._watcher = asyncio.get_running_loop().call_later(WATCH_DELAY_S, self._start_watching)
+            self._report(Event.ADMITTED if if_free or self._is_admitted() else Event.QUEUED, None)
+
+    def _is_admitted(self) -> bool:
+        """Whether the reply to the entry proves it."""
+        rule, front = self._claim.admission, self.place.front
+        return self.place.older_max < rule.limit or (front is not None and not rule.blockers(front[:-1]))
+
+    def _take_grant(self) -> None:
+        """If the grant was refused, the lease may be another client's. Then only the key is removed."""
+        if (grant := self._grant) is not None:
+            self._grant, self._revokes = None, True
+            try:
+                self.lease._granted(grant.result())
+            except ClientError as error:
+                self._revokes = isinstance(error, UnknownOutcome)
+                raise
+
+    def _take_entry(self) -> None:
+        try:
+            response = self._store.decode(self._entry.result())
+        except UnknownOutcome:
+            self._may_exist = True
+            raise
+        if response.responses:
+            self.place = entered(self._claim.name, self.lease.id, response)
+            self.is_written = self._may_exist = True
+            refuse_members(self._claim.name, response.responses[1].response_range.kvs)
+
+    def _deletion(self) -> bytes:
+        """Returns the command that deletes the key, but not one that was created again."""
+        return self._store.encode(release(self.key, self.place.revision if self.is_written else None))
+
+    def _failed(self, error: ClientError) -> None:
+        if NO_LEASE in str(error):
+            error = LeaseLost(f"lease {self.lease.id:x} is lost: it was revoked or has expired")
+        is_transient = isinstance(error, TRANSIENT) or str(error) == TAKEN
+        if not (is_transient or (isinstance(error, LeaseLost) and self._claim.lease is None)):
+            self._report(Event.ABORT, error)
+        self._report(Event.FAILED, error)
+
+    async def check(self) -> None:
+        rule = self._claim.admission
+        try:
+            front, self._free_at = await self._queue.front()
+            ahead = [
+                each for each in front if not self.is_written or each.create_revision < self.place.revision
+            ]
+            if self._queue.blockers(ahead):
+                self._report(Event.BLOCKED, self._claim.busy(ahead[0].value))
+            elif not self.is_written:
+                self._report(Event.FREE, None)
+            elif any(each.create_revision == self.place.revision for each in rule.admitted(front)):
+                self._report(Event.ADMITTED, None)
+            else:
+                self._report(Event.KEY_LOST, gone(self.key))
+        except ClientError as error:
+            self._report(Event.ABORT, error)
+
+    def wait(self) -> None:
+        claim = self._claim
+        self._waiters = QueueWaiters.of(claim.client, claim.name, claim.admission, self.place)
+        self._waiters.add(self.place, self._wake)
+
+    def stop_waiting(self) -> None:
+        self._waiters.remove(self.key)
+
+    def _wake(self, error: ClientError | None) -> None:
+        if error is not None:
+            self._report(Event.KEY_LOST if isinstance(error, LeaseLost) else Event.ABORT, error)
+        elif self.lease.alive:  # this question reports a lost lease
+            self._report(Event.ADMITTED, None)
+
+    def _start_watching(self) -> None:
+        self._watcher = asyncio.create_task(self._watch(), name="paxos_rsm client hold")
+
+    async def _watch(self) -> None:
+        """Reports the end of its place. A read decides, because a watch also ends after a compaction."""
+        revision = self.place.written
+        while True:
+            try:
+                await self._store.until_deleted(self.key, revision, self.key)
+            except ClientError:
+                await asyncio.sleep(POLL_S)
+            try:
+                revision = await self._queue.confirm(self.place)
+            except TRANSIENT:
+                await asyncio.sleep(POLL_S)
+            except LeaseLost as error:
+                return self.lose(error)
+            except ClientError as error:
+                return self._report(Event.LEASE_LOST, LeaseLost(f"its key can no longer be read: {error}"))
+
+    def lose(self, error: LeaseLost) -> None:
+        """The key is no longer its place. It may still exist without the lease, so a revocation would not delete it."""
+        if self._claim.lease is None:
+            self._core.undo(self._deletion(), math.inf)
+        self._report(Event.KEY_LOST, error)
+
+    def stop_watching(self) -> None:
+        if self._watcher is not None:
+            self._watcher.cancel()
+
+    def await_removal(self, timeout_s: float, then: Callable[[ClientError | None], None]) -> None:
+        """Limits the first attempt of :meth:`remove`, and calls ``then`` with its failure, or with None."""
+        self._awaited = timeout_s, then
+
+    def remove(self) -> None:
+        if not self._is_leaving:
+            self._is_leaving = True
+            self.stop_watching()
+            if self.lease._has_ended and not self._core.closed:  # it was revoked, or is meant to expire
+                self._revokes = self._may_exist = False
+            if self._claim.lease is None:
+                self.lease.uses.clear()
+                self.lease.forget()
+        with suppress(ClientError):  # the client is closed
+            if self._revokes or self._may_exist:
+                undo = self.lease._revocation if self._revokes else self._deletion()
+                command = self._send(undo, self._awaited[0] if self._awaited else math.inf)
+                self.removal = self._core.clean_up.keep(command.future, lambda: self._removed(command))
+                return
+        self._removed(None)
+
+    def _removed(self, command: Command | None) -> None:
+        failure, caller, self._awaited = None, self._awaited, None
+        try:
+            if command is not None:
+                open_result(command.result(), "lease_revoke" if self._revokes else "txn")
+        except ClientError as error:
+            if NO_LEASE not in str(error):
+                failure = error
+                error.args = (f"could not release {self._claim}, which is free when its lease ends: {error}",)
+        self._report(Event.FAILED if isinstance(failure, TRANSIENT) else Event.REMOVED, None)
+        if caller is not None:
+            caller[1](failure)
+        elif failure is not None and not isinstance(failure, TRANSIENT):
+            log.warning("%s", failure)

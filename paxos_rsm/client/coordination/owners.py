@@ -1,0 +1,193 @@
+"""The holds of one lock object: which one a caller may end, and which one it sees.
+
+A hold is ended only by its owner, and nothing is guessed:
+
+1. A block ends the hold that it began; see ``client/blocks.py``. If ``__exit__`` is called by hand, it ends the
+   caller's block. If the caller has none, no hold ends until all blocks have exited.
+2. ``release`` ends the caller's hold. A caller without one may end a plain ``acquire`` that it has inherited, or else
+   the only one. It may not after a failed attempt, or after any attempt on an object for which callers have competed.
+
+Seeing ends nothing. A caller sees its own hold, or that of the task that started it, or else the oldest one.
+"""
+
+import asyncio
+import logging
+import threading
+from collections import OrderedDict
+from contextvars import ContextVar
+from weakref import WeakKeyDictionary, WeakValueDictionary, ref
+
+from paxos_rsm.client.blocks import Block
+from paxos_rsm.client.coordination.hold import AsyncHold
+from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.util.forks import this_process
+
+ANCESTORS_MAX = 16
+"""Number of callers that a context remembers, so that a chain of tasks does not grow without end."""
+ADVICE = "make one lock object for each request"
+
+log = logging.getLogger(__name__)
+
+
+class HoldSet(OrderedDict[AsyncHold, None]):
+    """Holds that are not released, the oldest first. The event loop changes it, so threads iterate over a copy."""
+
+    def add(self, hold: AsyncHold) -> None:
+        self[hold] = None
+        hold._listed_in.append(self)
+
+
+class HoldCaller:
+    """A task or a thread within one context. A pool's thread is a new caller for each context that it is given."""
+
+    def __init__(self, identity: object) -> None:
+        self.identity = identity
+        self.holds: WeakValueDictionary[bytes, HoldSet] = WeakValueDictionary()
+        """Its holds of all lock objects, by name."""
+
+    def add(self, hold: AsyncHold) -> None:
+        self.holds.setdefault(hold._full_name, HoldSet()).add(hold)
+
+
+_lineage: ContextVar[tuple[HoldCaller, ...]] = ContextVar("paxos_rsm callers", default=())
+"""The present caller, then those that started it. A blocking client copies the context to its event loop."""
+
+
+def this_caller() -> HoldCaller:
+    """Returns the running task or thread, and notes it in its context. A callback acts for its scheduler."""
+    lineage = _lineage.get()
+    try:
+        identity: object = (task := asyncio.current_task()) and ref(task)
+    except RuntimeError:  # no event loop runs in this thread
+        identity = threading.get_ident()
+    if not lineage or identity not in (None, lineage[0].identity):
+        _lineage.set(lineage := (HoldCaller(identity), *lineage[: ANCESTORS_MAX - 1]))
+    return lineage[0]
+
+
+class _Attempts(HoldSet):
+    """The open holds of one caller on one lock object."""
+
+    last: AsyncHold | None = None
+    """Its last attempt, which may have failed or never begun."""
+    block: Block | None = None
+    """Its last block."""
+
+
+class HoldOwners:
+    def __init__(self) -> None:
+        self._open = HoldSet()
+        self._attempts: WeakKeyDictionary[HoldCaller, _Attempts] = WeakKeyDictionary()
+        self._seen: WeakKeyDictionary[HoldCaller, AsyncHold] = WeakKeyDictionary()
+        """What callers without a hold were shown."""
+        self._is_contended = False
+
+    def note_attempt(self, caller: HoldCaller, hold: AsyncHold) -> None:
+        """Runs in the caller itself, so that an attempt counts as failed even if it never begins."""
+        attempts = self._attempts.setdefault(caller, _Attempts())
+        if attempts.last is not None and attempts.last.loss is not None:
+            attempts.last._successor = hold
+        attempts.last = hold
+        self._seen.pop(caller, None)
+
+    def begin(self, caller: HoldCaller, hold: AsyncHold, block: Block | None) -> None:
+        attempts = self._attempts[caller]
+        self._is_contended |= len(self._open) > len(attempts)
+        attempts.add(hold)
+        self._open.add(hold)
+        if block is not None:
+            attempts.block = block
+        elif (block := attempts.block) and block.hold.in_block and block.hold.is_released:
+            block.hold, hold.in_block = hold, True  # the block has released its hold, and acquires again
+
+    def of(self, caller: HoldCaller) -> HoldSet:
+        return self._attempts[caller]
+
+    def _inherited(self) -> _Attempts | None:
+        """Returns the attempts of the present caller, or of the nearest one that started it and has any."""
+        return next((self._attempts[each] for each in _lineage.get() if each in self._attempts), None)
+
+    def to_release(self, caller: HoldCaller) -> AsyncHold | None:
+        if (attempts := self._inherited()) is not None:
+            is_own = attempts is self._attempts.get(caller)
+            for hold in reversed(attempts):
+                if hold.was_admitted and (is_own or not hold.in_block):
+                    return hold
+            if self._is_contended or not (attempts.last and attempts.last.was_admitted):
+                return None
+        plain = [each for each in self._open if each.was_admitted and not each.in_block]
+        # To release a lost hold ends nothing, so it cannot be a wrong guess.
+        plain = [each for each in plain if each.loss is not None][:1] or plain
+        if len(plain) > 1:
+            raise InvalidArgument(
+                f"this caller has none of the {len(plain)} holds of {plain[0]._claim}; {ADVICE}"
+            )
+        return plain[0] if plain else None
+
+    @property
+    def shows_one_hold(self) -> bool:
+        """Whether all callers without an attempt see the same hold, until that is released."""
+        return len(self._open) == 1 and not self._seen
+
+    def shown(self) -> AsyncHold | None:
+        """Returns the hold that the present caller sees. It may be waiting, lost or released."""
+        this_process()
+        if (attempts := self._inherited()) is not None:
+            if (hold := _admitted_or_first(list(attempts)[::-1])) is not None:
+                return hold
+            if (hold := attempts.last) is not None and (hold.loss is not None or self._is_contended):
+                return hold
+        hold = self._seen.get(caller := this_caller())
+        while (
+            hold is not None and hold._successor is not None
+        ):  # a loss is shown until its owner acquires again
+            hold = hold._successor
+        if hold is None or not (hold in self._open or (hold.loss is not None and not hold._is_inherited)):
+            hold = _admitted_or_first(list(self._open))
+        if hold is not None:
+            self._seen[caller] = hold
+        return hold
+
+
+def _admitted_or_first(holds: list[AsyncHold]) -> AsyncHold | None:
+    return next((each for each in holds if each.was_admitted), holds[0] if holds else None)
+
+
+class OpenBlocks:
+    """The blocks of one lock object that have begun, and whose holds have not been ended."""
+
+    def __init__(self) -> None:
+        self._blocks: dict[Block, None] = {}
+        self._unknown_exits = 0
+        """Number of these blocks that have exited without saying which they are."""
+
+    def add(self, block: Block, caller: HoldCaller, hold: AsyncHold) -> None:
+        block.caller, block.hold, hold.in_block = caller, hold, True
+        self._blocks[block] = None
+
+    def exit(self, block: Block, caller: HoldCaller) -> list[AsyncHold]:
+        """Returns the holds to end. ``block`` is unknown if ``__exit__`` was called by hand."""
+        if block not in self._blocks and (entered := self._entered()):
+            block = next((each for each in reversed(entered) if each.caller is caller), block)
+            self._unknown_exits += block not in self._blocks
+            if 0 < self._unknown_exits < len(entered) and block not in self._blocks:
+                text = (
+                    "cannot tell which block of %s has exited, so all its holds stay until each one has; %s"
+                )
+                log.warning(text, entered[0].hold._claim, ADVICE)
+        return self.remove(block)
+
+    def remove(self, block: Block) -> list[AsyncHold]:
+        """Returns the hold of ``block``, and those of all others once each of them has exited. Idempotent."""
+        ended = [block] if block in self._blocks else []
+        if self._unknown_exits:
+            others = [each for each in self._entered() if each is not block]
+            if self._unknown_exits >= len(others):
+                ended, self._unknown_exits = others + ended, 0
+        for each in ended:
+            del self._blocks[each]
+            each.caller, each.hold.in_block = None, False
+        return [each.hold for each in ended]
+
+    def _entered(self) -> list[Block]:
+        return [each for each in self._blocks if each.is_entered]

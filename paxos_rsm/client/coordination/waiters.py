@@ -1,0 +1,182 @@
+"""Tells the waiters of one client when they are admitted. All that wait for one name with one rule share the work.
+
+Only the client's oldest waiter matters, because no later one can be admitted before it:
+
+- If it is far back, or the queue stands still, the client watches the keys that block it. When one of them leaves, the
+  client reads the *front*: the oldest places of the queue.
+- While it is in the front, the client applies one watch of all deletions to the front, and reads nothing. In a short
+  queue, the reply to the entry is the front.
+
+So a release costs a client O(limit), and reaches O(limit) clients, however long the queue is. A waiter is admitted only
+from the front, which shows its key and all older ones at one revision.
+"""
+
+import asyncio
+import math
+from collections import OrderedDict, deque
+from collections.abc import Callable, Iterable
+
+from paxos_rsm._proto import watch_pb2 as pb
+from paxos_rsm._proto.kv_pb2 import KeyValue
+from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
+from paxos_rsm.client.subscription import Subscription
+from paxos_rsm.errors import ClientError
+from paxos_rsm.util.locking.admission import Admission
+from paxos_rsm.util.locking.kept_alive import TRANSIENT
+from paxos_rsm.util.locking.lock_queue import LockQueue
+from paxos_rsm.util.locking.places import QueuePlace, keys_below
+
+SHORT_QUEUE = 9
+"""Maximum number of keys that the reply to an entry lists."""
+FRONT_PER_PERMIT = 3
+"""Places that a read of the front fetches for each permit, beyond ``SHORT_QUEUE``."""
+FOLLOW_S = 1.0
+"""Seconds per permit for which a front without changes is trusted. A put can end a place, and the watch misses puts."""
+POLL_S = 1.0
+"""Seconds between two reads while the servers refuse a watch."""
+REMEMBERED = 64
+"""Number of deletions that are kept, because they may arrive before an older front."""
+
+Wake = Callable[[ClientError | None], None]
+"""Is called with None if the waiter is admitted, and otherwise with the reason why it cannot wait any longer."""
+
+
+class _Deletions(Subscription):
+    """The deletions below a name. ``recent`` has all that have arrived after the revision ``after``."""
+
+    def __init__(self, client: QueueClient, name: bytes, after: int, changed: Callable[[], None]) -> None:
+        key, end = client._namespace.bounds(keys_below(name))
+        request = pb.WatchCreateRequest(key=key, range_end=end, start_revision=after + 1, fragment=True)
+        request.filters.append(request.NOPUT)
+        super().__init__(request, client._namespace.length)
+        self.after, self.recent = after, deque[tuple[bytes, int]]()
+        self._changed, self._stream = changed, client._core.watches
+        self._stream.add(self)
+
+    def took(self, events: Iterable[pb.Event], more_to_come: bool) -> None:
+        super().took(events, more_to_come)
+        self.recent.extend((event.key, event.revision) for event in iter(self.pop, None))
+        self._changed()
+        while len(self.recent) > REMEMBERED:
+            _, self.after = self.recent.popleft()
+
+    def end(self, error: ClientError | None = None) -> None:
+        super().end(error)
+        self._stream.remove(self)
+        if error is not None:
+            self._changed()
+
+
+class QueueWaiters:
+    def __init__(self, client: QueueClient, name: bytes, rule: Admission) -> None:
+        self._client, self._name, self._rule = client, name, rule
+        self._id = client._namespace.prefix, name, rule
+        self._waiters: OrderedDict[bytes, tuple[QueuePlace, Wake]] = OrderedDict()
+        """By key, the oldest first."""
+        self._newest = 0
+        """Create revision of the last waiter that was added."""
+        self._front: OrderedDict[bytes, KeyValue] = OrderedDict()
+        self._revision = 0
+        """Revision at which the front was read."""
+        self._readers_to = 0
+        """Create revision up to which all places are readers. They block no reader, so reads leave them out."""
+        self._watch: _Deletions | None = None
+        self._reading: asyncio.Task[None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+
+    @classmethod
+    def of(cls, client: QueueClient, name: bytes, rule: Admission, place: QueuePlace) -> "QueueWaiters":
+        """Returns the object to add ``place`` to. A key that was taken over is out of order, and waits alone."""
+        which, shared = (client._namespace.prefix, name, rule), client._core.waiters
+        waiters = shared.get(which) or shared.setdefault(which, cls(client, name, rule))
+        return waiters if place.revision > waiters._newest else cls(client, name, rule)
+
+    def add(self, place: QueuePlace, wake: Wake) -> None:
+        self._waiters[place.key], self._newest = (place, wake), place.revision
+        if place.front is not None:
+            self._load(place.front, place.written)
+        elif len(self._waiters) == 1:
+            self._advance()
+
+    def remove(self, key: bytes) -> None:
+        if self._waiters.pop(key, None):
+            self._advance()
+
+    def _load(self, front: list[KeyValue], revision: int) -> None:
+        if self._watch is not None and self._watch.after > revision:
+            self._drop_front()
+        self._front, self._revision = OrderedDict((each.key, each) for each in front), revision
+        self._apply_deletions()
+        self._advance()
+
+    def _apply_deletions(self) -> bool:
+        size = len(self._front)
+        for key, revision in reversed(self._watch.recent) if self._watch else ():
+            if revision <= self._revision:
+                break
+            self._front.pop(key, None)
+        return len(self._front) < size
+
+    def _watched(self) -> None:
+        if self._watch is not None and self._watch.ended:
+            self._start_over()
+        elif self._waiters and self._apply_deletions():
+            self._advance()
+
+    def _drop_front(self) -> None:
+        watch, self._watch, self._front = self._watch, None, OrderedDict()
+        if watch is not None:
+            watch.end()
+
+    def _start_over(self) -> None:
+        self._drop_front()
+        if self._waiters:
+            self._advance()
+        elif self._client._core.waiters.get(self._id) is self:
+            del self._client._core.waiters[self._id]
+
+    def _advance(self) -> None:
+        """Admits the waiters that the front allows, and then follows the queue for the oldest one that is left."""
+        for each in self._rule.admitted(self._front.values()):
+            if self._rule.reads:
+                self._readers_to = self._front.pop(each.key).create_revision
+            if (waiter := self._waiters.get(each.key)) and waiter[0].revision == each.create_revision:
+                del self._waiters[each.key]
+                waiter[1](None)
+        if self._timer is not None:
+            self._timer.cancel()
+        oldest = next(iter(self._waiters), None)
+        if oldest is not None and oldest not in self._front:
+            self._drop_front()
+            self._reading = self._reading or asyncio.create_task(
+                self._read(), name="paxos_rsm client waiters"
+            )
+            return
+        if self._reading is not None:
+            self._reading.cancel()
+            self._reading = None
+        if oldest is not None and self._watch is None:
+            self._watch = _Deletions(self._client, self._name, self._revision, self._watched)
+        trusted_s = FOLLOW_S * (self._rule.limit if self._waiters else 1)
+        self._timer = asyncio.get_running_loop().call_later(trusted_s, self._start_over)
+
+    async def _read(self) -> None:
+        """Waits until a blocker of the oldest waiter has left, and then reads the front."""
+        queue = LockQueue(RemoteKv(self._client, math.inf), self._name, self._rule, self._readers_to)
+        while True:
+            place, wake = next(iter(self._waiters.values()))
+            try:
+                try:
+                    await queue.until_blocker_left(place)
+                except TRANSIENT:
+                    await asyncio.sleep(POLL_S)
+                front, revision = await queue.front(SHORT_QUEUE + FRONT_PER_PERMIT * self._rule.limit)
+            except TRANSIENT:
+                await asyncio.sleep(POLL_S)
+            except ClientError as error:
+                if self._waiters.get(place.key, (None,))[0] is place:
+                    wake(error)
+                await asyncio.sleep(0)  # takes the cancellation if that was the last waiter
+            else:
+                self._reading = None
+                return self._load(front, revision)
