@@ -103,6 +103,8 @@ def test_a_wiped_cluster_with_the_same_id_is_followed_with_one_warning(new_clust
         if uses != "calls":
             view, lock = kv.view("flags/"), kv.lock("job", ttl_s=600)
             lock.acquire()
+            kv.put("flags/watched")
+            eventually(lambda: "watched" in view, "the view's watch")
         cluster["n1"].kill()
         cluster.start()
         assert kv.get("flags/old")

@@ -53,7 +53,7 @@ class AsyncElection(Contender):
         return self
 
     async def __aexit__(self, kind: object, error: object, traceback: object) -> None:
-        if self._candidacy is not None:
+        if self._candidacy is not None and not self._candidacy.is_released:
             await self._candidacy._end_block(error, self._raise_if_lost)
 
     # ---- candidates --------------------------------------------------------------------------------------
@@ -74,7 +74,7 @@ class AsyncElection(Contender):
 
     async def resign(self, *, timeout_s: float | None = None) -> None:
         """Gives up leadership or candidacy, so that the next candidate can lead. Does nothing if not campaigning."""
-        if self._candidacy is not None:
+        if self._candidacy is not None and not self._candidacy.is_released:
             await self._candidacy._release(timeout_s)
 
     async def proclaim(self, value: StrOrBytes, *, timeout_s: float | None = None) -> None:

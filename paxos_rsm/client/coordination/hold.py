@@ -79,6 +79,7 @@ class AsyncHold:
 
     @property
     def is_released(self) -> bool:
+        this_process()
         return self._machine.state in RELEASED
 
     @property

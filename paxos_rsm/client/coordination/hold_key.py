@@ -168,7 +168,8 @@ class HoldKey:
             self._report(Event.ADMITTED, None)
 
     def _start_watching(self) -> None:
-        self._watcher = asyncio.create_task(self._watch(), name="paxos_rsm client hold")
+        if self.lease.alive:  # a forked child may run the parent's timers
+            self._watcher = asyncio.create_task(self._watch(), name="paxos_rsm client hold")
 
     async def _watch(self) -> None:
         """Reports the end of its place. A read decides, because a watch also ends after a compaction."""

@@ -306,7 +306,8 @@ class AsyncLock(Contender):
 
     def _leave(self, block: Block, caller: HoldCaller, error: object) -> Awaitable[None] | None:
         """Ends a block. The session keeps the order of releases, so only the last one needs to be awaited."""
-        released = [hold._end_block(error, self._raise_if_lost) for hold in self._blocks.exit(block, caller)]
+        holds = [hold for hold in self._blocks.exit(block, caller) if not hold.is_released]
+        released = [hold._end_block(error, self._raise_if_lost) for hold in holds]
         return released[-1] if released else None
 
     def _drop(self, block: Block) -> None:

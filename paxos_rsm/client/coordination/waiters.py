@@ -21,6 +21,7 @@ from paxos_rsm._proto.kv_pb2 import KeyValue
 from paxos_rsm.client.remote_kv import QueueClient, RemoteKv
 from paxos_rsm.client.subscription import Subscription
 from paxos_rsm.errors import ClientError
+from paxos_rsm.util.forks import this_process
 from paxos_rsm.util.locking.admission import Admission
 from paxos_rsm.util.locking.kept_alive import TRANSIENT
 from paxos_rsm.util.locking.lock_queue import LockQueue
@@ -70,6 +71,7 @@ class _Deletions(Subscription):
 class QueueWaiters:
     def __init__(self, client: QueueClient, name: bytes, rule: Admission) -> None:
         self._client, self._name, self._rule = client, name, rule
+        self._process = this_process()
         self._id = client._namespace.prefix, name, rule
         self._waiters: OrderedDict[bytes, tuple[QueuePlace, Wake]] = OrderedDict()
         """By key, the oldest first."""
@@ -129,6 +131,8 @@ class QueueWaiters:
             watch.end()
 
     def _start_over(self) -> None:
+        if self._process != this_process():  # a forked child may run the parent's timers
+            return
         self._drop_front()
         if self._waiters:
             self._advance()

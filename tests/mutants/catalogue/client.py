@@ -17,7 +17,7 @@ CLIENT = (
     ),
     Mutant(
         name="short-timeout-waits-for-a-long-one",
-        at="client.transport.session:SessionStream.submit",
+        at="client.transport.session:SessionStream.queue",
         old="deadline < self._alarm_at",
         new="self._alarm is None",
         rule="a call ends at its deadline",
@@ -63,8 +63,8 @@ CLIENT = (
     ),
     Mutant(
         name="lease-counts-from-the-reply",
-        at="client.leases:AsyncLease._grant",
-        old="self._renewed(sent_at)",
+        at="client.leases:AsyncLease._granted",
+        old="self._renewed(self._requested_at)",
         new="self._renewed(steady_s())",
         rule="a client gives a lease up before the cluster does",
         why="after a slow grant, the client trusts a lease that has expired",

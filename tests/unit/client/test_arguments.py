@@ -127,6 +127,7 @@ ROWS = {
     **dict.fromkeys(("raise_if_lost", "repeat", "objects"), FLAG),
     "parties": COUNT,
     "owner": OPTIONAL_TEXT,
+    "max_hold_s": row(1, 0, -1, *NO_TIME),
     "grace_s": row(1, -1, None, *NO_TIME),
     "interval_s": row(1, 0, -1, None, math.inf, *NO_TIME),
     "partitions": row([1], "ab", b"ab", 3, None, [], [1, 1]),

@@ -98,7 +98,7 @@ def test_the_methods_written_by_hand_hand_on_what_they_are_given():
     asked = kv._twin = Mock()
     kv._background.run = lambda make: make()
     lease = Mock(Lease, _twin="the lease")
-    options = {"ttl_s": 3, "raise_if_lost": True, "timeout_s": 2, "owner": "me"}
+    options = {"ttl_s": 3, "raise_if_lost": True, "timeout_s": 2, "owner": "me", "max_hold_s": 9}
     kv.lock("l", lease=lease, **options)
     kv.semaphore("s", 7, lease=lease, **options)
     kv.read_write_lock("r", lease=lease, **options)
