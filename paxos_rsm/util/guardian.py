@@ -34,6 +34,7 @@ LOOK_S = 0.25
 
 class Guardian:
     def __init__(self, channel: int) -> None:
+        os.set_inheritable(channel, False)  # or the wrapper would not notice the death of this process
         self._channel = channel
         self._received = b""
         self._woken, wake = os.pipe()

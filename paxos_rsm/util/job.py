@@ -87,13 +87,28 @@ def start_job(command: list[str], environment: dict[str, str]) -> "tuple[ShellJo
     if _has_terminal():
         _adopt_orphans()
         session = os.getsid(0)
-        process = subprocess.Popen(command, env=environment)
+        process = subprocess.Popen(command, env=environment, pass_fds=inherited_descriptors())
         os.setsid()
     else:
         os.setsid()
         session = os.getpid()
-        process = subprocess.Popen(command, env=environment, process_group=0)
+        process = subprocess.Popen(
+            command, env=environment, pass_fds=inherited_descriptors(), process_group=0
+        )
     return ShellJob(process.pid, os.getpid(), session), process
+
+
+def inherited_descriptors() -> list[int]:
+    """Returns the descriptors that this process has inherited. Those that Python opens are not inheritable.
+
+    With ``close_fds=False`` instead, Python may use posix_spawn, which makes the command ignore two signals of glibc.
+    """
+    found = []
+    for number in map(int, os.listdir("/proc/self/fd" if sys.platform == "linux" else "/dev/fd")):
+        with suppress(OSError):  # the descriptor of the listing is closed
+            if os.get_inheritable(number):
+                found.append(number)
+    return found
 
 
 def _has_terminal() -> bool:

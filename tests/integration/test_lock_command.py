@@ -357,6 +357,17 @@ def test_a_watch_runs_its_command_for_values_that_no_variable_can_hold(machine):
     assert warnings.count("PAXOS_RSM_WATCH_VALUE is not set") == 3
 
 
+@pytest.mark.parametrize("terminal", [False, True])
+@pytest.mark.parametrize("wrapper", ["lock", "watch"])
+def test_the_command_inherits_the_descriptors_of_the_caller_and_no_others(machine, wrapper, terminal):
+    script = "ls /proc/$$/fd >&7 & wait; echo end >&7; exit 1"
+    options = ["--rev", str(machine.kv.put(machine.name).revision)] if wrapper == "watch" else []
+    line = command(wrapper, *options, machine.name, "--", "bash", "-c", script)
+    start = machine.on_terminal if terminal else machine.start
+    start("sh", "-c", 'exec "$@" 7>listed', "sh", *line).communicate(timeout=TIMEOUT_S)
+    assert (machine.folder / "listed").read_text().split() == ["0", "1", "2", "7", "end"]
+
+
 def test_a_leader_with_a_large_proposal_resigns_at_a_hangup(machine):
     leader = machine.start(*command("elect", "--ttl", "600", machine.name, "x" * 100_000))
     assert [leader.stdout.readline() for _ in range(2)][1] == "x" * 100_000 + "\n"

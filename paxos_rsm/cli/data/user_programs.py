@@ -21,7 +21,7 @@ from paxos_rsm.cli.go_strings import quote
 from paxos_rsm.cli.options import SectionCommand
 from paxos_rsm.errors import ConfigError, LeaseLost
 from paxos_rsm.util import guardian, interpreter
-from paxos_rsm.util.job import ShellJob, can_list_processes
+from paxos_rsm.util.job import ShellJob, can_list_processes, inherited_descriptors
 from paxos_rsm.util.process import on_sigterm
 
 if TYPE_CHECKING:
@@ -100,6 +100,7 @@ async def run_command(
 
     A cancellation first ends the command and its processes. They also end if this process dies, and before ``lease``
     can expire, which raises LeaseLost. Background processes survive only if the command exits by itself.
+    Except on Windows, the command inherits the descriptors that this process has inherited.
     """
     if sys.platform == "win32":
         from paxos_rsm.util.windows_job import run_in_job
@@ -139,7 +140,7 @@ def _start_guardian(start: list[str], channel: int) -> "subprocess.Popen[bytes]"
     # The guardian unblocks SIGINT when it has a handler. Until then Ctrl-C would print a traceback.
     before = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
     try:
-        return subprocess.Popen([*start, str(channel)], pass_fds=[channel])
+        return subprocess.Popen([*start, str(channel)], pass_fds=[channel, *inherited_descriptors()])
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
@@ -194,7 +195,7 @@ async def _run_guarded(
 
 async def _run_unguarded(command: Sequence[str], environment: Mapping[str, str]) -> int:
     """Can end only the command's own process, and only while this one lives."""
-    process = await asyncio.create_subprocess_exec(*command, env=environment)
+    process = await asyncio.create_subprocess_exec(*command, env=environment, close_fds=False)
     try:
         return await process.wait()
     except asyncio.CancelledError:

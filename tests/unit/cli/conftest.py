@@ -61,7 +61,7 @@ def server(start):
 def programs(monkeypatch):
     """Lets commands on the stage run programs. Simulated time stands still until a program has ended."""
 
-    async def execute(*command, env):
+    async def execute(*command, env, close_fds):
         return SimpleNamespace(wait=partial(asyncio.sleep, 0, subprocess.call(command, env=env)))  # noqa: ASYNC221
 
     monkeypatch.setattr(asyncio, "create_subprocess_exec", execute)
