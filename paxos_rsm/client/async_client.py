@@ -58,6 +58,7 @@ from paxos_rsm.util.arguments import checked_flag, checked_number, checked_timeo
 
 if TYPE_CHECKING:  # methods import these when they need them
     import asyncio
+    from datetime import tzinfo
 
     from paxos_rsm.client.coordination.barrier import AsyncBarrier
     from paxos_rsm.client.coordination.elections import AsyncElection
@@ -821,6 +822,37 @@ class AsyncClient:
 
         runner = Runner(self, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner)
         await runner.run(partial(follow, Timetable(self, name, interval_s, repeat=repeat)))
+
+    async def run_cron(
+        self,
+        name: StrOrBytes,
+        expression: str,
+        work: Callable[[float, AsyncHold], Awaitable[Any]],
+        *,
+        tz: str | tzinfo = "UTC",
+        max_delay_s: float = 3600,
+        repeat: bool = True,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        """Calls ``work(scheduled_at, lock)`` on a cron schedule, in one of the processes that use ``name``.
+
+        ::
+
+            await kv.run_cron("report", "30 2 * * *", work, tz="Europe/Berlin")
+
+        The first run is at the next scheduled time. A missed run is made up once, if it is less than ``max_delay_s``
+        late. Daylight saving time follows Debian's cron. Needs the extra ``cron``. Raises InvalidArgument for a bad
+        expression or time zone. See :meth:`run_every` for the guarantees and the other arguments.
+        """
+        from paxos_rsm.client.coordination.cron import CronTimetable
+        from paxos_rsm.client.coordination.intervals import follow
+        from paxos_rsm.client.coordination.runner import Runner
+
+        runner = Runner(self, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner)
+        timetable = CronTimetable(runner, expression, tz, max_delay_s, repeat)
+        await runner.run(partial(follow, timetable))
 
     # ---- any state machine -------------------------------------------------------------------------------
 

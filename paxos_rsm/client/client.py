@@ -19,6 +19,8 @@ from paxos_rsm.client.background import Background, blocking, described_by, twin
 from paxos_rsm.client.types import StrOrBytes
 
 if TYPE_CHECKING:  # methods import these when they need them
+    from datetime import tzinfo
+
     from paxos_rsm.client.blocking import Election, Hold, Lease, Lock, ReadWriteLock, Scan, Semaphore, Watch
     from paxos_rsm.client.coordination.barrier import AsyncBarrier, Barrier
     from paxos_rsm.client.coordination.group import AsyncGroup, Group
@@ -298,6 +300,30 @@ class Client:
             self._background, self._twin, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner
         )
         runner.block(partial(follow, Timetable(self._twin, name, interval_s, repeat=repeat)))
+
+    @described_by(AsyncClient.run_cron)
+    def run_cron(
+        self,
+        name: StrOrBytes,
+        expression: str,
+        work: Callable[[float, Hold], Any],
+        *,
+        tz: str | tzinfo = "UTC",
+        max_delay_s: float = 3600,
+        repeat: bool = True,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        from paxos_rsm.client.coordination.cron import CronTimetable
+        from paxos_rsm.client.coordination.intervals import follow
+        from paxos_rsm.client.work_threads import ThreadRunner
+
+        runner = ThreadRunner(
+            self._background, self._twin, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner
+        )
+        timetable = CronTimetable(runner, expression, tz, max_delay_s, repeat)
+        runner.block(partial(follow, timetable))
 
     @described_by(AsyncClient.lock)
     def lock(

@@ -1,5 +1,6 @@
 """Runs the loops of ``runner`` for Client: ``work`` runs in a thread, and ``lock.lost`` tells it to stop."""
 
+import _thread
 import asyncio
 import contextvars
 import inspect
@@ -31,12 +32,18 @@ class ThreadRunner(Runner):
         self._closes_client = False
         """Whether ``work`` has called ``close``, which the caller then completes."""
         self._has_caller = True
+        self._starting = threading.Lock()
+        """Starts one thread at a time. Busy threads then slow down the start of more, and the loop can keep up."""
 
     def _is_wrong_kind(self, function: Callable[..., Any]) -> bool:
         return inspect.iscoroutinefunction(function)
 
     def _start(self, arguments: tuple[object, ...], lock: AsyncHold, ended: Ended) -> Callable[[], object]:
         given, loop = Hold(self._background, lock), asyncio.get_running_loop()
+
+        def report(error: BaseException | None) -> None:
+            with suppress(RuntimeError):  # the client was closed after grace_s
+                loop.call_soon_threadsafe(ended, error)
 
         def call() -> None:
             _current.runner, error = self, None
@@ -46,12 +53,24 @@ class ThreadRunner(Runner):
                     raise WrongKindOfWork(self.WRONG_KIND)
             except BaseException as raised:
                 error = raised
-            with suppress(RuntimeError):  # the client was closed after grace_s
-                loop.call_soon_threadsafe(ended, error)
+            report(error)
+
+        def start() -> None:
+            try:
+                with self._starting:
+                    if given.lost.is_set():  # it was told to stop while it waited for its turn
+                        report(None)
+                    else:
+                        thread.start()
+            except RuntimeError as error:  # too many threads
+                report(error)
 
         # A daemon, so that work that never stops cannot keep the process alive.
         context = contextvars.copy_context()
-        threading.Thread(target=context.run, args=(call,), name="paxos_rsm work", daemon=True).start()
+        thread = threading.Thread(target=context.run, args=(call,), name="paxos_rsm work", daemon=True)
+        # Thread.start waits until the new thread has had the interpreter lock. Among busy threads that takes tenths
+        # of a second for each partition, during which this loop would not renew the lease.
+        _thread.start_new_thread(start, ())
         return lambda: None  # it sees ``lost``
 
     def block(self, loop: Loop) -> None:

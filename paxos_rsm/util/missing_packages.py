@@ -3,6 +3,8 @@
 import os
 import shlex
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 CLONE = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 """The folder that contains the package."""
@@ -16,6 +18,16 @@ def remedy(extra: str = "") -> str:
     activate = os.path.join(CLONE, ".venv", "bin", "activate")
     setup = "" if os.path.exists(activate) else f"make -C {shlex.quote(CLONE)} setup && "
     return f"the environment of this clone is not active. Run: {setup}. {shlex.quote(activate)}"
+
+
+@contextmanager
+def needs_extra(extra: str, feature: str) -> Iterator[None]:
+    """Says how to install ``extra`` if an import in the block fails."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        text = f"{feature} needs the package `{error.name}`: {remedy(extra)}"
+        raise ModuleNotFoundError(text, name=error.name) from None
 
 
 def explained(error: ModuleNotFoundError) -> ModuleNotFoundError:

@@ -59,7 +59,7 @@ class Member(PartitionMember):
         self._values = {lease: own_offer, 3 - lease: offer}
         self._found_plan = plan
         runner = SimpleNamespace(client=self, name=b"jobs")
-        super().__init__(runner, dict.fromkeys(_NAMES), SimpleNamespace(id=lease))
+        super().__init__(runner, dict.fromkeys(_NAMES), SimpleNamespace(id=lease), {})
         self._lease = lease
 
     async def range(self, **_):

@@ -100,8 +100,10 @@ def lock(
             if every is not None:
                 from paxos_rsm.client.coordination.intervals import Timetable
 
-                timetable = Timetable(client, key, every, by_cron=True)
-                if await timetable.until_due_s(wait_s or None):
+                timetable = Timetable(client, key, every)
+                timetable.started_at = began
+                due, _ = await timetable.next_run(wait_s or None)
+                if due is None:
                     return 0
                 # Without a limit, callers would pile up behind a run that hangs.
                 wait_s = max(every, CRON_STEP_S) if timeout is None else left_s()

@@ -21,7 +21,6 @@ from typing import cast
 from paxos_rsm.client.background import Background, blocking, described_by
 from paxos_rsm.client.commands import checked_ttl, to_bytes
 from paxos_rsm.client.coordination.follower import back_off
-from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.txn import Compare, Op
 from paxos_rsm.client.types import KeyValue, RangeResult, StrOrBytes
@@ -67,16 +66,24 @@ class AsyncBarrier:
     async def wait(self, timeout_s: float | None = None) -> int:
         """Waits until all parties have arrived. Returns the caller's zero-based index in order of arrival.
 
-        After DeadlineExceeded or Unavailable, this party was not counted. UnknownOutcome means that it may have been
-        counted, because no server was reachable when it timed out. Raises InvalidArgument if earlier parties are
-        waiting for a different number of parties.
+        After DeadlineExceeded, Unavailable or ResourceExhausted, this party was not counted. UnknownOutcome means that
+        it may have been counted, because no server was reachable when it timed out. Raises InvalidArgument if earlier
+        parties are waiting for a different number of parties.
         """
-        loop = asyncio.get_running_loop()
+        loop, pauses = asyncio.get_running_loop(), back_off()
         timeout_s = checked_wait(timeout_s)
         deadline = math.inf if timeout_s is None else loop.time() + timeout_s
         reach_by = deadline if timeout_s and timeout_s > 0 else loop.time() + self._client._timeout(None)
         while True:
-            lease = await self._new_lease(reach_by)
+            self._client._core._check_open()
+            lease, left_s = self._client.lease(self._ttl_s), max(reach_by - loop.time(), BRIEF_S)
+            try:
+                await lease.grant(timeout_s=min(left_s, self._ttl_s))
+            except (DeadlineExceeded, Unavailable, UnknownOutcome) as error:
+                if loop.time() >= reach_by:
+                    raise Unavailable(f"could not enter the barrier {shown(self._name)}: {error}") from None
+                await asyncio.sleep(next(pauses))
+                continue
             try:
                 self._client._core.on_close(lease.abandon)
                 index = await self._attend(lease.id, deadline)
@@ -93,18 +100,6 @@ class AsyncBarrier:
                 )
             reach_by = deadline
 
-    async def _new_lease(self, reach_by: float) -> AsyncLease:
-        loop, pauses = asyncio.get_running_loop(), back_off()
-        while True:
-            self._client._core._check_open()
-            left_s = max(reach_by - loop.time(), BRIEF_S)
-            try:
-                return await self._client.lease(self._ttl_s).grant(timeout_s=min(left_s, self._ttl_s))
-            except (DeadlineExceeded, Unavailable, UnknownOutcome) as error:
-                if loop.time() >= reach_by:
-                    raise Unavailable(f"could not enter the barrier {shown(self._name)}: {error}") from None
-            await asyncio.sleep(next(pauses))
-
     async def _attend(self, lease: int, deadline: float) -> int | None:
         """Takes a place. Returns its index, or None if the place has ended without one."""
         loop, key = asyncio.get_running_loop(), place_key(self._name, lease)
@@ -116,17 +111,19 @@ class AsyncBarrier:
             if NO_LEASE not in str(error):
                 raise
             return None
-        seen, restores = (
-            cast(RangeResult, entered.responses[1]),
-            self._client._core.session.cluster.replacements,
-        )
-        expected = _awaited(self._waiting(seen)[0].value)
-        if expected != self._parties:
-            deadline = -math.inf
-        else:
+        seen, refusal = cast(RangeResult, entered.responses[1]), None
+        restores = self._client._core.session.cluster.replacements
+        try:
+            if (expected := _awaited(self._waiting(seen)[0].value)) != self._parties:
+                raise InvalidArgument(
+                    f"the parties at {shown(self._name)} wait for {expected} parties, not {self._parties}; "
+                    "the number can change only while no party waits"
+                )
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(deadline - loop.time(), settle_s)):
                     await self._open(key, seen)
+        except (InvalidArgument, ResourceExhausted) as error:  # another party may still count this one
+            refusal, deadline = error, -math.inf
         outcome = asyncio.create_task(self._outcome(key, entered.revision, restores), name="paxos_rsm party")
         outcome.add_done_callback(lambda done: done.cancelled() or done.exception())  # or asyncio warns
         try:
@@ -134,27 +131,21 @@ class AsyncBarrier:
             index = outcome.result() if outcome.done() else await self._give_up(key, outcome)
         finally:
             outcome.cancel()
-        if index is None and expected != self._parties:
-            raise InvalidArgument(
-                f"the parties at {shown(self._name)} wait for {expected} parties, not {self._parties}; "
-                "the number can change only while no party waits"
-            )
+        if index is None and refusal is not None:
+            raise refusal
         return index
 
     async def _open(self, key: bytes, seen: RangeResult) -> None:
         """Opens the barrier until the party of ``key`` has passed, or too few wait."""
-        pauses = back_off()
         while True:
             waiting = [each for each in self._waiting(seen) if _awaited(each.value) == self._parties]
             if len(waiting) < self._parties or all(each.key != key for each in waiting):
                 return
             try:
                 await self._client.txn(*_opening(waiting[: self._parties]), timeout_s=math.inf)
-            except InvalidArgument as error:
-                if str(error) != KEY_NOT_FOUND:
+            except (InvalidArgument, UnknownOutcome) as error:  # the next read shows what has happened
+                if isinstance(error, InvalidArgument) and str(error) != KEY_NOT_FOUND:
                     raise
-            except (ResourceExhausted, UnknownOutcome):
-                await asyncio.sleep(next(pauses))
             seen = await self._client.range(prefix=self._name + b"/", timeout_s=math.inf)
 
     async def _outcome(self, key: bytes, revision: int, restores: int) -> int | None:
@@ -201,10 +192,8 @@ def _opening(places: list[KeyValue]) -> tuple[list[Compare], list[Op]]:
     A put with ``ignore_lease`` fails the whole transaction if its key is gone. One condition suffices: every opening
     takes the oldest places, so another one that took any of these has also taken the first, or the first was gone.
     """
-    passed = b"%d passed " % len(places)
-    puts = [
-        Op.put(kv.key, b"%s%d%s" % (passed, at, MEMBER), ignore_lease=True) for at, kv in enumerate(places)
-    ]
+    passed = b"%d passed %%d" % len(places) + MEMBER
+    puts = [Op.put(kv.key, passed % index, ignore_lease=True) for index, kv in enumerate(places)]
     nested = [Op.txn([], puts[at : at + PUTS_MAX]) for at in range(0, len(puts), PUTS_MAX)]
     return [Compare.mod_revision(places[0].key, "==", places[0].mod_revision)], nested
 

@@ -12,18 +12,18 @@ import asyncio
 import logging
 import math
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import NamedTuple, Self
 from urllib.parse import quote, unquote
 
 from paxos_rsm.client.background import Background, blocking, described_by, gaining
 from paxos_rsm.client.commands import checked_ttl, to_bytes
-from paxos_rsm.client.coordination.follower import Follower, back_off
+from paxos_rsm.client.coordination.follower import Follower
+from paxos_rsm.client.coordination.runner import Retries
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.txn import Op
 from paxos_rsm.client.types import KeyValue, StrOrBytes
-from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost
+from paxos_rsm.errors import ClientError, InvalidArgument
 from paxos_rsm.util.locking.admission import MEMBER
 from paxos_rsm.util.locking.places import is_place, place_key, shown
 
@@ -37,7 +37,6 @@ class _Registration(NamedTuple):
     revision: int
     """Create revision of the place."""
     key: bytes
-    lease: int
     member: str
     value: bytes
 
@@ -45,11 +44,6 @@ class _Registration(NamedTuple):
 def _members(follower: Follower[_Registration]) -> dict[str, bytes]:
     newest = {each.member: each for each in sorted(follower.entries.values())}
     return {each.member: each.value for each in sorted(newest.values())}
-
-
-def _are_members(known: object) -> bool:
-    """Values of another type would always differ, so a loop of waits would spin."""
-    return isinstance(known, Mapping) and all(isinstance(each, bytes) for each in known.values())
 
 
 class AsyncGroup:
@@ -101,7 +95,8 @@ class AsyncGroup:
         Without ``known`` it waits for the next change. Raises DeadlineExceeded, or Unavailable after :meth:`leave`.
         """
         known = self.members if known is None else known
-        if not _are_members(known):
+        # Values of another type would always differ, so a loop of waits would spin.
+        if not hasattr(known, "items") or not all(isinstance(each, bytes) for each in known.values()):
             raise InvalidArgument(f"wait takes an earlier value of members, not {known!r}; name timeout_s")
         before = list(known.items())
         await self._followed.until(lambda: list(self.members.items()) != before, timeout_s)
@@ -115,16 +110,15 @@ class AsyncGroup:
         follower = self._follower = Follower(self._client, self._name + b"/", self._registration)
         try:
             self._client._core.on_close(self.abandon)
-            if self._member is None:
-                await follower.start(reach_s)
-                return
-            revision = await self._register(reach_s)
+            revision = 0 if self._member is None else await self._register(reach_s)
             await follower.start(reach_s)
-            await self._evict(revision, reach_s)
+            if revision:
+                await self._evict(revision, reach_s)
+                retries = Retries(f"keep {self._member!r} in the group {shown(self._name)}", ClientError)
+                self._keeper = asyncio.create_task(retries.until(self._stay), name="paxos_rsm client group")
         except BaseException:
             self.abandon()
             raise
-        self._keeper = asyncio.create_task(self._stay(), name="paxos_rsm client group")
 
     async def leave(self) -> None:
         """Leaves the group. Called at the end of ``async with``. If no server is reachable, the key expires instead."""
@@ -149,11 +143,9 @@ class AsyncGroup:
 
     def _registration(self, kv: KeyValue, _before: object) -> _Registration | None:
         member, separator, value = kv.value.removesuffix(MEMBER).partition(b"=")
-        if not separator or not is_place(self._name, kv.key, kv.lease):
+        if not separator or not kv.value.endswith(MEMBER) or not is_place(self._name, kv.key, kv.lease):
             return None
-        return _Registration(kv.create_revision, kv.key, kv.lease, unquote(member), value)
-
-    # ---- staying a member ----------------------------------------------------------------------------------
+        return _Registration(kv.create_revision, kv.key, unquote(member), value)
 
     async def _register(self, timeout_s: float) -> int:
         """Creates a place, and only then ends its previous one. Returns the revision."""
@@ -173,41 +165,26 @@ class AsyncGroup:
     async def _evict(self, revision: int, timeout_s: float) -> None:
         """Deletes the places of this member that are older than its new one."""
         await self._followed.reach(revision, timeout_s)
-        for rival in self._rivals():
+        for rival in self._places(own=False):
             if rival.revision < revision:
                 await self._client.txn([], [Op.delete(rival.key)], timeout_s=timeout_s)
 
-    async def _stay(self) -> None:
-        while self._lease is not None:
-            with suppress(LeaseLost):
-                await self._lease.guard(self._followed.until(self._has_no_place))
-            for pause_s in back_off():
-                await asyncio.sleep(pause_s)
-                try:
-                    await self._until_name_is_free()
-                    await self._evict(await self._register(self._ttl_s), math.inf)
-                    break
-                except ClientError as error:
-                    level = logging.WARNING if isinstance(error, InvalidArgument) else logging.INFO
-                    log.log(level, "%r could not register in %r again: %s", self._member, self._name, error)
-
-    def _has_no_place(self) -> bool:
-        return all(map(self._is_foreign, self._places()))
-
-    async def _until_name_is_free(self) -> None:
-        if self._rivals():
+    async def _stay(self) -> bool:
+        """Waits until its place has ended, or registers again."""
+        if self._lease is not None and self._lease.alive and self._places(own=True):
+            await self._lease.guard(self._followed.until(lambda: not self._places(own=True)))
+        elif self._places(own=False):
             text = "another process has joined %r as %r; this one registers again when that one has left"
             log.warning(text, self._name, self._member)
-            await self._followed.until(lambda: not self._rivals())
+            await self._followed.until(lambda: not self._places(own=False))
+        else:
+            await self._evict(await self._register(self._ttl_s), math.inf)
+        return False
 
-    def _places(self) -> list[_Registration]:
-        return [each for each in self._followed.entries.values() if each.member == self._member]
-
-    def _rivals(self) -> list[_Registration]:
-        return list(filter(self._is_foreign, self._places()))
-
-    def _is_foreign(self, place: _Registration) -> bool:
-        return self._lease is None or place.lease != self._lease.id
+    def _places(self, *, own: bool) -> list[_Registration]:
+        """Returns the places with this member's name: that of its last lease, or those of other processes."""
+        key, places = self._lease and place_key(self._name, self._lease.id), self._followed.entries.values()
+        return [each for each in places if each.member == self._member and (each.key == key) == own]
 
 
 class Group:

@@ -15,13 +15,14 @@ import logging
 import re
 import statistics
 from enum import Enum
+from functools import partial
 from typing import NamedTuple
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.client.commands import to_bytes
 from paxos_rsm.client.coordination.hold import AsyncHold
 from paxos_rsm.client.coordination.locks import AsyncLock
-from paxos_rsm.client.coordination.runner import Runner, WorkEnding, WrongKindOfWork
+from paxos_rsm.client.coordination.runner import Runner
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.txn import Compare, Op, TxnResult
 from paxos_rsm.client.types import StrOrBytes
@@ -60,126 +61,109 @@ class ScheduledRun(NamedTuple):
 class Timetable:
     """Decides which run is due, and records its beginning and its end while the caller holds the lock NAME.
 
-    ``repeat``: the next holder repeats a run that was not finished. ``by_cron``: the caller looks only once, at a time
-    that its own clock chooses. So a slightly early call counts for the next interval, and older runs are not repeated.
+    ``repeat``: the next holder repeats a run that was not finished.
     """
 
-    def __init__(
-        self,
-        client: QueueClient,
-        name: StrOrBytes,
-        interval_s: float,
-        *,
-        repeat: bool = True,
-        by_cron: bool = False,
-    ) -> None:
+    started_at: float | None = None
+    """The loop's time at which a crontab line was started. That moment decides its interval, however long it waits."""
+
+    def __init__(self, client: QueueClient, name: StrOrBytes, interval_s: float, repeat: bool = True) -> None:
         if not is_seconds(interval_s) or not 0.001 <= interval_s < 1e12:
             raise InvalidArgument(f"interval_s={interval_s!r} is not a time of at least 0.001 seconds")
         self._client = client
         self._key = to_bytes(name, "a name") + b"/last"
         self._interval_ms = round(interval_s * 1000)
         self._repeat = checked_flag("repeat", repeat)
-        self._by_cron = by_cron
-        self._early_ms = min(int(self._interval_ms * EARLY_SHARE), EARLY_MS_MAX) if by_cron else 0
-
-    async def until_due_s(self, timeout_s: float | None = None) -> float:
-        """Returns the seconds until a run is due; 0 if one is due or running. Needs no lock."""
-        run, wait_ms = await self._next(timeout_s)
-        return 0 if run is not None else wait_ms / 1000
 
     async def begin(self, lock: AsyncLock | AsyncHold) -> ScheduledRun | None:
         """Records the beginning of the run that is due. Returns None if none is."""
-        run, _ = await self._next(None)
-        if run is None:
+        if (run := (await self.next_run())[0]) is None:
             return None
         self._is_held = Compare.create_revision(lock.key, "==", lock.fencing_token)
         if not (begun := await self._record(run)):
             raise LeaseLost(f"the run was not begun: the lock is lost, or {shown(self._key)} was changed")
         return run._replace(revision=begun.revision)
 
-    async def finish(self, run: ScheduledRun) -> None:
-        """Records that a run is done. Idempotent; a cancellation does not stop it.
+    async def finish(self, run: ScheduledRun) -> bool:
+        """Records that a run is done, and returns True. Idempotent; a cancellation does not stop it.
 
         Does nothing if the lock's key is gone. The work may have noticed that before the client, and ended early.
         """
         if run.state is not RunState.DONE:
             await result_of(self._client._core.clean_up.keep(self._record(run._replace(state=RunState.DONE))))
+        return True
 
     async def _record(self, run: ScheduledRun) -> TxnResult:
         value = (b"%.3f" % (run.at_ms / 1000)).removesuffix(b".000") + run.state.value
         is_unchanged = Compare.mod_revision(self._key, "==", run.revision)
         return await self._client.txn([self._is_held, is_unchanged], [Op.put(self._key, value)])
 
-    async def _next(self, timeout_s: float | None) -> tuple[ScheduledRun | None, int]:
-        """Returns the run that is due, and the milliseconds until the next interval."""
+    async def next_run(self, timeout_s: float | None = None) -> tuple[ScheduledRun | None, int]:
+        """Returns the run that is due or running, or else the milliseconds until the next one. Needs no lock."""
         last = await self._last(timeout_s)
-        now_ms = await _clock_ms(self._client)
-        doubt_ms = self._interval_ms + SKEW_MS
+        now_ms = await clock_ms(self._client)
+        current_ms, next_ms = self._interval_at(now_ms)
+        doubt_ms = next_ms - current_ms + SKEW_MS
         if last.revision and abs(now_ms - last.at_ms) > doubt_ms:
-            now_ms = await _common_clock_ms(self._client, local=False)
-        now_ms += self._early_ms
-        current_ms = now_ms - now_ms % self._interval_ms
-        wait_ms = current_ms + self._interval_ms - now_ms
+            now_ms = await clock_ms(self._client, median=True)
         is_bogus = last.at_ms > now_ms + doubt_ms
-        if is_bogus:
-            log.warning("%r is in the future: a server's clock was wrong. The schedule restarts", self._key)
-        elif self._repeat and last.state is not RunState.DONE:
-            repeats_late = last.state is RunState.RUNNING and not self._by_cron
+        if self.started_at is not None:
+            now_ms -= int((asyncio.get_running_loop().time() - self.started_at) * 1000)
+            now_ms += min(int(self._interval_ms * EARLY_SHARE), EARLY_MS_MAX)
+        current_ms, next_ms = self._interval_at(now_ms)
+        if self._repeat and last.state is not RunState.DONE and not is_bogus:
+            repeats_late = last.state is RunState.RUNNING and self.started_at is None
             if repeats_late or last.at_ms >= current_ms:
-                return ScheduledRun(last.at_ms, RunState.REPEATING, last.revision), wait_ms
-        if is_bogus or not last.revision or last.at_ms < current_ms:
+                return ScheduledRun(last.at_ms, RunState.REPEATING, last.revision), 0
+        if (is_bogus or not last.revision or last.at_ms < current_ms) and self._may_begin(current_ms, now_ms):
+            if is_bogus:
+                log.warning("%r is in the future, so a clock was wrong. The schedule restarts", self._key)
             state = RunState.RUNNING if self._repeat else RunState.DONE
-            return ScheduledRun(current_ms, state, last.revision), wait_ms
-        return None, wait_ms
+            return ScheduledRun(current_ms, state, last.revision), 0
+        return None, next_ms - now_ms
+
+    def _interval_at(self, now_ms: int) -> tuple[int, int]:
+        """Returns the last scheduled time up to ``now_ms``, and the next one."""
+        current_ms = now_ms - now_ms % self._interval_ms
+        return current_ms, current_ms + self._interval_ms
+
+    def _may_begin(self, at_ms: int, now_ms: int) -> bool:
+        return True
 
     async def _last(self, timeout_s: float | None) -> ScheduledRun:
         found = await self._client.get(self._key, timeout_s=timeout_s)
         value = b"0" if found.value is None else found.value
         parts = re.fullmatch(rb"(\d{1,15}(?:\.\d+)?)(| running| repeating)", value)
         if parts is None:
-            raise InvalidArgument(
-                f"{shown(self._key)} holds no scheduled time; delete it, or use another name"
-            )
+            raise InvalidArgument(f"{shown(self._key)} holds no time; delete it, or use another name")
         return ScheduledRun(round(float(parts[1]) * 1000), RunState(parts[2]), found.mod_revision)
 
 
-async def _clock_ms(client: QueueClient) -> int:
-    """Returns the time of one server. Earlier releases tell it only in their overview, which costs them more."""
-    method, request = "/paxos_rsm.v1.Admin/Status", pb.StatusRequest()
-    status = await client._core.calls.ask(method, request, pb.StatusResponse, client._timeout(None))
-    return status.at_ms or await _common_clock_ms(client, local=True)
-
-
-async def _common_clock_ms(client: QueueClient, *, local: bool) -> int:
-    """Returns the median time of the servers that answer; with ``local``, the time of one."""
-    method, request = "/paxos_rsm.v1.Admin/Overview", pb.OverviewRequest(local=local)
-    overview = await client._core.calls.ask(method, request, pb.OverviewResponse, client._timeout(None))
+async def clock_ms(client: QueueClient, *, median: bool = False) -> int:
+    """Returns the time of one server, or the median of all. Earlier releases tell it only in their overview."""
+    ask, admin, timeout_s = client._core.calls.ask, "/paxos_rsm.v1.Admin/", client._timeout(None)
+    if not median:
+        status = await ask(admin + "Status", pb.StatusRequest(), pb.StatusResponse, timeout_s)
+        if status.at_ms:
+            return status.at_ms
+    request = pb.OverviewRequest(local=not median)
+    overview = await ask(admin + "Overview", request, pb.OverviewResponse, timeout_s)
     return statistics.median_low(server.at_ms for server in overview.servers if server.at_ms)
-
-
-def _is_logged(error: BaseException) -> bool:
-    return isinstance(error, Exception) and not isinstance(error, WrongKindOfWork)
 
 
 async def follow(timetable: Timetable, runner: Runner) -> None:
     """Runs ``work`` whenever a run is due and this process is the first to get the lock."""
 
     async def attempt() -> bool:
-        if wait_s := await timetable.until_due_s():
-            await asyncio.sleep(min(wait_s, SLEEP_S_MAX))
+        if wait_ms := (await timetable.next_run())[1]:
+            await asyncio.sleep(min(wait_ms / 1000, SLEEP_S_MAX))
             return True
         async with runner.lock(runner.name) as lock:
             if (run := await timetable.begin(lock)) is None:
                 return True
-            if await runner.work(lock, run.at_ms / 1000, survives=_is_logged) is WorkEnding.INTERRUPTED:
-                return False
-
-            async def finish() -> bool:
-                await timetable.finish(run)
-                return True
-
-            await runner.retry(finish)
-            return True
+            if finished := await runner.work(lock, run.at_ms / 1000, may_fail=True):
+                await runner.retry(partial(timetable.finish, run))
+            return finished
 
     while not is_cancelled():
         await runner.retry(attempt)

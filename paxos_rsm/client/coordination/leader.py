@@ -1,6 +1,6 @@
 """``run_as_leader``: the leader is the holder of the lock NAME."""
 
-from paxos_rsm.client.coordination.runner import Runner, WorkEnding
+from paxos_rsm.client.coordination.runner import Runner
 
 
 async def lead(runner: Runner) -> None:
@@ -8,6 +8,6 @@ async def lead(runner: Runner) -> None:
 
     async def campaign() -> bool:
         async with runner.lock(runner.name) as lock:
-            return await runner.work(lock) is WorkEnding.RETURNED
+            return await runner.work(lock)
 
     await runner.retry(campaign)

@@ -2,7 +2,7 @@
 
 All keys of a process share one lease::
 
-    NAME/members/LEASE              the partitions that the process was given
+    NAME/members/LEASE              the partitions that the process offers to run
     NAME/members/plan               the partitions of each member; the oldest member writes it
     NAME/partitions/7/LEASE         the lock of partition 7
 
@@ -20,20 +20,24 @@ from numbers import Integral
 from typing import Any, TypeAlias
 
 from paxos_rsm.client.coordination.json_values import JsonCodec
-from paxos_rsm.client.coordination.runner import Runner, WorkEnding, outlast
+from paxos_rsm.client.coordination.runner import Runner, outlast
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.txn import Compare, Op
-from paxos_rsm.errors import Compacted, InvalidArgument, LeaseLost
+from paxos_rsm.errors import Compacted, InvalidArgument
 from paxos_rsm.util.clean_up import is_cancelled
 from paxos_rsm.util.locking.admission import MEMBER
 from paxos_rsm.util.locking.lease_ids import NO_LEASE
-from paxos_rsm.util.locking.places import is_place, place_key, shown
+from paxos_rsm.util.locking.places import is_place, place_key
 
 AGAIN_S = 1.0
 """Seconds after which ``work`` is called again if it has returned while its process owns the partition."""
+BATCH = 64
+"""Partitions that start or stop before the next round trip. Thousands at once would delay the keep-alives."""
 
 Plan: TypeAlias = dict[str, list[str]]
 """The names of the partitions of each member."""
+Tasks: TypeAlias = dict[str, "asyncio.Task[None]"]
+"""One for each partition that a process owns, waits for or stops, also under an earlier lease."""
 
 
 def by_name(partitions: Iterable[object]) -> dict[str, object]:
@@ -71,101 +75,105 @@ def spread(offers: Mapping[str, Sequence[str]], previous: Plan) -> Plan:
     If all offers are equal, the counts differ by at most one, and no balanced plan has fewer changes.
     """
     offered = {member: set(names) for member, names in offers.items()}
-    # 1. Members keep what they have. A partition that is listed twice stays with the first.
+    # 1. Members keep what they have. A partition that is listed twice stays with the last.
+    owners = {name: each for each in offers for name in previous.get(each, ()) if name in offered[each]}
     plan: Plan = {member: [] for member in offers}
-    owned: set[str] = set()
-    for member, kept in plan.items():
-        for name in previous.get(member, ()):
-            if name in offered[member] and name not in owned:
-                kept.append(name)
-                owned.add(name)
+    for name, member in owners.items():
+        plan[member].append(name)
 
     def count(member: str) -> int:
         return len(plan[member])
 
+    def least_busy(name: str) -> str:
+        return min((member for member in plan if name in offered[member]), key=count)
+
     # 2. Each partition without an owner goes to the member with the fewest.
-    for name in dict.fromkeys(name for names in offers.values() for name in names if name not in owned):
-        plan[min((member for member in plan if name in offered[member]), key=count)].append(name)
+    for name in dict.fromkeys(name for names in offers.values() for name in names if name not in owners):
+        plan[least_busy(name)].append(name)
 
-    # 3. Partitions move from the member with the most to that with the fewest, the latest gained first.
-    def move_one() -> bool:
-        members = sorted(plan, key=count)
-        for giver in reversed(members):
-            for taker in members:
-                if count(giver) - count(taker) < 2:
+    # 3. The member with the most gives partitions away, the latest gained first. A pass tries each partition once.
+    # Unequal offers may need several passes. If they need more than log n, the next plan continues.
+    for _ in range(sum(map(count, plan)).bit_length()):
+        untried, before = {each: reversed(range(count(each))) for each in plan}, list(map(count, plan))
+        while untried and count(giver := max(untried, key=count)) > min(map(count, plan)) + 1:
+            for at in untried[giver]:
+                if count(giver) > count(taker := least_busy(plan[giver][at])) + 1:
+                    plan[taker].append(plan[giver].pop(at))
                     break
-                for name in reversed(plan[giver]):
-                    if name in offered[taker]:
-                        plan[giver].remove(name)
-                        plan[taker].append(name)
-                        return True
-        return False
-
-    while move_one():
-        pass
+            else:
+                del untried[giver]
+        if before == list(map(count, plan)):
+            break
     return plan
 
 
 async def share(partitions: Mapping[str, object], runner: Runner) -> None:
-    """Takes part with one lease after another. After a loss it joins again when all its ``work`` has returned."""
+    """Takes part with one lease after another. After a loss it joins again, while some ``work`` may still run."""
+    tasks: Tasks = {}
 
     async def take_part() -> bool:
         async with runner.client.lease(runner.ttl_s) as lease:
-            await PartitionMember(runner, partitions, lease).run()
+            await PartitionMember(runner, partitions, lease, tasks).run()
         return False
 
-    await runner.retry(take_part)
+    try:
+        await runner.retry(take_part)
+    finally:
+        await outlast(list(tasks.values()))
 
 
 class PartitionMember:
     """The part that a process takes for as long as one lease lives."""
 
-    def __init__(self, runner: Runner, partitions: Mapping[str, object], lease: AsyncLease) -> None:
+    def __init__(self, runner: Runner, partitions: Mapping[str, object], lease: AsyncLease, tasks: Tasks):
         self._runner = runner
         self._client = runner.client
         self._partitions = partitions
         self._lease = lease
+        self._tasks = tasks
         self._members = runner.name + b"/members"
         self._key = place_key(self._members, lease.id)
         self._plan_key = self._members + b"/plan"
         self._id = f"{lease.id:x}"
-        self._offer = json.dumps(list(partitions)).encode() + MEMBER
         self._plan: Plan = {}
         self._wanted: set[str] = set()
-        self._tasks: dict[str, asyncio.Task[None]] = {}
-        """For each partition that it owns, waits for or hands over."""
+        self._stopping = set(tasks)
+        """Partitions whose ``work`` of an earlier lease still runs. It does not offer them, so others can run them."""
 
     async def run(self) -> None:
         try:
-            await self._lease.guard(self._follow_plans())
+            await self._lease.guard(self._runner.retry(self._follow_plans))
         except InvalidArgument as error:
-            if NO_LEASE in str(error):
-                raise LeaseLost(f"lease {self._id} is lost: it was revoked or has expired") from None
-            raise
+            if NO_LEASE not in str(error):
+                raise
+            await self._lease.remaining()  # reports the loss
         finally:
-            self._own(())
+            self._wanted.clear()
+            for task in self._tasks.values():
+                task.cancel()
             if self._tasks and self._lease.alive:  # the others need not wait for its slowest work
                 self._client._core.clean_up.keep(self._client.txn([], [Op.delete(self._key)]))
-            await outlast(list(self._tasks.values()))
+                await outlast(list(self._tasks.values()))
 
-    # ---- the plan ----------------------------------------------------------------------------------------
-
-    async def _follow_plans(self) -> None:
-        await self._client.txn([], [Op.put(self._key, self._offer, lease=self._lease)])
+    async def _follow_plans(self) -> bool:
         while True:
             start = await self._read_plan() + 1
             watch = self._client.watch(prefix=self._members + b"/", start_revision=start, timeout_s=math.inf)
-            with suppress(Compacted):
-                async with watch:
+            with suppress(Compacted, TimeoutError):
+                async with asyncio.timeout(AGAIN_S if self._stopping else None), watch:
                     await watch.next()
 
     async def _read_plan(self) -> int:
-        """Follows the plan. The oldest member also updates it. Returns the revision of the read."""
+        """Updates its offer, or else follows the plan. The oldest member also updates that. Returns the revision."""
         found = await self._client.range(prefix=self._members + b"/", timeout_s=math.inf)
         members = [each for each in found if is_place(self._members, each.key, each.lease)]
         members.sort(key=lambda each: each.create_revision)
-        if all((each.key, each.value) != (self._key, self._offer) for each in members):
-            raise LeaseLost(f"the key {shown(self._key)} has expired, or was deleted or overwritten")
+        self._stopping &= self._tasks.keys()
+        names = [name for name in self._partitions if name not in self._stopping]
+        offer = json.dumps(names).encode() + MEMBER
+        if all((each.key, each.value) != (self._key, offer) for each in members):
+            await self._client.txn([], [Op.put(self._key, offer, lease=self._lease)])
+            return found.revision
         written = next((_parsed(Plan, each.value) for each in found if each.key == self._plan_key), None)
         self._plan = written or self._plan
         if members[0].key == self._key:
@@ -174,18 +182,18 @@ class PartitionMember:
             if self._plan != written:
                 write = Op.put(self._plan_key, json.dumps(self._plan), lease=self._lease)
                 await self._client.txn([Compare.exists(self._key)], [write], timeout_s=math.inf)
-        self._own(name for name in self._plan.get(self._id, ()) if name in self._partitions)
+        await self._own(set(self._plan.get(self._id, ())).intersection(names))
         return found.revision
 
-    # ---- its partitions ----------------------------------------------------------------------------------
-
-    def _own(self, names: Iterable[str]) -> None:
-        before, self._wanted = self._wanted, set(names)
-        for name in sorted(before - self._wanted):
-            if name in self._tasks:
+    async def _own(self, names: set[str]) -> None:
+        for number, name in enumerate(sorted(self._wanted - names) + sorted(names - self._wanted), 1):
+            self._wanted ^= {name}
+            if name in names and name not in self._tasks:
+                self._start(name)
+            elif name in self._tasks and name not in names:
                 self._tasks[name].cancel()
-        for name in sorted(self._wanted - self._tasks.keys()):
-            self._start(name)
+            if number % BATCH == 0:
+                await self._client.get(self._key, timeout_s=math.inf)
 
     def _start(self, name: str) -> None:
         def ended(task: "asyncio.Task[None]") -> None:
@@ -201,8 +209,6 @@ class PartitionMember:
     async def _serve(self, name: str) -> bool:
         runner = self._runner
         async with runner.lock(b"%s/partitions/%s" % (runner.name, name.encode()), self._lease) as lock:
-            while await runner.work(lock, self._partitions[name]) is WorkEnding.RETURNED:
-                if is_cancelled():
-                    break
+            while await runner.work(lock, self._partitions[name]) and not is_cancelled():  # noqa: ASYNC110
                 await asyncio.sleep(AGAIN_S)
         return False

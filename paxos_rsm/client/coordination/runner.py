@@ -1,4 +1,4 @@
-"""What ``run_as_leader``, ``run_partitions`` and ``run_every`` share: they call ``work`` while they hold a lock.
+"""What ``run_as_leader``, ``run_partitions``, ``run_every`` and ``run_cron`` share: they call ``work`` under a lock.
 
 Each of them is a loop for asyncio, which a :class:`Runner` runs in a task. Cancelling a part of the loop is a *planned
 hand-over*: the runner tells ``work`` to stop and waits until it has returned. Only then does the cancellation reach the
@@ -8,10 +8,10 @@ block that releases the lock. ``work`` runs in a task here, and in a thread in `
 import asyncio
 import inspect
 import logging
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine
 from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
-from enum import Enum, auto
 from functools import partial
 from typing import Any, TypeAlias
 
@@ -23,23 +23,18 @@ from paxos_rsm.client.coordination.owners import this_caller
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.remote_kv import QueueClient
 from paxos_rsm.client.types import StrOrBytes
-from paxos_rsm.errors import (
-    DeadlineExceeded,
-    InvalidArgument,
-    LeaseLost,
-    ResourceExhausted,
-    Unavailable,
-    UnknownOutcome,
-)
+from paxos_rsm.errors import DeadlineExceeded, InvalidArgument, LeaseLost, Unavailable, UnknownOutcome
 from paxos_rsm.util.arguments import check_callback, is_seconds
 from paxos_rsm.util.clean_up import is_cancelled, without_stray_cancellation
+from paxos_rsm.util.locking.kept_alive import TRANSIENT
+from paxos_rsm.util.locking.places import shown
 
-TRANSIENT = (LeaseLost, Unavailable, DeadlineExceeded, UnknownOutcome)
-"""Errors of ``work`` after which the call campaigns again."""
 SLOW_STOP_S = 10.0
 """Seconds after which the log warns that ``work`` has not stopped."""
 GRACE_S_MAX = 1e8
 """Stands for an infinite ``grace_s``, which not every event loop accepts."""
+WARN_AGAIN_S = 60.0
+"""Minimum seconds between two warnings of one call about failed attempts."""
 
 Ended: TypeAlias = Callable[[BaseException | None], None]
 """Is called on the event loop when ``work`` has ended, with its exception."""
@@ -52,19 +47,39 @@ class WrongKindOfWork(InvalidArgument):
     """``work`` was written for the other client. This ends every call, even ``run_every``."""
 
 
-class WorkEnding(Enum):
-    RETURNED = auto()
-    FAILED = auto()
-    """It has raised an exception that does not end the call."""
-    INTERRUPTED = auto()
-    """It was told to stop, so it may be incomplete even if it has returned."""
+class Retries:
+    """Retries after ``errors``, and logs them. The transport reports outages, so only other errors are warnings."""
+
+    def __init__(self, action: str, *errors: type[Exception]) -> None:
+        self._action = action
+        self._errors = errors
+        self._quiet_until = -math.inf
+
+    async def until(self, attempt: Callable[[], Awaitable[bool]]) -> None:
+        """Repeats ``attempt`` until it returns True, with exponential back-off and jitter."""
+        loop, pauses_s = asyncio.get_running_loop(), back_off()
+        while True:
+            began = loop.time()
+            try:
+                if await attempt():
+                    return
+            except self._errors as error:
+                level = logging.INFO
+                if not is_transient(error) and loop.time() >= self._quiet_until:
+                    level, self._quiet_until = logging.WARNING, loop.time() + WARN_AGAIN_S
+                log.log(level, "could not %s, trying again: %s", self._action, error)
+            if is_cancelled():
+                raise asyncio.CancelledError
+            if loop.time() - began > PAUSE_S_MAX:  # it does not spin, so it need not slow down
+                pauses_s = back_off()
+            await asyncio.sleep(next(pauses_s))
 
 
 def is_transient(error: BaseException) -> bool:
     """Whether the call campaigns again after ``error``. A task group of ``work`` raises its errors as a group."""
     if isinstance(error, BaseExceptionGroup):
         return all(map(is_transient, error.exceptions))
-    return isinstance(error, TRANSIENT)
+    return isinstance(error, LeaseLost | Unavailable | DeadlineExceeded | UnknownOutcome)
 
 
 async def outlast(running: "Collection[asyncio.Future[Any]]") -> None:
@@ -75,10 +90,7 @@ async def outlast(running: "Collection[asyncio.Future[Any]]") -> None:
 
 
 class Runner:
-    """One call of ``run_as_leader``, ``run_partitions`` or ``run_every``.
-
-    ``parameters`` names the arguments with which it calls ``work``.
-    """
+    """One call of a method such as ``run_as_leader``. ``parameters`` names the arguments of ``work``."""
 
     WRONG_KIND = "AsyncClient needs a coroutine function as work; define it with async def, or use Client"
 
@@ -102,7 +114,8 @@ class Runner:
             raise InvalidArgument(f"grace_s={grace_s!r} is not a time in seconds; for no limit give math.inf")
         self.client = client
         self.ttl_s = ttl_s
-        self._label = repr(self.name.decode(errors="replace"))
+        self._label = shown(self.name)
+        self.retry = Retries(f"run {self._label}", LeaseLost, *TRANSIENT).until
         self._work = work
         self._grace_s = grace_s
         self._task: asyncio.Task[None] | None = None
@@ -135,8 +148,6 @@ class Runner:
             lambda _: ended(asyncio.CancelledError() if task.cancelled() else task.exception())
         )
         return task.cancel
-
-    # ---- the call ----------------------------------------------------------------------------------------
 
     async def run(self, loop: Loop) -> None:
         """Runs ``loop`` until it ends, the client is closed, or the caller is cancelled."""
@@ -205,27 +216,10 @@ class Runner:
                 lock._abandon()  # the log has one line for the lease, and needs none for each of its locks
             await lock._end_block(None, raise_if_lost=False)
 
-    async def retry(self, attempt: Callable[[], Awaitable[bool]]) -> None:
-        """Repeats ``attempt`` until it returns True, with exponential back-off and jitter. Raises permanent errors."""
-        loop, pauses_s = asyncio.get_running_loop(), back_off()
-        while True:
-            began = loop.time()
-            try:
-                if await attempt():
-                    return
-            except (*TRANSIENT, ResourceExhausted) as error:
-                log.info("%s tries again after %r", self._label, error)
-            if is_cancelled():
-                raise asyncio.CancelledError
-            if loop.time() - began > PAUSE_S_MAX:  # it does not spin, so it need not slow down
-                pauses_s = back_off()
-            await asyncio.sleep(next(pauses_s))
+    async def work(self, lock: AsyncHold, *arguments: object, may_fail: bool = False) -> bool:
+        """Calls ``work``, and returns whether it has finished. Work that was told to stop may be incomplete.
 
-    async def work(
-        self, lock: AsyncHold, *arguments: object, survives: Callable[[BaseException], bool] = is_transient
-    ) -> WorkEnding:
-        """Calls ``work`` and waits for its end. Logs the errors that the call ``survives``; others end the call.
-
+        Transient errors are logged, and others end the call. With ``may_fail``, any error is logged and finishes it.
         A cancellation tells ``work`` to stop, and is not raised. The caller checks :func:`is_cancelled`.
         """
         if self._grace is not None:
@@ -252,13 +246,14 @@ class Runner:
 
         error = outcome.result()
         if error is None:
-            return WorkEnding.RETURNED if lock.held else WorkEnding.INTERRUPTED
-        if survives(error):
+            return lock.held
+        is_failure = isinstance(error, Exception) and not isinstance(error, WrongKindOfWork)
+        if is_failure and (may_fail or is_transient(error)):
             trace = None if is_transient(error) else error
             log.warning("the work of %s failed: %r", self._label, error, exc_info=trace)
-            return WorkEnding.FAILED if lock.held else WorkEnding.INTERRUPTED
+            return may_fail and lock.held
         if not (isinstance(error, asyncio.CancelledError) and lock.lost.is_set()):
             self.stop(error)
             with suppress(asyncio.CancelledError):  # takes the cancellation here, not in the release
                 await asyncio.sleep(0)
-        return WorkEnding.INTERRUPTED
+        return False

@@ -25,11 +25,7 @@ class Update:
     """One call of ``update``. ``change`` runs in the caller's task or thread, so it may use the client."""
 
     def __init__(
-        self,
-        client: QueueClient,
-        key: StrOrBytes,
-        change: Callable[[bytes | None], Any],
-        timeout_s: float | None,
+        self, client: QueueClient, key: StrOrBytes, change: Callable[[Any], Any], timeout_s: float | None
     ) -> None:
         self._key = to_bytes(key)
         if not callable(change):
@@ -45,32 +41,32 @@ class Update:
     async def run(self) -> bytes:
         while True:
             changed = self._change(await self._read())
-            new = _checked(await changed if inspect.isawaitable(changed) else changed)
-            if await self._write(new):
+            new = await self._write(await changed if inspect.isawaitable(changed) else changed)
+            if new is not None:
                 return new
 
     def run_in_thread(self, background: Background) -> bytes:
         if inspect.iscoroutinefunction(self._change):
             raise InvalidArgument("Client.update needs a plain function; AsyncClient can await one")
         while True:
-            new = _checked(self._change(background.run(self._read)))
-            if background.run(partial(self._write, new)):
+            changed = self._change(background.run(self._read))
+            if (new := background.run(partial(self._write, changed))) is not None:
                 return new
 
     async def _read(self) -> bytes | None:
         self._attempt_began = asyncio.get_running_loop().time()
-        if not self._conflicts:
-            self._began = self._attempt_began
+        self._began = self._began or self._attempt_began
         found = await self._client.get(self._key, timeout_s=self._timeout_s)
         self._revision = found.mod_revision
         return found.value
 
-    async def _write(self, new: bytes) -> bool:
-        """Returns whether it has written. After a conflict it first backs off, in multiples of an attempt's time."""
+    async def _write(self, changed: Any) -> bytes | None:
+        """Returns the written value. After a conflict it backs off, in multiples of an attempt's time."""
+        new = to_bytes(changed, "the result of update's function")
         is_unchanged = Compare.mod_revision(self._key, "==", self._revision)
         put = Op.put(self._key, new, ignore_lease=self._revision > 0)
         if await self._client.txn([is_unchanged], [put], timeout_s=self._timeout_s):
-            return True
+            return new
         now = asyncio.get_running_loop().time()
         self._conflicts += 1
         window_s = (now - self._attempt_began) * 2 ** min(self._conflicts, 16)
@@ -80,8 +76,4 @@ class Update:
                 f"not executed: other clients changed {self._key!r} during each of {self._conflicts} attempts"
             )
         await asyncio.sleep(pause_s)
-        return False
-
-
-def _checked(new: Any) -> bytes:
-    return to_bytes(new, "the result of update's function")
+        return None

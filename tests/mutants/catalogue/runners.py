@@ -6,8 +6,8 @@ RUNNERS = (
     Mutant(
         name="leader-gives-up-after-a-loss",
         at="client.coordination.leader:lead",
-        old="is WorkEnding.RETURNED",
-        new="is not WorkEnding.FAILED",
+        old="await runner.work(lock)",
+        new="await runner.work(lock) or not lock.held",
         rule="a leader campaigns again after any loss",
         why="work that was stopped by a loss counts as finished, so the call returns",
         program="leaders",
@@ -23,7 +23,7 @@ RUNNERS = (
     ),
     Mutant(
         name="begun-run-counts-as-done",
-        at="client.coordination.intervals:Timetable._next",
+        at="client.coordination.intervals:Timetable.next_run",
         old="RunState.RUNNING if self._repeat else RunState.DONE",
         new="RunState.DONE",
         rule="another machine repeats a run whose machine has died",

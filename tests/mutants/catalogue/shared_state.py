@@ -14,9 +14,9 @@ SHARED_STATE = (
     ),
     Mutant(
         name="member-ignores-its-deleted-key",
-        at="client.coordination.group:AsyncGroup._has_no_place",
-        old="all(map(self._is_foreign, self._places()))",
-        new="bool(self._rivals()) and all(map(self._is_foreign, self._places()))",
+        at="client.coordination.group:AsyncGroup._stay",
+        old="not self._places(own=True)",
+        new="self._places(own=False) and not self._places(own=True)",
         rule="a member registers again",
         why="a member whose key is deleted stays out of the group as long as its lease lives",
         program="groups",

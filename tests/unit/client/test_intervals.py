@@ -43,7 +43,8 @@ def times(fleet):
 
 async def by_cron(kv, interval_s=HOUR, *, finishes=True):
     """Returns the scheduled time of the run, in hours; None if it is skipped."""
-    timetable = Timetable(kv, "job", interval_s, by_cron=True)
+    timetable = Timetable(kv, "job", interval_s)
+    timetable.started_at = asyncio.get_running_loop().time()
     async with kv.lock("job") as lock:
         if (run := await timetable.begin(lock)) is None:
             return None
@@ -172,6 +173,18 @@ async def test_cron_repeats_a_run_only_within_its_interval(kv, server_clocks):
     assert await by_cron(kv, finishes=False) == 1
     assert await by_cron(kv) == 1
     assert await by_cron(kv) is None
+
+
+@pytest.mark.parametrize(("finishes", "expected"), [(True, None), (False, 0)])
+async def test_a_crontab_line_that_waits_stays_in_its_interval(kv, server_clocks, finishes, expected):
+    server_clocks(50)
+    waiting = Timetable(kv, "job", 100)
+    waiting.started_at = asyncio.get_running_loop().time()
+    assert await by_cron(kv, 100, finishes=finishes) == 0
+    await asyncio.sleep(60)
+    run, _ = await waiting.next_run()
+    assert (run and run.at_ms / 1000 - MIDNIGHT) == expected
+    assert await by_cron(kv, 100) == 100 / HOUR
 
 
 async def test_a_late_finish_does_not_overwrite_the_next_run(kv, server_clocks):

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from paxos_rsm import InvalidArgument
+from paxos_rsm import InvalidArgument, ResourceExhausted
 from paxos_rsm.client.coordination.partitions import by_name, spread
 from tests.stage import settle, simulated, until
 
@@ -33,6 +33,34 @@ def test_plans_are_even_and_only_the_share_of_a_joining_or_leaving_member_moves(
         moved = {name for name, _ in owners(plan).items() - owners(before).items()}
         assert moved == {*before.get(changed, ()), *plan.get(changed, ())}
         assert spread(dict.fromkeys(members, names), plan) == plan
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_unequal_offers_settle_on_a_plan_that_no_move_improves(seed):
+    chance, names = Random(seed), [str(number) for number in range(60)]
+    offers = {member: chance.sample(names, chance.randrange(60)) for member in "abcde"}
+    plan = {"a": names, "b": names}
+    for _ in range(5):
+        plan = spread(offers, plan)
+    assert spread(offers, plan) == plan
+    assert sorted(itertools.chain(*plan.values())) == sorted(set().union(*offers.values()))
+    for giver, taker in itertools.permutations(plan, 2):
+        assert set(plan[giver]) <= set(offers[giver])
+        assert len(plan[giver]) - len(plan[taker]) < 2 or not set(plan[giver]) & set(offers[taker])
+
+
+def test_the_cost_of_a_plan_is_linear_with_unequal_offers():
+    class Name(str):
+        __slots__ = ()
+
+        def __hash__(self):
+            next(lookups)
+            return super().__hash__()
+
+    lookups, names = itertools.count(), [Name(number) for number in range(2000)]
+    plan = spread({"old": names, "new": names[:1000]}, {"old": names})
+    assert set(plan["new"]) == set(names[:1000])
+    assert next(lookups) < 20 * len(names)
 
 
 @pytest.mark.parametrize("partitions", ["abc", b"abc", 12, None, [], [1, "1"], [1.5], [(1, 2)]])
@@ -131,6 +159,63 @@ async def test_a_lost_lease_is_not_logged_for_each_partition(fleet, server, capl
     assert "partitions/" not in caplog.text
 
 
+@pytest.mark.parametrize("has_peer", [False, True])
+async def test_after_a_loss_only_the_partition_of_slow_work_waits(kv, fleet, has_peer):
+    running, may_return = [], asyncio.Event()
+
+    async def work(partition, _lock):
+        running.append(partition)
+        try:
+            await asyncio.Event().wait()
+        finally:
+            if partition == 0:
+                await may_return.wait()
+            running.remove(partition)
+
+    calling = asyncio.create_task(kv.run_partitions("job", range(4), work))
+    await until(lambda: len(running) == 4)
+    await kv.revoke(*await kv.leases())
+    await asyncio.sleep(3)
+    assert (running[0], sorted(running), len(await kv.range(prefix="job/partitions/"))) == (
+        0,
+        [0, 1, 2, 3],
+        3,
+    )
+    if has_peer:
+        fleet.start("b", "run_partitions", [0])
+        await shares(fleet, b=1)
+        await fleet.clients["b"].close()
+    may_return.set()
+    await until(lambda: running[-1] == 0)
+    assert sorted(running) == [0, 1, 2, 3]
+    await kv.close()
+    await calling
+
+
+async def test_closing_waits_for_work_of_a_lost_lease(fleet, kv):
+    fleet.stop_s = 5
+    fleet.start("a", "run_partitions", [0])
+    await shares(fleet, a=1)
+    await kv.revoke(*await kv.leases())
+    await asyncio.sleep(2)
+    await fleet.clients["a"].close()
+    assert (len(fleet.runs), fleet.running) == (1, [])
+
+
+async def test_work_continues_while_the_plan_cannot_be_written(fleet, kv, monkeypatch):
+    async def refuse(*_, **__):
+        raise ResourceExhausted("the store is full")
+
+    fleet.start("a", "run_partitions", range(2))
+    await shares(fleet, a=2)
+    with monkeypatch.context() as patch:
+        patch.setattr(fleet.clients["a"], "txn", refuse)
+        await kv.delete(prefix="job/members/")
+        await asyncio.sleep(5)
+    await asyncio.sleep(3)
+    assert len(await kv.range(prefix="job/members/")) == len(fleet.runs) == len(fleet.running) == 2
+
+
 async def test_work_that_returns_is_called_again_under_the_same_lock(fleet):
     fleet.work_s = 0
     fleet.start("a", "run_partitions", ["eu"])
@@ -153,6 +238,17 @@ async def test_an_error_in_one_partition_stops_the_others(kv):
         await kv.run_partitions("job", range(3), work)
     assert not running
     assert not await kv.range(prefix="")
+
+
+async def test_partitions_start_in_batches(fleet, monkeypatch):
+    async def hang(*_, **__):
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("paxos_rsm.client.coordination.partitions.BATCH", 3)
+    fleet.start("a", "run_partitions", range(10))
+    monkeypatch.setattr(fleet.clients["a"], "get", hang)
+    await asyncio.sleep(1)
+    assert len(fleet.runs) == 3
 
 
 @pytest.mark.slow

@@ -14,6 +14,7 @@ from paxos_rsm import (
     InvalidArgument,
     LeaseLost,
     Op,
+    ResourceExhausted,
     SessionExpired,
     Unavailable,
     UnknownOutcome,
@@ -142,6 +143,27 @@ async def test_transient_errors_are_logged_and_back_off(kv, call, caplog):
     assert pauses[0] < 0.2 < 0.8 < pauses[-1]
     assert not await kv.range(prefix="")
     assert not await kv.leases()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("call", [CALLS["partitions"], CALLS["every"]], ids=["partitions", "every"])
+async def test_a_full_store_is_logged_once_a_minute_and_outlasted(kv, call, monkeypatch, caplog):
+    working = asyncio.Event()
+
+    async def refuse(*_, **__):
+        raise ResourceExhausted("the store is full")
+
+    async def work(*_):
+        working.set()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(kv, "txn", refuse)
+        calling = asyncio.create_task(call(kv, work))
+        await asyncio.sleep(70)
+    assert caplog.text.count("the store is full") == 2
+    await working.wait()
+    await kv.close()
+    await calling
 
 
 @each_call

@@ -9,6 +9,7 @@ from queue import SimpleQueue
 import pytest
 
 from paxos_rsm import InvalidArgument, LeaseLost
+from tests.integration.waiting import eventually
 from tests.unit.client.calls import LONG_S
 from tests.unit.client.test_blocking import run
 from tests.unit.client.test_client import in_thread
@@ -79,6 +80,83 @@ async def test_a_coroutine_function_is_refused(server, call, work):
             call(client, work)
 
     await run(server, program)
+
+
+async def test_a_thread_that_is_slow_to_start_does_not_block_the_client(server, monkeypatch):
+    starting, may_start, start = threading.Event(), threading.Event(), threading.Thread.start
+
+    def start_slowly(thread):
+        if thread.name == "paxos_rsm work":
+            starting.set()
+            may_start.wait(LONG_S)
+        start(thread)
+
+    def program(client):
+        with ThreadPoolExecutor() as pool:
+            calling = pool.submit(client.run_as_leader, "job", lambda _: order.append("work"))
+            assert starting.wait(LONG_S)
+            client.get("key")
+            order.append("get")
+            may_start.set()
+            calling.result()
+
+    order = []
+    monkeypatch.setattr(threading.Thread, "start", start_slowly)
+    await run(server, program)
+    assert order == ["get", "work"]
+
+
+async def test_work_is_not_started_after_it_was_told_to_stop(server, monkeypatch):
+    start, locks = threading.Thread.start, []
+
+    def start_slowly(thread):
+        start(thread)
+        if thread.name == "paxos_rsm work":
+            thread.join(LONG_S)
+
+    def program(client):
+        def work(_partition, lock):
+            locks.append(lock)
+            eventually(lambda: len(client.range(prefix="job/partitions/")) == 2, "both locks")
+            client.close()
+            assert lock.lost.wait(LONG_S)
+
+        client.run_partitions("job", range(2), work, grace_s=LONG_S)
+
+    monkeypatch.setattr(threading.Thread, "start", start_slowly)
+    await run(server, program)
+    assert len(locks) == 1
+
+
+async def test_a_thread_that_cannot_start_ends_the_call(server, monkeypatch):
+    start = threading.Thread.start
+
+    def refuse(thread):
+        if thread.name == "paxos_rsm work":
+            raise RuntimeError("can't start new thread")
+        start(thread)
+
+    def program(client):
+        with pytest.raises(RuntimeError, match="new thread"):
+            client.run_partitions("job", range(2), lambda *_: None)
+        assert not client.leases()
+
+    monkeypatch.setattr(threading.Thread, "start", refuse)
+    await run(server, program)
+
+
+@pytest.mark.slow
+async def test_run_cron_runs_work_in_a_thread(server):
+    def program(client):
+        def work(scheduled_at, lock):
+            seen.append((scheduled_at % 1, lock.held))
+            client.close()
+
+        client.run_cron("job", "* * * * * *", work)
+
+    seen = []
+    await run(server, program)
+    assert seen == [(0, True)]
 
 
 async def test_close_gives_up_on_work_that_ignores_lost(server):

@@ -155,6 +155,15 @@ def test_a_caller_waits_for_a_run_and_repeats_it_if_its_machine_dies(server, run
     assert run("lock", "--every", "1000w", "l", "7").exit_code == 7
 
 
+def test_a_caller_that_waits_into_the_next_interval_keeps_its_own(server, runs, monkeypatch):
+    loop = here().loop
+    began = loop.time()
+    monkeypatch.setattr("time.time_ns", lambda: int((1_000_050 + loop.time() - began) * 1e9))
+    hold(server, ttl_s=60)
+    assert [run("lock", "--every", "100s", "l", code).exit_code for code in "780"] == [7, 8, 0]
+    assert runs == ["7", "8"]
+
+
 def test_callers_do_not_pile_up_behind_a_run_that_hangs(server, runs):
     hold(server, ttl_s=100)
     refused("lock", "--every", "1s", "l", "0", code=75)

@@ -5,7 +5,14 @@ from collections import Counter
 
 import pytest
 
-from paxos_rsm import AsyncClient, DeadlineExceeded, InvalidArgument, Unavailable, UnknownOutcome
+from paxos_rsm import (
+    AsyncClient,
+    DeadlineExceeded,
+    InvalidArgument,
+    ResourceExhausted,
+    Unavailable,
+    UnknownOutcome,
+)
 from paxos_rsm.client.coordination.barrier import PARTIES_MAX, AsyncBarrier
 from tests.stage import settle, simulated
 
@@ -126,6 +133,20 @@ async def test_another_count_is_refused_while_parties_wait_and_accepted_later(kv
             await kv.barrier("b", parties).wait()
     assert await asyncio.gather(first, kv.barrier("b", 2).wait()) == [0, 1]
     assert await kv.barrier("b", 1).wait() == 0
+
+
+async def test_a_refused_opening_is_raised_and_the_party_does_not_count(kv, other, monkeypatch):
+    first, txn = await arrive(other.barrier("b", 2)), kv.txn
+
+    async def refuse_openings(conditions, *arguments, **options):
+        if conditions:
+            raise ResourceExhausted("the store is full")
+        return await txn(conditions, *arguments, **options)
+
+    monkeypatch.setattr(kv, "txn", refuse_openings)
+    with pytest.raises(ResourceExhausted, match="full"):
+        await kv.barrier("b", 2).wait(5)
+    assert await asyncio.gather(first, other.barrier("b", 2).wait()) == [0, 1]
 
 
 async def test_other_keys_below_the_name_are_no_parties(kv):

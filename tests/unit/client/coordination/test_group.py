@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from paxos_rsm import AsyncClient, DeadlineExceeded, InvalidArgument, Unavailable
+from paxos_rsm import AsyncClient, DeadlineExceeded, InvalidArgument, ResourceExhausted, Unavailable
 from tests.stage import simulated, until
 
 pytestmark = simulated
@@ -66,7 +66,7 @@ async def test_a_member_is_back_after_an_outage_and_knows_the_age_meanwhile(kv, 
 
 async def test_a_restarted_member_replaces_its_old_key(kv):
     dead = await kv.grant(600)
-    await kv.put(f"g/{dead.id:x}", "a=old", lease=dead)
+    await kv.put(f"g/{dead.id:x}", "a=old (member)", lease=dead)
     async with kv.group("g") as observer:
         assert observer.members == {"a": b"old"}
         async with kv.group("g", "a", value="new") as group:
@@ -84,6 +84,30 @@ async def test_of_two_processes_with_one_name_the_earlier_one_stands_by(kv, capl
             assert first.members == second.members == {"a": b"second"}
             assert caplog.text.count("another process") == 1
         await until(lambda: first.members == {"a": b"first"})
+
+
+async def test_a_lock_of_the_same_name_is_no_member_and_is_not_evicted(kv):
+    async with kv.lock("g", owner="a=1") as lock, kv.group("g") as observer:
+        assert observer.members == {}
+        async with kv.group("g", "a", value="2") as group:
+            assert group.members == {"a": b"2"}
+            assert await kv.get(lock.key)
+
+
+@pytest.mark.parametrize(
+    "error", [ResourceExhausted("the store is full"), InvalidArgument("permission denied")]
+)
+async def test_a_member_that_cannot_register_again_warns_once(kv, monkeypatch, caplog, error):
+    async def refuse(*_, **__):
+        raise error
+
+    async with kv.group("g", "a") as group:
+        with monkeypatch.context() as patch:
+            patch.setattr(kv, "txn", refuse)
+            await kv.delete(prefix="g/")
+            await asyncio.sleep(15)
+        assert caplog.text.count(str(error)) == 1
+        assert await group.wait({}) == {"a": b""}
 
 
 async def test_closing_the_client_leaves_the_group(kv, server):

@@ -1,0 +1,84 @@
+"""``run_cron``: a timetable whose intervals begin at the times of a cron expression.
+
+The key NAME/cron says since when the schedule applies, as in ``1766750400 0 30 2 * * * UTC``. Earlier runs are not due.
+"""
+
+from bisect import bisect
+from contextlib import suppress
+from datetime import UTC, datetime, timezone, tzinfo
+from zoneinfo import ZoneInfo
+
+from paxos_rsm.client.coordination.intervals import ScheduledRun, Timetable, clock_ms, log
+from paxos_rsm.client.coordination.runner import Runner
+from paxos_rsm.client.txn import Op
+from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.util.arguments import is_seconds
+from paxos_rsm.util.missing_packages import needs_extra
+
+with needs_extra("cron", "run_cron"):
+    from cronsim import CronSim, CronSimError
+
+ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
+ALIASES |= {"@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@midnight": "0 0 * * *"}
+
+
+class CronTimetable(Timetable):
+    def __init__(self, runner: Runner, expression: str, tz: object, max_delay_s: float, repeat: bool) -> None:
+        super().__init__(runner.client, runner.name, interval_s=1, repeat=repeat)
+        if not is_seconds(max_delay_s) or max_delay_s < 0:
+            raise InvalidArgument(f"max_delay_s={max_delay_s!r} is not a time of at least 0 seconds")
+        self._max_delay_s = max(max_delay_s, 1)  # even a punctual run begins slightly late
+        self._zone = _zone(tz)
+        fields = ALIASES.get(text := str(expression).strip().lower(), text).split()
+        # cronsim applies Debian's rules for daylight saving time only to five fields, so the seconds are added later.
+        seconds = fields.pop(0) if len(fields) == 6 else "0"
+        self._minutes = " ".join(fields)
+        try:
+            self._seconds = sorted(CronSim(f"{seconds} * * * *", datetime.min).minutes)
+            self._after_s(0)
+        except (CronSimError, StopIteration) as error:
+            why = str(error) or "It never matches"
+            raise InvalidArgument(f"{expression!r} is not a valid cron expression: {why}") from None
+        self._cron_key = runner.name + b"/cron"
+        self._schedule = f"{seconds} {self._minutes} {self._zone}".encode()
+        self._since_ms = self._current_ms = self._next_ms = 0
+
+    def _after_s(self, now_s: int) -> int:
+        """Returns the next scheduled time. In an hour that is repeated, cronsim may first yield times that are over."""
+        minutes = CronSim(self._minutes, datetime.fromtimestamp(now_s - 60, self._zone))
+        times = (int(minute.timestamp()) + second for minute in minutes for second in self._seconds)
+        return next(at_s for at_s in times if at_s > now_s)
+
+    def _interval_at(self, now_ms: int) -> tuple[int, int]:
+        if not self._current_ms <= now_ms < self._next_ms:
+            now_s = now_ms // 1000  # cronsim's reverse order misses times in a repeated hour, so search
+            self._current_ms = bisect(range(now_s), now_s, key=self._after_s) * 1000
+            self._next_ms = self._after_s(now_s) * 1000
+        return self._current_ms, self._next_ms
+
+    async def next_run(self, timeout_s: float | None = None) -> tuple[ScheduledRun | None, int]:
+        if not self._since_ms:
+            found = await self._client.get(self._cron_key, timeout_s=timeout_s)
+            since_s, _, schedule = (found.value or b"").partition(b" ")
+            if schedule != self._schedule or not since_s.isdigit():
+                since_s = b"%d" % (await clock_ms(self._client) // 1000)
+                await self._client.txn([], [Op.put(self._cron_key, since_s + b" " + self._schedule)])
+            self._since_ms = int(since_s) * 1000
+        return await super().next_run(timeout_s)
+
+    def _may_begin(self, at_ms: int, now_ms: int) -> bool:
+        self._since_ms = min(self._since_ms, now_ms)  # the clock may have been wrong
+        if at_ms > self._since_ms and (late_s := (now_ms - at_ms) / 1000) >= self._max_delay_s:
+            log.warning("skipping the run of %r that is %d s late; see max_delay_s", self._cron_key, late_s)
+            self._since_ms = at_ms
+        return at_ms > self._since_ms
+
+
+def _zone(tz: object) -> tzinfo:
+    if isinstance(
+        tz, timezone | ZoneInfo
+    ):  # a zone of pytz would give wrong offsets, so only its name counts
+        return tz
+    with suppress(KeyError, ValueError, OSError):
+        return UTC if str(tz).strip().upper() == "UTC" else ZoneInfo(str(tz).strip())
+    raise InvalidArgument(f"tz={tz!r} is not a known time zone; give a name such as 'Europe/Berlin'")

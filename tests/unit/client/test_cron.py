@@ -1,0 +1,197 @@
+"""``run_cron``: daylight saving time, missed runs, changed schedules, and what it accepts."""
+
+import asyncio
+import math
+import subprocess
+import sys
+import time
+from datetime import UTC, datetime, timedelta, timezone
+from types import SimpleNamespace
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from paxos_rsm import InvalidArgument
+from paxos_rsm.client.coordination.cron import CronTimetable
+from tests.stage import simulated, until
+from tests.unit.client.test_runner import forever
+
+pytestmark = simulated
+
+BERLIN = ZoneInfo("Europe/Berlin")
+
+
+def seconds(text):
+    moment = datetime.fromisoformat(text)
+    return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch, simulated_loop):
+    """Returns a function that sets the clock of the servers."""
+
+    def set_to(text):
+        offset_s = seconds(text) - simulated_loop.time()
+        monkeypatch.setattr(time, "time_ns", lambda: int((offset_s + simulated_loop.time()) * 1e9))
+
+    set_to("2027-01-01 02:00")
+    return set_to
+
+
+def times(fleet, zone=UTC):
+    return [
+        datetime.fromtimestamp(run.subject, zone).strftime("%d %H:%M%z").removesuffix("+0000")
+        for run in fleet.runs
+    ]
+
+
+async def visit(fleet, clock, at, *arguments, **options):
+    """Runs one process for a few seconds."""
+    clock(at)
+    fleet.work_s = 0
+    fleet.start(at, "run_cron", *arguments, **options)
+    await asyncio.sleep(3)
+    await fleet.clients[at].close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("expression", "day", "expected"),
+    [
+        ("30 2 * * *", "03-28", ["28 03:00+0200", "29 02:30+0200"]),
+        ("15 30 2 * * *", "03-28", ["28 03:00+0200", "29 02:30+0200"]),
+        ("30 * 28 * *", "03-28", ["28 01:30+0100", "28 03:30+0200"]),
+        ("30 2 * * *", "10-31", ["31 02:30+0200", "01 02:30+0100"]),
+        ("15 30 2 * * *", "10-31", ["31 02:30+0200", "01 02:30+0100"]),
+        ("30 * 31 * *", "10-31", ["31 02:30+0200", "31 02:30+0100"]),
+    ],
+)
+async def test_both_changes_of_daylight_saving_time(fleet, clock, monkeypatch, expression, day, expected):
+    """Two processes run through the night of the change and the next one. The clock skips the time between runs."""
+    monkeypatch.setattr("paxos_rsm.client.coordination.intervals.SLEEP_S_MAX", 5)
+    midnight = datetime.fromisoformat(f"2027-{day} 00:00Z")
+    clock(str(midnight))
+    fleet.work_s = 0
+    for name in "ab":
+        fleet.start(name, "run_cron", expression, tz="Europe/Berlin", max_delay_s=10)
+    await asyncio.sleep(1)
+    next_night = [24.5, 25, 25.5] if expression.endswith("* * *") else []
+    for hours in [0.5, 1, 1.5, 2, *next_night]:
+        clock(str(midnight + timedelta(hours=hours, seconds=-6)))
+        await asyncio.sleep(25)
+    assert times(fleet, BERLIN) == expected
+
+
+@pytest.mark.parametrize(
+    ("now", "last", "following"),
+    [
+        ("03-28 01:59+01", "03-27 02:30+01", "03-28 03:00+02"),
+        ("03-28 03:00+02", "03-28 03:00+02", "03-29 02:30+02"),
+        ("10-31 02:10+02", "10-30 02:30+02", "10-31 02:30+02"),
+        ("10-31 02:10+01", "10-31 02:30+02", "11-01 02:30+01"),
+        ("10-31 02:40+01", "10-31 02:30+02", "11-01 02:30+01"),
+    ],
+)
+def test_a_process_that_starts_during_a_change_knows_the_times_around_it(now, last, following):
+    now_ms, *expected = (int(seconds(f"2027-{each}") * 1000) for each in (now, last, following))
+    assert list(timetable("30 2 * * *", BERLIN)._interval_at(now_ms)) == expected
+
+
+async def test_the_first_run_is_at_the_next_scheduled_time(fleet, clock):
+    clock("2027-01-01 02:30:50")
+    fleet.work_s = 0
+    for name in "ab":
+        fleet.start(name, "run_cron", "* * * * *")
+    await asyncio.sleep(9)
+    assert not fleet.runs
+    await asyncio.sleep(2)
+    assert times(fleet) == ["01 02:31"]
+
+
+@pytest.mark.parametrize(
+    ("back", "options", "expected"),
+    [
+        ("01 03:29", {}, ["01 02:30"]),
+        ("01 03:31", {}, []),
+        ("01 02:32", {"max_delay_s": 60}, []),
+        ("01 02:29:59", {"max_delay_s": 0}, ["01 02:30"]),
+        ("09 01:00", {"max_delay_s": math.inf}, ["08 02:30"]),
+    ],
+)
+async def test_a_missed_run_is_made_up_once_even_the_first(fleet, clock, caplog, back, options, expected):
+    await visit(fleet, clock, "2027-01-01 02:00", "30 2 * * *", **options)
+    await visit(fleet, clock, f"2027-01-{back}", "30  2\t* * *", **options)
+    assert caplog.text.count("max_delay_s") == (not expected)
+    await visit(fleet, clock, f"2027-01-{back}Z", "30 2 * * *", **options)
+    assert times(fleet) == expected
+
+
+@pytest.mark.parametrize(
+    ("expression", "tz"), [("45 2 * * *", "UTC"), ("30 2 * * *", timezone(timedelta(minutes=-15)))]
+)
+async def test_a_changed_schedule_begins_at_its_next_time(fleet, clock, expression, tz):
+    await visit(fleet, clock, "2027-01-01 02:29:59", "30 2 * * *")
+    for at in ("01 03:00", "02 03:00"):
+        await visit(fleet, clock, f"2027-01-{at}", expression, tz=tz)
+    assert times(fleet) == ["01 02:30", "02 02:45"]
+
+
+async def test_an_interrupted_run_is_repeated_after_max_delay(fleet, clock):
+    clock("2027-01-01 02:29:59")
+    fleet.start("a", "run_cron", "30 2 * * *")
+    await until(lambda: fleet.runs)
+    await fleet.clients["a"].close()
+    await visit(fleet, clock, "2027-01-01 05:00", "30 2 * * *")
+    assert times(fleet) == ["01 02:30", "01 02:30"]
+
+
+async def test_a_clock_that_was_far_ahead_does_not_stop_the_job(fleet, clock):
+    for at in ("2037-01-05 02:29:59", "2027-01-01 02:29:59"):
+        await visit(fleet, clock, at, "30 2 * * *")
+    assert times(fleet) == ["05 02:30", "01 02:30"]
+
+
+def timetable(expression, tz):
+    return CronTimetable(SimpleNamespace(client=None, name=b"job"), expression, tz, 3600, repeat=True)
+
+
+@pytest.mark.parametrize(
+    ("expression", "tz", "following"),
+    [
+        (" @Daily\n", "utc", "2027-01-02"),
+        ("@weekly", " Europe/Berlin ", "2027-01-03 00:00+01"),
+        ("\t0  9 * feb Mon-FRI ", UTC, "2027-02-01 09:00"),
+        ("*/20 * * * * *", "UTC", "2027-01-01 00:00:20"),
+        ("0 0 29 2 *", "UTC", "2028-02-29"),
+    ],
+)
+def test_expressions(expression, tz, following):
+    assert (
+        timetable(expression, tz)._interval_at(int(seconds("2027-01-01")) * 1000)[1]
+        == seconds(following) * 1000
+    )
+
+
+@pytest.mark.parametrize(
+    ("expression", "options", "word"),
+    [
+        *(
+            (each, {}, "cron expression")
+            for each in ("", "@reboot", "61 * * * *", "* " * 7, "0 0 30 2 *", None, 60)
+        ),
+        ("0 0 */31 2 MON#5", {}, "never matches"),
+        *(("@daily", {"tz": each}, "time zone") for each in ("Mars/Base", "Europe", "", "../etc", None)),
+        *(("@daily", {"max_delay_s": each}, "max_delay_s") for each in (-1, math.nan, "1h", None)),
+    ],
+)
+async def test_wrong_arguments_are_refused_before_anything_is_sent(kv, server, expression, options, word):
+    with pytest.raises(InvalidArgument, match=word):
+        await kv.run_cron("job", expression, forever, **options)
+    assert not server.received
+
+
+@pytest.mark.slow
+def test_a_missing_extra_is_named():
+    code = "import sys, paxos_rsm; sys.modules['cronsim'] = None; paxos_rsm.Client().run_cron('a', '@daily', print)"
+    ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert "ModuleNotFoundError: run_cron needs the package `cronsim`: " in ended.stderr
