@@ -18,7 +18,7 @@ from tests.integration.waiting import eventually
 from tests.manual import ROOT, blocks
 
 PAGE = "docs/build/recipes.md"
-EDITS = {'"schedule": 60': '"schedule": 0.3', "3600": "1", "0 * * * * ": ""}
+EDITS = {'"schedule": 60': '"schedule": 0.3', "30 2 * * *": "* * * * * *", "0 * * * * ": ""}
 WEB_WORKERS = 4
 PARTITIONS = 12
 
