@@ -57,6 +57,7 @@ DUE = {
     5: ["minutely"],
 }
 """The entries that are due in each minute."""
+LOG = "output-of-beat"
 SHORT_TTL_S = 3
 LONG_TTL_S = 3600
 """With this TTL, only a release lets a standby take over."""
@@ -83,6 +84,12 @@ class Beats:
         for key in records:
             eventually(lambda key=key: self.kv.get(key).value, key)
         self.site.wait_for_contenders("celery/tasks/leader", count)
+
+    def wait_for_retry(self):
+        log = self.site.folder / LOG
+        log.touch()
+        seen = len(log.read_text())
+        eventually(lambda: "trying again" in log.read_text()[seen:], "warning about the outage")
 
     def sent(self):
         """Returns the entry, minute and sender of each message in the broker."""
@@ -148,20 +155,21 @@ def test_a_paused_leader_repeats_nothing_and_can_lead_again(beats):
     assert beats.next_minute() == paused.pid
 
 
-def test_beat_starts_during_an_outage_and_outlasts_another(beats):
-    def wait_for_warning():
-        seen = len(log.read_text()) if log.exists() else 0
-        eventually(lambda: log.exists() and "trying again" in log.read_text()[seen:], "warning")
-
-    log = beats.site.folder / "output-of-beat"
+def test_beat_starts_during_an_outage(beats):
     with beats.site.outage():
-        beat = beats.start(SHORT_TTL_S, f"--logfile {log}")
-        wait_for_warning()
+        beat = beats.start(SHORT_TTL_S, f"--logfile {LOG}")
+        beats.wait_for_retry()
+    beats.wait_for(1)
+    assert beats.next_minute() == beat.pid
+
+
+def test_a_task_that_is_due_during_an_outage_is_sent_afterwards(beats):
+    beat = beats.start(SHORT_TTL_S, f"--logfile {LOG}")
     beats.wait_for(1)
     beats.next_minute()
     with beats.site.outage():
         beats.advance()
-        wait_for_warning()
+        beats.wait_for_retry()
     assert beats.sender() == beat.pid
 
 
