@@ -97,7 +97,7 @@ class Unavailable(ClientError, ConnectionError):
 
 
 class ResourceExhausted(ClientError):
-    """The request was not executed because a queue is full. Retry after a pause."""
+    """The request was not executed, because a queue or the store is full. A full store needs an operator."""
 
 
 class DeadlineExceeded(ClientError, TimeoutError):

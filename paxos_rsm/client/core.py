@@ -80,6 +80,8 @@ class ClientCore:
         self.given = self.endpoints = tuple(endpoints)
         self.closed = False
         self.has_warned_of_shared_objects = False
+        self.locks_quiet_until = float("-inf")
+        """Time of the event loop before which no lock warns again of a full store."""
         self._refresh_s = refresh_endpoints_s
         self.object_leases: WeakSet[AsyncObjectLease[Any]] = WeakSet()
         self._begin(session)

@@ -24,6 +24,8 @@ FIRST_TRIP_S = 0.3
 """Seconds of a round trip to a server that has neither answered nor failed yet."""
 CLEANUP_S = 1.0
 """Seconds without a reply after which a refused caller stops waiting for its key's removal or the holder's name."""
+WARN_AGAIN_S = 60.0
+"""Minimum seconds between two warnings about failed attempts."""
 
 log = logging.getLogger(__name__)
 
@@ -77,10 +79,9 @@ class Acquisition:
             self._set_timer(math.inf)
 
     def retries(self, cause: ClientError | None) -> None:
-        needs_operator = isinstance(cause, ResourceExhausted) and not isinstance(
-            self._cause, ResourceExhausted
-        )
-        level, self._cause = logging.WARNING if needs_operator else logging.INFO, cause
+        core, level, self._cause = self._claim.client._core, logging.INFO, cause
+        if isinstance(cause, ResourceExhausted) and self.loop.time() >= core.locks_quiet_until:
+            level, core.locks_quiet_until = logging.WARNING, self.loop.time() + WARN_AGAIN_S
         log.log(level, "could not acquire %s, trying again: %s", self._claim, cause)
 
     def next_pause_s(self) -> float:

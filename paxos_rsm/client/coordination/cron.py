@@ -75,9 +75,8 @@ class CronTimetable(Timetable):
 
 
 def _zone(tz: object) -> tzinfo:
-    if isinstance(
-        tz, timezone | ZoneInfo
-    ):  # a zone of pytz would give wrong offsets, so only its name counts
+    """A zone of pytz would give wrong offsets, so only its name counts."""
+    if isinstance(tz, timezone | ZoneInfo):
         return tz
     with suppress(KeyError, ValueError, OSError):
         return UTC if str(tz).strip().upper() == "UTC" else ZoneInfo(str(tz).strip())

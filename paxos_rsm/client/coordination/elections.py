@@ -83,7 +83,7 @@ class AsyncElection(Contender):
         key, token = hold.key, hold.fencing_token
         txn = proclamation(key, token, hold.lease.id if hold.lease else 0, to_bytes(value, "a value"))
         if not (await RemoteKv(self._claim.client, timeout_s).write(txn)).succeeded:
-            hold._key.lose(gone(key))
+            hold._key_lost(gone(key))
             raise gone(key)
 
     @property

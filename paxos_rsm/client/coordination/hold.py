@@ -36,9 +36,8 @@ class AsyncHold:
     """One acquisition of a lock. Its state and token never reflect any other acquisition."""
 
     _acquisition: Acquisition
-    """Made at its start."""
     _key: HoldKey
-    """Made each time that it enters the queue."""
+    """Both exist while the hold is under way. A new key is made each time that it enters the queue."""
 
     def __init__(self, claim: HoldRequest, value: bytes) -> None:
         self.lost: asyncio.Event = LossEvent(self._is_overdue)
@@ -62,8 +61,9 @@ class AsyncHold:
         """The sets that it leaves when it is released."""
         self._successor: AsyncHold | None = None
         """The next attempt of its owner, if this one was lost."""
-        self._held_until = math.inf
-        """Time of the event loop at which ``max_hold_s`` is over."""
+        self._token = 0
+        self._limit: tuple[asyncio.AbstractEventLoop, float] | None = None
+        """The event loop, and its time at which ``max_hold_s`` is over."""
         self._end_activity: Callable[[], object] | None = None
         """Ends the read, the wait or the timer of the present state."""
 
@@ -97,7 +97,7 @@ class AsyncHold:
     def fencing_token(self) -> int:
         """Create revision of the hold's key, which is higher for each later holder. Raises LeaseLost if not held."""
         self.check()
-        return self._key.place.revision
+        return self._token
 
     async def guard(self, work: Awaitable[T]) -> T:
         """Awaits ``work``. Cancels it and raises LeaseLost when ``lost`` is set."""
@@ -105,9 +105,9 @@ class AsyncHold:
 
     def _is_overdue(self) -> bool:
         """Whether a timer should have reported its loss. A blocked event loop runs its timers late."""
-        if self._machine.state is not State.HELD:
+        if (lease := self.lease) is None or self._machine.state is not State.HELD:
             return False
-        return self._key.lease._is_overdue() or self._acquisition.loop.time() >= self._held_until
+        return lease._is_overdue() or (self._limit is not None and self._limit[0].time() >= self._limit[1])
 
     def _why_stopped(self) -> LeaseLost:
         if self.loss is None and self._is_overdue():
@@ -119,6 +119,7 @@ class AsyncHold:
     def _start(self, timeout_s: float | None = None, *, waits: bool = True) -> "asyncio.Future[int]":
         """Begins to acquire. A caller that stops waiting for the future must call :meth:`_abandon`."""
         self._acquisition = Acquisition(self._claim, timeout_s, partial(self._handle, Event.ABORT))
+        token = self._acquisition.token
         self._machine.waits = waits and (timeout_s is None or timeout_s > 0)
         self._core.holds[self] = None
         if self._core.closed:
@@ -127,7 +128,7 @@ class AsyncHold:
             self._handle(Event.START)
         else:
             self._take_turn(self.lease)
-        return self._acquisition.token
+        return token
 
     def _take_turn(self, lease: AsyncLease) -> None:
         """A lease has one key for each name. So the holds of one lock object take turns with the caller's lease."""
@@ -159,13 +160,13 @@ class AsyncHold:
     def _abandon(self) -> "asyncio.Future[bytes] | None":
         """Releases it without waiting. Returns the result of the removal, or None if there is nothing to remove."""
         this_process()
-        had_key = self._machine.state in REMOVED_BY_RELEASE
+        key = self._key if self._machine.state in REMOVED_BY_RELEASE else None
         self._unlist()
         if self in self._core.holds:
             self._handle(Event.RELEASE)
         else:  # it has not started, or has no key any more
             self._machine.handle(Event.RELEASE)
-        return self._key.removal if had_key else None
+        return None if key is None else key.removal
 
     def _release(
         self, timeout_s: float | None, error_for: ErrorFor = lambda failure: failure
@@ -209,6 +210,10 @@ class AsyncHold:
 
     def _lease_ended(self, loss: LeaseLost) -> None:
         self._handle(Event.LEASE_LOST, loss)
+
+    def _key_lost(self, loss: LeaseLost) -> None:
+        if self._machine.state is State.HELD:
+            self._key.lose(loss)
 
     def _client_closed(self) -> None:
         if self.was_admitted:
@@ -286,10 +291,11 @@ class AsyncHold:
 
     def _admit(self) -> None:
         if (limit_s := self._claim.max_hold_s) is not None and limit_s < math.inf:
-            self._held_until = self._acquisition.loop.time() + limit_s
+            self._limit = (loop := self._acquisition.loop), loop.time() + limit_s
             self._after(limit_s, self._overstayed)
         self.was_admitted = self._key.lease.protects = True
-        self._acquisition.succeed(self._key.place.revision)
+        self._token = self._key.place.revision
+        self._acquisition.succeed(self._token)
 
     def _report_loss(self, error: ClientError | None, level: int) -> None:
         self._key.stop_watching()
@@ -301,6 +307,8 @@ class AsyncHold:
     def _forget(self) -> None:
         del self._core.holds[self]
         self._acquisition.key_is_gone()
+        for name in ("_acquisition", "_key"):  # their timers and errors would keep the caller's context alive
+            vars(self).pop(name, None)
         lease = self._claim.lease
         if lease is not None and self in (turns := lease.uses.get(self._full_name, {})):
             had_turn = next(iter(turns)) is self

@@ -12,7 +12,7 @@ from paxos_rsm.client.coordination.hold_request import HoldRequest
 from paxos_rsm.client.coordination.waiters import POLL_S, SHORT_QUEUE, QueueWaiters
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.transport.window import Command
-from paxos_rsm.errors import ClientError, LeaseLost, UnknownOutcome
+from paxos_rsm.errors import ClientError, LeaseLost, ResourceExhausted, UnknownOutcome
 from paxos_rsm.util.locking.kept_alive import TRANSIENT
 from paxos_rsm.util.locking.lease_ids import NO_LEASE, TAKEN, new_lease_id
 from paxos_rsm.util.locking.lock_queue import LockQueue, gone
@@ -90,7 +90,7 @@ class HoldKey:
             except ClientError as error:
                 errors.append(error)
         if errors or not self.lease.alive:
-            self._failed(errors[0] if errors else self.lease.loss())
+            self._failed(errors[0] if errors else self.lease.loss(), if_free)
         elif not self.is_written:
             self._report(Event.CONFLICT if if_free else Event.FAILED, None)
         else:
@@ -127,11 +127,16 @@ class HoldKey:
         """Returns the command that deletes the key, but not one that was created again."""
         return self._store.encode(release(self.key, self.place.revision if self.is_written else None))
 
-    def _failed(self, error: ClientError) -> None:
+    def _failed(self, error: ClientError, is_try: bool) -> None:
         if NO_LEASE in str(error):
             error = LeaseLost(f"lease {self.lease.id:x} is lost: it was revoked or has expired")
-        is_transient = isinstance(error, TRANSIENT) or str(error) == TAKEN
-        if not (is_transient or (isinstance(error, LeaseLost) and self._claim.lease is None)):
+        if isinstance(error, LeaseLost):
+            is_final = self._claim.lease is not None
+        elif isinstance(error, ResourceExhausted):
+            is_final = is_try
+        else:
+            is_final = not isinstance(error, TRANSIENT) and str(error) != TAKEN
+        if is_final:
             self._report(Event.ABORT, error)
         self._report(Event.FAILED, error)
 

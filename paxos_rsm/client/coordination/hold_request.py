@@ -33,7 +33,9 @@ class HoldRequest:
         if self.lease is not None and not isinstance(self.lease, AsyncLease):
             raise InvalidArgument(f"lease={self.lease!r} is not a lease; pass the result of client.lease()")
         if (limit := self.max_hold_s) is not None and not (is_seconds(limit) and limit > 0):
-            raise InvalidArgument(f"max_hold_s={limit!r} is not a time in seconds; for no limit give None")
+            raise InvalidArgument(
+                f"max_hold_s={limit!r} is not a positive number of seconds; None is no limit"
+            )
         checked_ttl(self.ttl_s)
 
     def __str__(self) -> str:

@@ -65,7 +65,8 @@ class JsonCodec:
         else:
             is_same = not self._has_union if _is_record(type(found)) else len(new) <= len(old)
         if not is_same:
-            raise ValueError(f"{path} would come back as a different value, of type {type(found).__name__}")
+            hint = "; a secret needs a field_serializer" if hasattr(value, "get_secret_value") else ""
+            raise ValueError(f"{path} would come back different, as a {type(found).__name__}{hint}")
         for name, part in old.items():
             if name not in new:
                 raise ValueError(f"{path}.{name} would be missing when the value is read")
@@ -181,6 +182,8 @@ def _parts(value: Any) -> dict[Any, Any] | None:
 def _is_equal(value: Any, found: Any) -> bool:
     if isinstance(value, Set | list | tuple) and isinstance(found, Set | list | tuple):
         return set(value) == set(found)  # one of them is a set
+    if isinstance(value, time) and value.tzinfo and not getattr(found, "tzinfo", None):
+        return False  # a named zone has no offset without a date, so this time equals one without a zone
     # A time in the hour that daylight saving time repeats equals no time of another zone.
     is_textual = isinstance(value, _TEXTUAL) and isinstance(found, _TEXTUAL)
     return bool(value == found) or (is_textual and str(value) == str(found))

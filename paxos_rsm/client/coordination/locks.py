@@ -130,7 +130,7 @@ class AsyncLock(Contender):
 
     Between holds, ``lost`` is the previous hold's event if that hold was lost, and the next hold's event otherwise.
     ``lease`` may then be None, and ``put(..., lease=None)`` writes a key that never expires. A lease has one place in
-    each queue, so callers that share a lease take turns, even at a semaphore.
+    each queue, so callers that share a lease and a lock object take turns, even at a semaphore.
 
     A ``Client`` lock cannot decorate a generator. Placed above ``@contextmanager``, the decorator holds the lock for
     the whole block.
@@ -297,23 +297,29 @@ class AsyncLock(Contender):
         return pinned
 
     def _release(self, caller: HoldCaller, timeout_s: float | None) -> Awaitable[None] | None:
-        hold = self._holds.to_release(caller) if self._pinned is None else self._pinned.hold
-        if hold is not None and not hold.is_released:
-            return hold._release(timeout_s)
-        if (seen := self._current()) is None or not seen._is_inherited:
-            raise InvalidArgument(f"the lock {self._claim} was not acquired by this caller, or is released")
-        return None
+        holds = self._holds.to_release(caller) if self._pinned is None else [self._pinned.hold]
+        if holds is None or any(hold.is_released for hold in holds):
+            if (seen := self._current()) is not None and seen._is_inherited:
+                return None
+            raise InvalidArgument(
+                f"the lock {self._claim} was not acquired by this caller, or is released. A thread or task cannot "
+                "release another one's block, nor any hold after its own attempt has failed"
+            )
+        return _last([hold._release(timeout_s) for hold in holds])
 
     def _leave(self, block: Block, caller: HoldCaller, error: object) -> Awaitable[None] | None:
-        """Ends a block. The session keeps the order of releases, so only the last one needs to be awaited."""
         holds = [hold for hold in self._blocks.exit(block, caller) if not hold.is_released]
-        released = [hold._end_block(error, self._raise_if_lost) for hold in holds]
-        return released[-1] if released else None
+        return _last([hold._end_block(error, self._raise_if_lost) for hold in holds])
 
     def _drop(self, block: Block) -> None:
         """Ends a block whose entry has failed, or whose exit a signal has interrupted."""
         for hold in self._blocks.remove(block):
             hold._abandon()
+
+
+def _last(releases: list[Awaitable[None]]) -> Awaitable[None] | None:
+    """The session keeps the order of releases, so only the last one needs to be awaited."""
+    return releases[-1] if releases else None
 
 
 class AsyncSemaphore(AsyncLock):

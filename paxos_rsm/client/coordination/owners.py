@@ -5,7 +5,8 @@ A hold is ended only by its owner, and nothing is guessed:
 1. A block ends the hold that it began; see ``client/blocks.py``. If ``__exit__`` is called by hand, it ends the
    caller's block. If the caller has none, no hold ends until all blocks have exited.
 2. ``release`` ends the caller's hold. A caller without one may end a plain ``acquire`` that it has inherited, or else
-   the only one. It may not after a failed attempt, or after any attempt on an object for which callers have competed.
+   the only one. If there are several, none ends until all are released. A caller may not release after a failed
+   attempt, or after any attempt on an object for which callers have competed.
 
 Seeing ends nothing. A caller sees its own hold, or that of the task that started it, or else the oldest one.
 """
@@ -19,12 +20,13 @@ from weakref import WeakKeyDictionary, WeakValueDictionary, ref
 
 from paxos_rsm.client.blocks import Block
 from paxos_rsm.client.coordination.hold import AsyncHold
-from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.forks import this_process
 
 ANCESTORS_MAX = 16
 """Number of callers that a context remembers, so that a chain of tasks does not grow without end."""
-ADVICE = "make one lock object for each request"
+AMBIGUOUS = (
+    "cannot tell which hold of %s has ended, so all stay until each has; make one lock object per request"
+)
 
 log = logging.getLogger(__name__)
 
@@ -80,6 +82,8 @@ class HoldOwners:
         self._attempts: WeakKeyDictionary[HoldCaller, _Attempts] = WeakKeyDictionary()
         self._seen: WeakKeyDictionary[HoldCaller, AsyncHold] = WeakKeyDictionary()
         """What callers without a hold were shown."""
+        self._unknown_releases: list[set[AsyncHold]] = []
+        """For each release that could mean several holds, these holds."""
         self._is_contended = False
 
     def note_attempt(self, caller: HoldCaller, hold: AsyncHold) -> None:
@@ -107,22 +111,25 @@ class HoldOwners:
         """Returns the attempts of the present caller, or of the nearest one that started it and has any."""
         return next((self._attempts[each] for each in _lineage.get() if each in self._attempts), None)
 
-    def to_release(self, caller: HoldCaller) -> AsyncHold | None:
+    def to_release(self, caller: HoldCaller) -> list[AsyncHold] | None:
+        """Returns the holds that ``release`` ends now, or None if the caller may not release."""
         if (attempts := self._inherited()) is not None:
             is_own = attempts is self._attempts.get(caller)
             for hold in reversed(attempts):
                 if hold.was_admitted and (is_own or not hold.in_block):
-                    return hold
+                    return [hold]
             if self._is_contended or not (attempts.last and attempts.last.was_admitted):
                 return None
         plain = [each for each in self._open if each.was_admitted and not each.in_block]
-        # To release a lost hold ends nothing, so it cannot be a wrong guess.
-        plain = [each for each in plain if each.loss is not None][:1] or plain
-        if len(plain) > 1:
-            raise InvalidArgument(
-                f"this caller has none of the {len(plain)} holds of {plain[0]._claim}; {ADVICE}"
-            )
-        return plain[0] if plain else None
+        lost = [each for each in plain if each.loss is not None]
+        if lost or not plain:
+            return lost[:1] or None  # to release a lost hold ends nothing
+        self._unknown_releases = [each for each in self._unknown_releases if not each.isdisjoint(plain)]
+        self._unknown_releases.append(set(plain))
+        if len(self._unknown_releases) < len(plain):
+            log.warning(AMBIGUOUS, plain[0]._claim)
+            return []
+        return plain
 
     @property
     def shows_one_hold(self) -> bool:
@@ -171,10 +178,7 @@ class OpenBlocks:
             block = next((each for each in reversed(entered) if each.caller is caller), block)
             self._unknown_exits += block not in self._blocks
             if 0 < self._unknown_exits < len(entered) and block not in self._blocks:
-                text = (
-                    "cannot tell which block of %s has exited, so all its holds stay until each one has; %s"
-                )
-                log.warning(text, entered[0].hold._claim, ADVICE)
+                log.warning(AMBIGUOUS, entered[0].hold._claim)
         return self.remove(block)
 
     def remove(self, block: Block) -> list[AsyncHold]:

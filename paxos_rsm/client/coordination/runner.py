@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, TypeAlias
 
 from paxos_rsm.client.commands import to_bytes
+from paxos_rsm.client.coordination.acquisition import WARN_AGAIN_S
 from paxos_rsm.client.coordination.follower import PAUSE_S_MAX, back_off
 from paxos_rsm.client.coordination.hold import AsyncHold
 from paxos_rsm.client.coordination.hold_request import HoldRequest, owner_value
@@ -33,8 +34,6 @@ SLOW_STOP_S = 10.0
 """Seconds after which the log warns that ``work`` has not stopped."""
 GRACE_S_MAX = 1e8
 """Stands for an infinite ``grace_s``, which not every event loop accepts."""
-WARN_AGAIN_S = 60.0
-"""Minimum seconds between two warnings of one call about failed attempts."""
 
 Ended: TypeAlias = Callable[[BaseException | None], None]
 """Is called on the event loop when ``work`` has ended, with its exception."""

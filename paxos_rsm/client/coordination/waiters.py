@@ -83,6 +83,8 @@ class QueueWaiters:
         self._readers_to = 0
         """Create revision up to which all places are readers. They block no reader, so reads leave them out."""
         self._watch: _Deletions | None = None
+        self._unused = 0
+        """Number of responses to the watch since the last waiter left. It stays a little, for the next waiter."""
         self._reading: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
 
@@ -94,7 +96,7 @@ class QueueWaiters:
         return waiters if place.revision > waiters._newest else cls(client, name, rule)
 
     def add(self, place: QueuePlace, wake: Wake) -> None:
-        self._waiters[place.key], self._newest = (place, wake), place.revision
+        self._waiters[place.key], self._newest, self._unused = (place, wake), place.revision, 0
         if place.front is not None:
             self._load(place.front, place.written)
         elif len(self._waiters) == 1:
@@ -120,7 +122,8 @@ class QueueWaiters:
         return len(self._front) < size
 
     def _watched(self) -> None:
-        if self._watch is not None and self._watch.ended:
+        self._unused += not self._waiters
+        if self._unused > SHORT_QUEUE or (self._watch is not None and self._watch.ended):
             self._start_over()
         elif self._waiters and self._apply_deletions():
             self._advance()

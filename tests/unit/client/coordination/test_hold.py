@@ -3,6 +3,7 @@
 import asyncio
 import pickle
 from contextlib import asynccontextmanager
+from functools import partial
 
 import pytest
 
@@ -11,10 +12,11 @@ from paxos_rsm.client.coordination.hold_key import WATCH_DELAY_S
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.lab.local.in_process import maker
 from paxos_rsm.machines.kv.types import Compact
+from paxos_rsm.wire.codes import StatusCode
 from tests.stage import settle, simulated, staged, until
 from tests.unit.client.coordination.test_locks import waiters
 from tests.unit.client.interrupted import Desks
-from tests.unit.util.locking.contenders import begin, expire, keys, watched
+from tests.unit.util.locking.contenders import begin, expire, granted, keys, watched
 
 pytestmark = simulated
 
@@ -213,6 +215,37 @@ async def test_closing_the_client_ends_holds_and_all_kinds_of_leases():
             assert await other.leases() == [lease.id]
 
 
+# ---- max_hold_s ------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.parametrize("kind", ["lock", "semaphore", "reader"])
+async def test_a_hold_ends_after_max_hold_s(kv, stage, caplog, kind, is_shared):
+    lease = await kv.lease(TTL_S).grant() if is_shared else None
+    holder = await holding(kv, kind, max_hold_s=5, lease=lease)
+    await asyncio.sleep(4)
+    assert holder.held
+    await soon(holder.lost.wait())
+    assert keys(stage), "the holder is told before its key is deleted"
+    with pytest.raises(LeaseLost, match="max_hold_s"):
+        holder.check()
+    await settle()
+    assert not keys(stage)
+    assert await kv.leases() == ([lease.id] if is_shared else [])
+    assert [each.levelname for each in caplog.records if "max_hold_s" in each.message] == ["WARNING"]
+
+
+async def test_max_hold_s_counts_from_each_admission(kv):
+    first, lock = await holding(kv, "lock"), kv.lock("l", max_hold_s=5, raise_if_lost=True)
+    asyncio.get_running_loop().call_later(8, first.abandon)
+    for _ in range(2):
+        async with lock:
+            await asyncio.sleep(4)
+    with pytest.raises(LeaseLost, match="max_hold_s"):
+        async with lock:
+            await asyncio.sleep(6)
+
+
 # ---- access control --------------------------------------------------------------------------------------
 
 
@@ -285,6 +318,45 @@ async def test_it_is_not_busy_if_no_server_answers(kv, stage):
             await waiting
         assert not isinstance(raised.value, Busy)
         stage.release()
+
+
+async def test_a_full_store_is_named_and_logged_once(caplog):
+    async with staged(quota_backend_bytes=100_000) as stage, stage.client() as kv:
+        await until(lambda: stage.machine.quota_bytes)
+        with pytest.raises(ResourceExhausted):
+            await asyncio.gather(*(kv.put(f"k{number}", bytes(10_000)) for number in range(20)))
+        for timeout_s in (None, 0, 3):
+            with pytest.raises(ResourceExhausted, match="space exceeded"):
+                await kv.lock("l").acquire(timeout_s=timeout_s)
+        assert caplog.text.count("could not acquire 'l'") == 1
+        waiting = await begin(kv.lock("l").acquire(timeout_s=60))
+        await kv.compact((await kv.delete(prefix="k")).revision)
+        assert await waiting
+
+
+@pytest.mark.parametrize("timeout_s", [None, 0, 0.5])
+async def test_the_name_of_a_group_is_refused(kv, stage, timeout_s):
+    async with kv.group("g", "w1"):
+        for attempt in (
+            partial(kv.election("g").campaign, "me"),
+            kv.lock("g").acquire,
+            kv.semaphore("g", 3).acquire,
+            kv.read_write_lock("g").read().acquire,
+        ):
+            with pytest.raises(InvalidArgument, match="group"):
+                await attempt(timeout_s=timeout_s)
+        with pytest.raises(InvalidArgument, match="group"):
+            await kv.election("g").leader()
+        code, message = await stage.refused(f"Lock/Lock name: 'g' lease: {granted(stage, 1)}")
+        assert (code, "group" in message) == (StatusCode.INVALID_ARGUMENT, True)
+        await settle()
+        assert len(keys(stage)) == 1
+
+
+async def test_an_owner_that_resembles_a_member_still_excludes(kv):
+    async with kv.lock("l", owner="bob (member)"):
+        with pytest.raises(Busy, match="bob"):
+            await kv.lock("l").acquire(timeout_s=2)
 
 
 async def test_a_failed_release_does_not_fail_the_work(kv, stage, caplog):

@@ -142,6 +142,39 @@ async def test_a_time_out_leaves_no_key(kv, stage):
     stage.release()
 
 
+@pytest.mark.parametrize("other_key", [None, "l/1"])
+@pytest.mark.parametrize("limit", [1, 3])
+async def test_tries_write_a_key_only_if_they_are_admitted(kv, stage, limit, other_key):
+    if other_key:
+        await kv.put(other_key, "no place")
+    before = stage.machine.revision
+    admitted = await asyncio.gather(*(kv.semaphore("l", limit).try_acquire() for _ in range(8)))
+    assert admitted.count(True) == limit
+    assert stage.machine.revision == before + limit
+    assert len(await kv.leases()) == limit
+
+
+async def test_tries_that_keep_conflicting_get_all_free_permits(kv):
+    admitted = await asyncio.gather(*(kv.semaphore("l", 12).try_acquire() for _ in range(16)))
+    assert admitted.count(True) == len(await keys(kv)) == 12
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_shared", [False, True])
+async def test_a_waiter_that_gave_up_is_removed_after_a_long_outage(kv, stage, is_shared):
+    async with kv.lease(300) as lease, kv.lock("l", ttl_s=300) as holder:
+        waiting = await begin(
+            kv.lock("l", ttl_s=300, lease=lease if is_shared else None).acquire(timeout_s=2)
+        )
+        await stage.set_leader(False)
+        with pytest.raises(DeadlineExceeded):
+            await waiting
+        await asyncio.sleep(45)
+        await stage.set_leader(True)
+        await asyncio.sleep(5)
+        assert await keys(kv) == [holder.key]
+
+
 async def test_closing_the_client_frees_its_locks(stage):
     async with stage.client(timeout_s=30) as other:
         kv = stage.client(timeout_s=30)

@@ -1,14 +1,18 @@
 """Tasks and threads that share a lock object. Each one sees its own hold, and a lock may still be handed to another."""
 
 import asyncio
+import gc
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AsyncExitStack, contextmanager, suppress
-from functools import wraps
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from contextvars import copy_context
+from functools import partial, wraps
+from weakref import WeakSet
 
 import pytest
 
 from paxos_rsm import Busy, Client, InvalidArgument, LeaseLost
+from paxos_rsm.client.coordination import owners
 from tests.stage import settle, simulated
 from tests.unit.client.test_blocking import run
 from tests.unit.client.test_client import in_thread
@@ -274,3 +278,118 @@ async def test_a_block_that_outlives_its_client_reports_a_loss_and_no_failed_cal
     await in_thread(work, False)
     with pytest.raises(LeaseLost, match="closed"):
         await in_thread(work, True)
+
+
+# ---- only the owner ends a hold --------------------------------------------------------------------------
+
+
+async def in_other_task(awaitable):
+    """Like another request, the task inherits no hold."""
+    (context := copy_context()).run(owners._lineage.set, ())
+    return await asyncio.create_task(awaitable, context=context)
+
+
+@simulated
+@pytest.mark.parametrize("form", ["generator", "stack"])
+async def test_a_block_ends_its_own_permit_in_whichever_task_it_exits(kv, stage, form):
+    @asynccontextmanager
+    async def generator():
+        async with semaphore as permit:
+            yield permit.key
+
+    async def enter():
+        if form == "generator":
+            return await (block := generator()).__aenter__(), partial(block.__aexit__, None, None, None)
+        return (await (stack := AsyncExitStack()).enter_async_context(semaphore)).key, stack.aclose
+
+    semaphore = kv.semaphore("s", 3)
+    blocks = dict([await in_other_task(enter()) for _ in range(3)])
+    for key in [list(blocks)[number] for number in (1, 2, 0)]:
+        await in_other_task(blocks.pop(key)())
+        assert set(keys(stage)) == set(blocks)
+
+
+@simulated
+async def test_exits_that_cannot_be_paired_end_no_hold_until_all_have_come(kv, stage, caplog):
+    semaphore = kv.semaphore("s", 3)
+    for _ in range(2):
+        await in_other_task(semaphore.__aenter__())
+    await semaphore.__aenter__()
+    await in_other_task(semaphore.__aexit__(None, None, None))
+    assert len(keys(stage)) == 3
+    assert "one lock object per request" in caplog.text
+    await semaphore.__aexit__(None, None, None)
+    assert len(keys(stage)) == 2, "this task has its own block"
+    await in_other_task(semaphore.__aexit__(None, None, None))
+    assert not keys(stage)
+
+
+@simulated
+@pytest.mark.parametrize("form", ["block", "acquire"])
+async def test_a_refused_task_and_its_children_cannot_release_the_hold_of_their_parent(kv, form):
+    async def child():
+        assert not await lock.try_acquire()
+        assert not lock.held
+        for release in (lock.release(), asyncio.create_task(lock.release())):
+            with pytest.raises(InvalidArgument, match="not acquired"):
+                await release
+
+    lock = kv.lock("l")
+    await (lock.__aenter__() if form == "block" else lock.acquire())
+    await asyncio.create_task(child())
+    assert lock.held
+
+
+@simulated
+async def test_a_caller_without_a_hold_releases_neither_a_block_nor_one_of_several(kv, stage, caplog):
+    async def acquire():
+        await semaphore.acquire()
+
+    semaphore = kv.semaphore("s", 3)
+    async with semaphore:
+        with pytest.raises(InvalidArgument, match="not acquired"):
+            await asyncio.create_task(semaphore.release())
+        await in_other_task(acquire())
+        await in_other_task(acquire())
+        await in_other_task(semaphore.release())
+        assert len(keys(stage)) == 3
+        assert "one lock object per request" in caplog.text
+        await in_other_task(semaphore.release())
+        assert keys(stage) == [semaphore.key]
+
+
+@simulated
+async def test_an_attempt_that_never_began_has_failed(kv):
+    async def acquire():
+        await lock.acquire()
+
+    lock = kv.lock("l")
+    await in_other_task(acquire())
+    lock.acquire().close()
+    with pytest.raises(InvalidArgument, match="not acquired"):
+        await lock.release()
+
+
+@simulated
+@pytest.mark.slow
+async def test_a_dropped_block_keeps_its_lock(kv, stage):
+    await AsyncExitStack().enter_async_context(kv.lock("l"))
+    gc.collect()
+    await asyncio.sleep(1)
+    assert keys(stage)
+
+
+@simulated
+@pytest.mark.slow
+async def test_finished_callers_leave_nothing_in_a_shared_object(kv):
+    async def request():
+        with suppress(Busy):
+            async with semaphore:
+                await asyncio.sleep(0.01)
+        holds.add(semaphore._current())
+
+    semaphore, holds = kv.semaphore("s", 2, timeout_s=0.3), WeakSet()
+    await asyncio.gather(*(request() for _ in range(100)))
+    await asyncio.sleep(30)
+    gc.collect()
+    assert len(holds) < 10, "the client's own tasks keep the contexts of a few callers"

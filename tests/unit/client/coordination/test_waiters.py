@@ -1,15 +1,20 @@
 """Hand-overs in a short queue need no read, and admit nobody whom a read would refuse."""
 
 import asyncio
+import itertools
+from contextlib import AsyncExitStack
 from unittest.mock import Mock
 
 import pytest
 
-from paxos_rsm import LeaseLost
+from paxos_rsm import Busy, LeaseLost
 from paxos_rsm.client.coordination import waiters
 from paxos_rsm.client.coordination.hold_key import HoldKey
 from paxos_rsm.client.coordination.waiters import SHORT_QUEUE
+from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.subscription import Subscription
+from paxos_rsm.client.transport.stream import ServerStream
+from paxos_rsm.util.locking import admission
 from tests.stage import settle, simulated, until
 from tests.unit.client.coordination.test_admission import holders, queued
 from tests.unit.util.locking.contenders import begin, watched
@@ -83,3 +88,51 @@ async def test_a_deletion_may_arrive_before_the_response_to_the_entry(kv, stage,
     await settle()
     entered(*late.pop())
     await asyncio.wait_for(waiting, waiters.FOLLOW_S / 2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["lock", "semaphore", "readers", "timeouts"])
+@pytest.mark.parametrize("is_one_client", [True, False], ids=["one client", "many clients"])
+async def test_three_times_the_waiters_cost_about_three_times_as_much(
+    stage, monkeypatch, kind, is_one_client
+):
+    """The cost is the number of bytes that the clients receive."""
+
+    async def wait(kv, number):
+        lock = kv.semaphore("l", 3) if kind == "semaphore" else kv.lock("l")
+        if kind == "readers" and number % 4:
+            lock = kv.read_write_lock("l").read()
+        if kind == "timeouts":
+            with pytest.raises(Busy):
+                await lock.acquire(timeout_s=0.5 + number / 1000)
+        else:
+            async with lock:
+                await asyncio.sleep(number * 7 % 10 / 1000)
+
+    async def cost(count):
+        async with AsyncExitStack() as stack:
+            clients = [
+                await stack.enter_async_context(stage.client()) for _ in range(1 if is_one_client else count)
+            ]
+            await (first := clients[0].lock("l")).acquire()
+            if kind != "timeouts":
+                asyncio.get_running_loop().call_later(0.3, first.abandon)
+            sizes.clear()
+            await asyncio.gather(*map(wait, itertools.cycle(clients), range(count)))
+            return sum(sizes)
+
+    monkeypatch.setattr(admission, "READERS_PAGE", 8)  # the cost is linear beyond one page
+    sizes, receive = [], ServerStream._receive
+    monkeypatch.setattr(
+        ServerStream, "_receive", lambda stream, data: (sizes.append(len(data)), receive(stream, data))
+    )
+    assert await cost(90) < 4.5 * await cost(30)
+
+
+@pytest.mark.slow
+async def test_a_reader_does_not_read_the_earlier_readers_again(kv, monkeypatch):
+    scans = Mock(side_effect=RemoteKv.candidates)
+    monkeypatch.setattr(RemoteKv, "candidates", lambda *both: scans(*both))
+    for _ in range(100):
+        await kv.read_write_lock("l").read().acquire()
+    assert not scans.called

@@ -85,6 +85,16 @@ async def test_time_that_passes_without_a_timer():
         late.check()
 
 
+async def test_a_loss_blames_the_process_only_if_its_timers_were_late():
+    for late_s in (0, 2):
+        async with Played() as lease:
+            loop = asyncio.get_running_loop()
+            kept_alive._look_for_sleep(loop, kept_alive._slept_s(loop), loop.time() - late_s)
+            lease._deadline = kept_alive.steady_s()
+            assert not lease.alive
+            assert ("GIL" in str(lease.loss())) == bool(late_s)
+
+
 async def test_leases_that_were_granted_at_different_times_are_renewed_together():
     whole = asyncio.get_running_loop().time() // 0.3 * 0.3
     leases = [Played() for _ in range(2)]
