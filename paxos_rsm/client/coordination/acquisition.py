@@ -9,6 +9,7 @@ from typing import TypeVar
 from paxos_rsm.client.coordination.hold_request import HoldRequest
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.errors import Busy, ClientError, DeadlineExceeded, ResourceExhausted
+from paxos_rsm.util.locking.admission import FIRST
 from paxos_rsm.util.locking.kept_alive import TRANSIENT
 from paxos_rsm.util.locking.lock_queue import LockQueue
 
@@ -115,7 +116,8 @@ class Acquisition:
     async def _timeout_error(self, is_key_gone: bool) -> ClientError:
         """Returns Busy only if a server has answered since the timeout."""
         claim, waited_s = self._claim, self._timeout_s or 0
-        queue = LockQueue(RemoteKv(claim.client, CLEANUP_S), claim.name, claim.admission)
+        rule = FIRST if self._has_waited else claim.admission  # FIRST reads only one key
+        queue = LockQueue(RemoteKv(claim.client, CLEANUP_S), claim.name, rule)
         try:
             front, _ = await queue.front()
             if queue.blockers(front) or self._has_waited:

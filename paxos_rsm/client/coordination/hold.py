@@ -299,6 +299,9 @@ class AsyncHold:
 
     def _report_loss(self, error: ClientError | None, level: int) -> None:
         self._key.stop_watching()
+        self._after(
+            self._key.lease.ttl_s, partial(self._handle, Event.ABORT)
+        )  # its owner may never release it
         self.loss = LeaseLost(f"{self._claim} is lost: {error}")
         self._dismiss()
         if self._claim.lease is None:  # the lease serves only this hold

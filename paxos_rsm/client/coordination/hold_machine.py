@@ -42,7 +42,7 @@ class HoldState(Enum):
     PAUSED = auto()
     HELD = auto()
     LOST = auto()
-    """Its key stays until the release or the expiry, because the work may need that time to stop."""
+    """Its key stays until the release, or for one more TTL, because the work may need that time to stop."""
     EVICTING = auto()
     """Lost, and the removal of its key is in flight."""
     EVICTED = auto()

@@ -250,15 +250,14 @@ class AsyncLock(Contender):
         """``is_direct``: the caller itself waits, and not a task that it has started."""
         if checked_lock_wait(timeout_s) is None and waits:
             timeout_s = self._timeout_s
-        for earlier in list(self._holds.of(caller)) if is_direct else ():
+        for earlier in self._holds.of(caller) if is_direct else ():
             self._refuse_second(earlier)
             earlier._abandon()  # it is lost
         is_nested = is_direct and waits and timeout_s is None and self._is_nested(caller, hold)
         self._pinned = None
         self._register(caller, hold, block)
-        return (
-            self._unless_busy(hold._start(waits=False)) if is_nested else hold._start(timeout_s, waits=waits)
-        )
+        acquired = hold._start(timeout_s, waits=waits and not is_nested)
+        return self._unless_busy(acquired) if is_nested else acquired
 
     def _register(self, caller: HoldCaller, hold: AsyncHold, block: Block | None) -> None:
         caller.add(hold)
@@ -308,8 +307,11 @@ class AsyncLock(Contender):
         return _last([hold._release(timeout_s) for hold in holds])
 
     def _leave(self, block: Block, caller: HoldCaller, error: object) -> Awaitable[None] | None:
-        holds = [hold for hold in self._blocks.exit(block, caller) if not hold.is_released]
-        return _last([hold._end_block(error, self._raise_if_lost) for hold in holds])
+        # After a plain acquire, a caller may leave the release to ``ExitStack.push``.
+        own = [] if block.is_entered else self._holds.of(caller)
+        plain = [hold for hold in own if hold.was_admitted and not hold.in_block]
+        holds = plain[-1:] or self._blocks.exit(block, caller)
+        return _last([hold._end_block(error, self._raise_if_lost) for hold in holds if not hold.is_released])
 
     def _drop(self, block: Block) -> None:
         """Ends a block whose entry has failed, or whose exit a signal has interrupted."""

@@ -72,8 +72,8 @@ class _Attempts(HoldSet):
 
     last: AsyncHold | None = None
     """Its last attempt, which may have failed or never begun."""
-    block: Block | None = None
-    """Its last block."""
+    blocks: tuple[Block, ...] = ()
+    """Its blocks, the innermost last. Those that have ended are removed later."""
 
 
 class HoldOwners:
@@ -99,13 +99,14 @@ class HoldOwners:
         self._is_contended |= len(self._open) > len(attempts)
         attempts.add(hold)
         self._open.add(hold)
+        blocks = attempts.blocks = tuple(each for each in attempts.blocks if each.caller is caller)
         if block is not None:
-            attempts.block = block
-        elif (block := attempts.block) and block.hold.in_block and block.hold.is_released:
-            block.hold, hold.in_block = hold, True  # the block has released its hold, and acquires again
+            attempts.blocks += (block,)
+        elif blocks and blocks[-1].hold.is_released:
+            blocks[-1].hold, hold.in_block = hold, True  # the block has released its hold, and acquires again
 
-    def of(self, caller: HoldCaller) -> HoldSet:
-        return self._attempts[caller]
+    def of(self, caller: HoldCaller) -> list[AsyncHold]:
+        return list(self._attempts.get(caller, ()))
 
     def _inherited(self) -> _Attempts | None:
         """Returns the attempts of the present caller, or of the nearest one that started it and has any."""

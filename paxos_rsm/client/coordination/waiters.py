@@ -169,9 +169,10 @@ class QueueWaiters:
 
     async def _read(self) -> None:
         """Waits until a blocker of the oldest waiter has left, and then reads the front."""
-        queue = LockQueue(RemoteKv(self._client, math.inf), self._name, self._rule, self._readers_to)
         while True:
             place, wake = next(iter(self._waiters.values()))
+            after = min(self._readers_to, place.revision - 1)  # a read may overtake the reply to an entry
+            queue = LockQueue(RemoteKv(self._client, math.inf), self._name, self._rule, after)
             try:
                 try:
                     await queue.until_blocker_left(place)

@@ -314,7 +314,10 @@ class KeptAlive(abc.ABC):
             self.lost.set()
             self._stop()
             for call in self._calls_when_lost:
-                call()
+                try:
+                    call()
+                except Exception:  # it must not keep a lock from being freed
+                    log.exception("a callback for the loss of lease %x failed", self.id)
 
     def _stop(self) -> None:
         self._cancel()

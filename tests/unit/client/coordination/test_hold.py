@@ -215,6 +215,22 @@ async def test_closing_the_client_ends_holds_and_all_kinds_of_leases():
             assert await other.leases() == [lease.id]
 
 
+async def test_the_client_forgets_a_lost_hold_that_is_never_released(kv):
+    election = await holding(kv, "election", ttl_s=3)
+    await election.lease.revoke()
+    await asyncio.sleep(4)
+    assert not kv._core.holds
+    assert election.lost.is_set()
+
+
+async def test_a_failing_callback_does_not_keep_the_key(kv, stage, caplog):
+    lock = await holding(kv, "lock", max_hold_s=1)
+    lock.lease.when_lost(lambda: 1 / 0)
+    await asyncio.sleep(2)
+    assert not keys(stage)
+    assert "ZeroDivisionError" in caplog.text
+
+
 # ---- max_hold_s ------------------------------------------------------------------------------------------
 
 

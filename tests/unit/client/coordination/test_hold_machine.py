@@ -319,7 +319,7 @@ class Callers:
 
     def __init__(self, claim):
         self.lock, self.contexts = OfflineLock(claim, owner="me"), [Context() for _ in range(3)]
-        self.owned, self.last = [], {}
+        self.owned, self.last, self.releases_for_others = [], {}, 0
 
     def moves(self, may_attempt):
         for who in range(min(len(self.last) + 1, 3)):  # callers without an attempt are alike
@@ -333,11 +333,11 @@ class Callers:
                 yield "loses", who
             elif may_attempt:
                 yield "enters", who
-                if not own_blocks or last is self.owned[own_blocks[-1]]:  # only the last block adopts a hold
-                    yield "acquires", who
+                yield "acquires", who
             yield "releases", who
             yield from (("exits", who, index) for index in blocks)
-            yield from (("exits_by_hand", who, index) for index in own_blocks[-1:] or blocks)
+            if not last or last.block or last.hold.is_released:  # otherwise an exit means its plain acquire
+                yield from (("exits_by_hand", who, index) for index in own_blocks[-1:] or blocks)
 
     def play(self, name, who, *arguments):
         before = self.open_holds()
@@ -390,6 +390,7 @@ class Callers:
         plain = {each.hold for each in admitted if not each.block}
         with suppress(InvalidArgument):
             self.lock._release(this_caller(), None)
+            self.releases_for_others += last not in admitted
         if last in admitted:
             assert last.hold.is_released, "rule 1: release leaves the caller's hold"
             return {last.hold}
@@ -398,7 +399,7 @@ class Callers:
         if len(plain) == 1:
             assert last or not plain & self.open_holds(), "rule 1: release leaves the only plain acquire"
             return plain
-        return {each for each in plain if each.loss}
+        return plain if self.releases_for_others >= len(plain) else {each for each in plain if each.loss}
 
     def exits(self, who, index):
         (owned := self.owned[index]).has_exited = True
@@ -413,7 +414,12 @@ class Callers:
     def summary(self):
         facts = attrgetter("owner", "has_exited", "is_open_block", "hold._machine.state", "hold.was_admitted")
         holds = [(facts(each), not each.block, not each.hold.loss, each.hold.in_block) for each in self.owned]
-        return (*holds, len(self.lock._blocks._blocks), self.lock._holds._is_contended)
+        return (
+            *holds,
+            len(self.lock._blocks._blocks),
+            self.lock._holds._is_contended,
+            self.releases_for_others,
+        )
 
 
 def explore_callers(moves_max):
@@ -464,7 +470,7 @@ BUGS = [
     ("too many holders", RULE, "islice(front, self.limit)", "islice(front, self.limit + 1)"),
     ("too many holders", RULE, "takewhile(", "filter("),
     ("another caller's hold", RELEASE, "each.was_admitted and not each.in_block", "each.was_admitted"),
-    ("another caller's hold", RELEASE, "len(plain) > 1", "False"),
+    ("another caller's hold", RELEASE, "len(self._unknown_releases) < len(plain)", "False"),
     ("another caller's hold", EXIT, "self._unknown_exits >= len(others)", "True"),
 ]  # fmt: skip
 

@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import dataclass, field
-from datetime import UTC, date, datetime
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from enum import Enum
 from pathlib import Path
@@ -169,6 +169,7 @@ def with_derived(plan):
         (Limit, Limit(2**53 + 1), "value.rate"),
         (Plan, Plan("a", fallback=with_derived(Plan("b"))), "value.fallback.derived"),
         (dict, {"ids": {1: "a", "1": "b"}}, "value.ids.1"),
+        (list[time], [time(9, tzinfo=ZoneInfo("Europe/Berlin"))], "value.0"),
         (dict, {"price": Decimal("1.5")}, "value.price"),
         (dict, {"days": {date(2020, 1, 2)}}, "value.days"),
     ],

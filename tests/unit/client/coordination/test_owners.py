@@ -359,6 +359,18 @@ async def test_a_caller_without_a_hold_releases_neither_a_block_nor_one_of_sever
 
 
 @simulated
+async def test_an_exit_stack_releases_a_plain_acquire_and_not_another_block(kv, stage):
+    async def other():
+        async with AsyncExitStack() as stack:
+            await semaphore.acquire(timeout_s=5)
+            stack.push_async_exit(semaphore)
+
+    async with (semaphore := kv.semaphore("s", 2)):
+        await asyncio.create_task(other())
+        assert keys(stage) == [semaphore.key]
+
+
+@simulated
 async def test_an_attempt_that_never_began_has_failed(kv):
     async def acquire():
         await lock.acquire()
@@ -384,12 +396,13 @@ async def test_a_dropped_block_keeps_its_lock(kv, stage):
 async def test_finished_callers_leave_nothing_in_a_shared_object(kv):
     async def request():
         with suppress(Busy):
-            async with semaphore:
+            async with lock:
                 await asyncio.sleep(0.01)
-        holds.add(semaphore._current())
+        holds.add(lock._current())
 
-    semaphore, holds = kv.semaphore("s", 2, timeout_s=0.3), WeakSet()
-    await asyncio.gather(*(request() for _ in range(100)))
+    lock, holds = kv.lock("l", timeout_s=0), WeakSet()
+    for _ in range(30):
+        await asyncio.gather(request(), request())
     await asyncio.sleep(30)
     gc.collect()
     assert len(holds) < 10, "the client's own tasks keep the contexts of a few callers"

@@ -126,7 +126,17 @@ async def test_three_times_the_waiters_cost_about_three_times_as_much(
     monkeypatch.setattr(
         ServerStream, "_receive", lambda stream, data: (sizes.append(len(data)), receive(stream, data))
     )
-    assert await cost(90) < 4.5 * await cost(30)
+    assert await cost(90) < 5.5 * await cost(30), "a quadratic cost would be nine times as high"
+
+
+async def test_a_read_may_overtake_the_reply_to_a_readers_entry(kv, monkeypatch):
+    await queued([kv.read_write_lock("l").read() for _ in range(SHORT_QUEUE + 1)])
+    entered, late = HoldKey._entered, []
+    monkeypatch.setattr(HoldKey, "_entered", lambda *both: late.append(both))
+    readers = await queued([kv.read_write_lock("l").read() for _ in range(2)])
+    for admitted in ([0], [0, 1]):
+        entered(*late.pop(0))
+        assert await holders(readers) == admitted
 
 
 @pytest.mark.slow
