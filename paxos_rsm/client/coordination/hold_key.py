@@ -211,7 +211,8 @@ class HoldKey:
         if not self._is_leaving:
             self._is_leaving = True
             self.stop_watching()
-            if self.lease._has_ended and not self._core.closed:  # it was revoked, or is meant to expire
+            ended_by_close = self._core.closed and self.lease.lost.was_set
+            if self.lease._has_ended and not ended_by_close:  # it was revoked, or is meant to expire
                 self._revokes = self._may_exist = False
             if self._claim.lease is None:
                 self.lease.uses.clear()

@@ -181,8 +181,11 @@ async def test_closing_the_client_frees_its_locks(stage):
         lock, lease = kv.lock("l", ttl_s=60), await kv.lease(60).grant()
         await lock.acquire()
         await kv.lock("m", lease=lease).acquire()
+        await (left_to_expire := kv.lock("n", ttl_s=60)).acquire()
+        left_to_expire.lease.forget()
         lost = lock.lost
         await kv.close()
+        assert not await other.lock("n").try_acquire()
         assert lost.is_set()
         assert await other.lock("l", ttl_s=60).try_acquire()
         assert await other.lock("m", ttl_s=60).try_acquire()
