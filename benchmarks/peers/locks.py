@@ -36,8 +36,8 @@ class Job:
     """On the monotonic clock, which all processes share."""
 
 
-Cycles = list[tuple[float, float]]
-"""When each cycle of acquiring and releasing began and ended."""
+Cycles = list[tuple[float, float, float]]
+"""When each cycle of acquiring and releasing began and ended, and the CPU time of its process at the end."""
 
 
 def cycle(job: Job, lock: Callable[[], AbstractContextManager[object]]) -> Cycles:
@@ -45,7 +45,7 @@ def cycle(job: Job, lock: Callable[[], AbstractContextManager[object]]) -> Cycle
     while (began := time.monotonic()) < job.until_s:
         with lock():
             pass
-        cycles.append((began, time.monotonic()))
+        cycles.append((began, time.monotonic(), time.process_time()))
     return cycles
 
 
@@ -54,7 +54,7 @@ async def cycle_async(job: Job, lock: Callable[[], AbstractAsyncContextManager[o
     while (began := time.monotonic()) < job.until_s:
         async with lock():
             pass
-        cycles.append((began, time.monotonic()))
+        cycles.append((began, time.monotonic(), time.process_time()))
     return cycles
 
 
@@ -101,22 +101,23 @@ def load(
     """Runs a process for each lock name. Returns the cycles that ended within the measured ``seconds``."""
     until_s = time.monotonic() + LEAD_S + seconds
     results = pool.map(client, [Job(endpoint, name, until_s) for name in names])
-    return [(began, ended) for each in results for began, ended in each if 0 <= until_s - ended <= seconds]
+    return [each for cycles in results for each in cycles if 0 <= until_s - each[1] <= seconds]
 
 
 def sample(
     pool: Executor, client: Callable[[Job], Cycles], find_server: Callable[[], str], seconds: float
 ) -> dict[str, float]:
     endpoint, name = find_server(), uuid.uuid4().hex
+    alone, together = (load(pool, client, endpoint, names, seconds) for names in ([name], [name] * PROCESSES))
     free, contended = (
-        sorted((ended - began) * 1000 for began, ended in load(pool, client, endpoint, names, seconds))
-        for names in ([name], [name] * PROCESSES)
+        sorted((ended - began) * 1000 for began, ended, _ in each) for each in (alone, together)
     )
-    if not free or not contended:
-        raise RuntimeError(f"{client.__name__} completed no cycle within {seconds:g} s")
+    if len(free) < 2 or not contended:
+        raise RuntimeError(f"{client.__name__} completed too few cycles within {seconds:g} s")
     return {
         "free lock, p50, ms": percentile(free, 50),
         "free lock, p99, ms": percentile(free, 99),
+        "free lock, client's CPU time, ms": (alone[-1][2] - alone[0][2]) * 1000 / (len(alone) - 1),
         "contended lock, cycles/s": len(contended) / seconds,
         "contended lock, p99, ms": percentile(contended, 99),
     }

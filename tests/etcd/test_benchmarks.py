@@ -8,7 +8,7 @@ import pytest
 from benchmarks.peers.__main__ import missing
 
 
-@pytest.mark.parametrize(("part", "rows", "systems"), [("calls", 9, 2), ("locks", 16, 3)])
+@pytest.mark.parametrize(("part", "rows", "systems"), [("calls", 9, 2), ("locks", 20, 3)])
 def test_each_row_has_a_figure_for_each_system(part, rows, systems):
     if commands := missing([part]):
         pytest.skip(f"needs: {' && '.join(commands)}")
