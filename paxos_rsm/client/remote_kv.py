@@ -73,7 +73,7 @@ class RemoteKv:
 
     def decode(self, raw: bytes) -> pb.TxnResponse:
         response = open_result(raw, "txn").txn
-        for each in response.responses:
+        for each in response.responses if self._client._namespace.length else ():
             for kv in each.response_range.kvs:
                 kv.key = kv.key[self._client._namespace.length :]
         return response

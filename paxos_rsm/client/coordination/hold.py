@@ -75,7 +75,7 @@ class AsyncHold:
 
         False as soon as ``lost`` is set. In a planned hand-over, :meth:`check` and the token stay valid after that.
         """
-        return not self.lost.is_set() and self._machine.state is State.HELD
+        return self.was_admitted and not self.lost.is_set() and self._machine.state is State.HELD
 
     @property
     def is_released(self) -> bool:
@@ -89,7 +89,7 @@ class AsyncHold:
 
     def check(self) -> None:
         """Raises LeaseLost if the lock is not held."""
-        if self._is_overdue() or self._machine.state is not State.HELD:
+        if self._is_overdue() or not (self.was_admitted and self._machine.state is State.HELD):
             is_lost = self._is_inherited or (self.was_admitted and not self.is_released)
             raise self._why_stopped() if is_lost else LeaseLost(f"{self._claim} is not held")
 
@@ -293,15 +293,14 @@ class AsyncHold:
         if (limit_s := self._claim.max_hold_s) is not None and limit_s < math.inf:
             self._limit = (loop := self._acquisition.loop), loop.time() + limit_s
             self._after(limit_s, self._overstayed)
-        self.was_admitted = self._key.lease.protects = True
         self._token = self._key.place.revision
+        self.was_admitted = self._key.lease.protects = True
         self._acquisition.succeed(self._token)
 
     def _report_loss(self, error: ClientError | None, level: int) -> None:
         self._key.stop_watching()
-        self._after(
-            self._key.lease.ttl_s, partial(self._handle, Event.ABORT)
-        )  # its owner may never release it
+        # Its owner may never release it.
+        self._after(self._key.lease.ttl_s, partial(self._handle, Event.ABORT))
         self.loss = LeaseLost(f"{self._claim} is lost: {error}")
         self._dismiss()
         if self._claim.lease is None:  # the lease serves only this hold

@@ -67,11 +67,10 @@ class HoldKey:
         """Writes the key. The grant of its lease is in the same batch, so both take one commit."""
         name, rule = self._claim.name, self._claim.admission
         keys_only = rule.limit == 1 and not rule.reads
-        txn = entry(name, self.lease.id, self._value, SHORT_QUEUE, keys_only=keys_only)
+        takes_over = self._claim.lease is not None and not if_free  # a drawn id may be another client's
+        txn = entry(name, self.lease.id, self._value, SHORT_QUEUE, keys_only=keys_only, takes_over=takes_over)
         if if_free:
             txn.compare.append(none_created_after(name, self._free_at))
-        if if_free or self._claim.lease is None:  # if the drawn id is taken, an existing key is another's
-            del txn.failure[:]
         self._entry = self._send(self._store.encode(txn))
         self._core.clean_up.keep(self._entry.future, lambda: self._entered(if_free))
 

@@ -211,6 +211,12 @@ class AsyncLock(Contender):
         if (released := self._release(this_caller(), timeout_s)) is not None:
             await released
 
+    def abandon(self) -> "asyncio.Future[bytes] | None":
+        """Like :meth:`release`, but it also ends the caller's wait. Returns the pending result, or None."""
+        if self._pinned is not None or self._current() in (self._holds.inherited() or ()):
+            return super().abandon()
+        return _last([hold._abandon() for hold in self._holds.to_release(this_caller()) or ()])
+
     @property
     def held(self) -> bool:
         """Whether the caller holds the lock, according to the local clock and the last known state of its key."""
@@ -319,7 +325,7 @@ class AsyncLock(Contender):
             hold._abandon()
 
 
-def _last(releases: list[Awaitable[None]]) -> Awaitable[None] | None:
+def _last(releases: list[T]) -> T | None:
     """The session keeps the order of releases, so only the last one needs to be awaited."""
     return releases[-1] if releases else None
 

@@ -108,13 +108,13 @@ class HoldOwners:
     def of(self, caller: HoldCaller) -> list[AsyncHold]:
         return list(self._attempts.get(caller, ()))
 
-    def _inherited(self) -> _Attempts | None:
+    def inherited(self) -> _Attempts | None:
         """Returns the attempts of the present caller, or of the nearest one that started it and has any."""
         return next((self._attempts[each] for each in _lineage.get() if each in self._attempts), None)
 
     def to_release(self, caller: HoldCaller) -> list[AsyncHold] | None:
         """Returns the holds that ``release`` ends now, or None if the caller may not release."""
-        if (attempts := self._inherited()) is not None:
+        if (attempts := self.inherited()) is not None:
             is_own = attempts is self._attempts.get(caller)
             for hold in reversed(attempts):
                 if hold.was_admitted and (is_own or not hold.in_block):
@@ -140,7 +140,7 @@ class HoldOwners:
     def shown(self) -> AsyncHold | None:
         """Returns the hold that the present caller sees. It may be waiting, lost or released."""
         this_process()
-        if (attempts := self._inherited()) is not None:
+        if (attempts := self.inherited()) is not None:
             if (hold := _admitted_or_first(list(attempts)[::-1])) is not None:
                 return hold
             if (hold := attempts.last) is not None and (hold.loss is not None or self._is_contended):

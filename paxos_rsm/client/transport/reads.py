@@ -81,6 +81,8 @@ class PendingQueries:
 
     def next_message(self, cluster_id: int) -> bytes | None:
         """Returns the next Read as a serialized ClientMessage, or None if there is nothing to send."""
+        if not any(self._queues.values()):
+            return None
         for _ in range(2):
             # The two kinds take turns.
             serializable = self._serializable_next = not self._serializable_next

@@ -64,14 +64,9 @@ def in_order(name: bytes, found: Iterable[pb.KeyValue]) -> list[pb.KeyValue]:
 def refuse_members(name: bytes, ahead: Iterable[pb.KeyValue]) -> None:
     """Raises InvalidArgument if a group or a barrier uses ``name``. Its members would block the queue indefinitely."""
     for each in ahead:
-        if (
-            each.value.endswith(MEMBER)
-            and MEMBER_VALUE.match(each.value)
-            and is_place(name, each.key, each.lease)
-        ):
-            raise InvalidArgument(
-                f"{shown(name)} is a group or a barrier; give the lock or election another name"
-            )
+        is_marked = each.value.endswith(MEMBER) and MEMBER_VALUE.match(each.value)
+        if is_marked and is_place(name, each.key, each.lease):
+            raise InvalidArgument(f"{shown(name)} is a group or a barrier; use another name for this call")
 
 
 def keys_below(name: bytes) -> tuple[bytes, bytes]:
@@ -82,9 +77,8 @@ def keys_below(name: bytes) -> tuple[bytes, bytes]:
 def by_age(name: bytes, limit: int, *, newest_first: bool = False, **options: Any) -> pb.RequestOp:
     """Returns the query for the oldest or the newest keys below ``name``."""
     order = pb.RangeRequest.DESCEND if newest_first else pb.RangeRequest.ASCEND
-    return query(
-        *keys_below(name), limit=limit, sort_order=order, sort_target=pb.RangeRequest.CREATE, **options
-    )
+    options |= {"limit": limit, "sort_order": order, "sort_target": pb.RangeRequest.CREATE}
+    return query(*keys_below(name), **options)
 
 
 def query(key: bytes, end: bytes = b"", **options: Any) -> pb.RequestOp:
@@ -92,16 +86,19 @@ def query(key: bytes, end: bytes = b"", **options: Any) -> pb.RequestOp:
     return pb.RequestOp(request_range=pb.RangeRequest(key=key, range_end=end, **options))
 
 
-def entry(name: bytes, lease: int, value: bytes, listed: int = 1, *, keys_only: bool = True) -> pb.TxnRequest:
-    """Returns the transaction that queues ``lease``. If the lease has a place, it keeps it and takes the key over."""
-    key = place_key(name, lease)
-    put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease, prev_kv=True))
+def entry(
+    name: bytes, lease: int, value: bytes, listed: int = 1, *, keys_only: bool = True, takes_over: bool = True
+) -> pb.TxnRequest:
+    """Returns the transaction that queues ``lease``. If the lease has a place, it may take that key over."""
+    key, txn = place_key(name, lease), pb.TxnRequest()
+    txn.compare.add(key=key, target=pb.Compare.CREATE, create_revision=0)
+    put, listing = txn.success.add().request_put, txn.success.add().request_range
+    put.key, put.value, put.lease, put.prev_kv = key, value, lease, takes_over
     # All other keys are older than a new one. So the usual entry makes no server sort the queue.
-    return pb.TxnRequest(
-        compare=[_is_created_at(key, 0)],
-        success=[put, query(*keys_below(name), limit=listed, keys_only=keys_only)],
-        failure=[put, by_age(name, 1, keys_only=True)],
-    )
+    (listing.key, listing.range_end), listing.limit, listing.keys_only = keys_below(name), listed, keys_only
+    if takes_over:
+        txn.failure.extend([txn.success[0], by_age(name, 1, keys_only=True)])
+    return txn
 
 
 def none_created_after(name: bytes, revision: int) -> pb.Compare:

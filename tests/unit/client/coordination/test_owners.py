@@ -330,6 +330,7 @@ async def test_a_refused_task_and_its_children_cannot_release_the_hold_of_their_
     async def child():
         assert not await lock.try_acquire()
         assert not lock.held
+        assert lock.abandon() is None
         for release in (lock.release(), asyncio.create_task(lock.release())):
             with pytest.raises(InvalidArgument, match="not acquired"):
                 await release
@@ -346,7 +347,12 @@ async def test_a_caller_without_a_hold_releases_neither_a_block_nor_one_of_sever
         await semaphore.acquire()
 
     semaphore = kv.semaphore("s", 3)
+
+    async def abandon():
+        return semaphore.abandon()
+
     async with semaphore:
+        assert await in_other_task(abandon()) is None
         with pytest.raises(InvalidArgument, match="not acquired"):
             await asyncio.create_task(semaphore.release())
         await in_other_task(acquire())
