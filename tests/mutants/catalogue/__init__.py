@@ -38,6 +38,7 @@ from tests.mutants.catalogue.learning import LEARNING
 from tests.mutants.catalogue.leases import LEASES
 from tests.mutants.catalogue.lost_files import LOST_FILES
 from tests.mutants.catalogue.members import MEMBERS
+from tests.mutants.catalogue.old_logs import OLD_LOGS
 from tests.mutants.catalogue.processes import PROCESSES
 from tests.mutants.catalogue.programs import PROGRAMS
 from tests.mutants.catalogue.promises import PROMISES
@@ -75,6 +76,7 @@ MUTANTS = (
     *SHARED_STATE,
     *FORMS,
     *PROCESSES,
+    *OLD_LOGS,
     *SERVICES,
     *CLIENT,
     *COMMANDS,
