@@ -3,7 +3,7 @@
 import logging
 import typing
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, TypeVar
 
 from paxos_rsm.objects.leasing import END, RENEW
 from paxos_rsm.objects.methods import METHOD, Marked, Method
@@ -11,12 +11,16 @@ from paxos_rsm.objects.packing import Packing
 from paxos_rsm.objects.pitfalls import constants_in_state, lost_methods, wrong_defaults, wrong_wrapper
 from paxos_rsm.objects.retired import Retired
 from paxos_rsm.objects.state.annotations import attributes_of
+from paxos_rsm.objects.state.editions import NEWEST, Edition
 from paxos_rsm.objects.state.events import Events
+from paxos_rsm.objects.state.loans import lend_attributes
 from paxos_rsm.objects.state.shapes import EventsShape, Shape, shape_of
 from paxos_rsm.objects.watching import EventQuery
 
 LEASE_FUNCTIONS = {RENEW: "_Replicated__renew_lease", END: "_Replicated__end_lease"}
 """Methods of Replicated. Their names are private, so that users' classes can use the plain ones."""
+
+C = TypeVar("C", bound=type)
 
 log = logging.getLogger(__name__)
 
@@ -24,7 +28,7 @@ log = logging.getLogger(__name__)
 class Definition:
     """What a class declares."""
 
-    def __init__(self, cls: Any) -> None:
+    def __init__(self, cls: Any, edition: Edition = NEWEST) -> None:
         self.cls = cls
         self.name = cls.__name__
         self.objections: list[str] = []
@@ -39,10 +43,14 @@ class Definition:
         if "_journal" in self.annotations:
             raise TypeError(f"{self.name}._journal: Replicated uses this name; choose another one")
         self.shapes: dict[str, Shape] = {
-            name: _shape(f"{self.name}.{name}", annotation, declared.get(name))
+            name: _shape(f"{self.name}.{name}", annotation, declared.get(name), edition)
             for name, annotation in self.annotations.items()
         }
         """The types of the state, by attribute."""
+        self.has_records = any(shape.has_records for shape in self.shapes.values())
+        """Whether the state contains mutable records."""
+        if any(shape.has_records and not shape.is_collection for shape in self.shapes.values()):
+            lend_attributes(cls)
         self.properties = {name: value for name, value in declared.items() if isinstance(value, property)}
         """The properties whose setters and deleters commands can use."""
         self.methods: dict[str, Method] = {}
@@ -126,10 +134,10 @@ def _packing_of(cls: type, declared: dict[str, Any], attributes: Iterable[str]) 
     return packing
 
 
-def _shape(title: str, annotation: Any, value: Any) -> Shape:
+def _shape(title: str, annotation: Any, value: Any, edition: Edition) -> Shape:
     if isinstance(value, Events) or Events in (annotation, typing.get_origin(annotation)):
-        return EventsShape(title, annotation, value)
-    return shape_of(annotation, title)
+        return EventsShape(title, annotation, value, edition)
+    return shape_of(annotation, title, edition)
 
 
 _DEFINITIONS: dict[type, Definition] = {}
@@ -141,3 +149,9 @@ def definition_of(cls: type) -> Definition:
     if found is None:
         found = _DEFINITIONS[cls] = Definition(cls)
     return found
+
+
+def in_coming_edition(cls: C) -> C:
+    """Lets a class declare the types of ``Edition.EFFECTS``. Only for tests, because no server begins that edition."""
+    _DEFINITIONS[cls] = Definition(cls, Edition.EFFECTS)
+    return cls

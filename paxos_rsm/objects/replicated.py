@@ -1,6 +1,7 @@
 """The base class of replicated objects, and the decorators of their methods."""
 
 from collections.abc import Callable
+from copy import deepcopy
 from datetime import UTC, datetime
 from functools import wraps
 from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
@@ -30,6 +31,7 @@ from paxos_rsm.objects.state.containers import Tracked, TrackedSet
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.state.journal import READ_ONLY, Journal
+from paxos_rsm.objects.state.loans import NO_LOANS, saved_loans, store_loans, undo_loans
 from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP
 from paxos_rsm.objects.state.stdlib_adapters import adapt_modules
 from paxos_rsm.objects.stubs import Declared
@@ -96,7 +98,8 @@ class Replicated:
         for name, shape in definition_of(cls).shapes.items():
             # A function is not a default value, but a method of this base class with the name of the attribute.
             if hasattr(cls, name) and not isinstance(getattr(cls, name), FunctionType | Events):
-                state[name] = shape.store(getattr(cls, name), journal)
+                default = getattr(cls, name)
+                state[name] = shape.store(deepcopy(default) if shape.has_records else default, journal)
             elif shape.is_collection:
                 state[name] = shape.load((), journal)
         return made
@@ -317,6 +320,7 @@ def _marked(function: Any, is_command: bool, raises: Raises = (), since: int = 1
     @wraps(function)
     def run(self: Replicated, /, *arguments: Any, **named: Any) -> Any:
         journal: Journal = vars(self)["_journal"]
+        saved = saved_loans(journal) if journal.loans else NO_LOANS
         mark = journal.begin()
         journal.nested += 1
         is_done = False
@@ -324,11 +328,15 @@ def _marked(function: Any, is_command: bool, raises: Raises = (), since: int = 1
             result = function(self, *arguments, **named)
             if journal.nested == 1 and not journal.is_locked:
                 journal.given.check()
+                if journal.loans:
+                    store_loans(vars(self))
             is_done = True
             return result
         finally:
             journal.nested -= 1
             journal.end(mark, undo=not is_done)
+            if not is_done:
+                undo_loans(journal, saved)
 
     made = run if is_command else function
     declared = raises if isinstance(raises, tuple) else (raises,)

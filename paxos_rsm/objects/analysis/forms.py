@@ -26,7 +26,7 @@ from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.annotations import hints_as_far_as_known, signature_of
 from paxos_rsm.objects.state.constants import static_attribute, with_constants
 from paxos_rsm.objects.state.containers import ENCODE, Tracked
-from paxos_rsm.objects.state.editions import NEWEST, Edition
+from paxos_rsm.objects.state.editions import NEWEST, RELEASED, Edition
 from paxos_rsm.objects.state.models import constraints_of, pydantic_fields
 from paxos_rsm.objects.state.narrowing import Narrowing
 from paxos_rsm.objects.state.shapes import EventsShape
@@ -380,7 +380,7 @@ def own_form(definition: Definition, edition: Edition = NEWEST) -> OwnForm:
 @cache
 def _own_forms(definition: Definition) -> dict[Edition, OwnForm]:
     # All at once, because a deployment may replace the source while this server runs.
-    return {edition: OwnForm(definition, edition) for edition in Edition}
+    return {edition: OwnForm(definition, edition) for edition in RELEASED}
 
 
 def _of_attrs(default: Any) -> Any:

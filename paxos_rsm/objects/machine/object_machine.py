@@ -43,8 +43,9 @@ from paxos_rsm.objects.replicated import Replicated, Scheduled
 from paxos_rsm.objects.state.advice import advice_in
 from paxos_rsm.objects.state.constants import with_constants
 from paxos_rsm.objects.state.containers import ENCODE
-from paxos_rsm.objects.state.editions import NEWEST, Edition
+from paxos_rsm.objects.state.editions import NEWEST, RELEASED, Edition
 from paxos_rsm.objects.state.journal import READ_ONLY, Journal, View
+from paxos_rsm.objects.state.loans import store_loans, with_loans
 from paxos_rsm.objects.state.nondeterministic_exceptions import (
     CONCERNS_SERVER,
     fatal_in,
@@ -135,6 +136,8 @@ class ObjectMachine:
         """Returns a method as this server executes it."""
         made = method.narrowed(self._narrowing) if self._narrowing and method.is_command else copy(method)
         made.needs_own_stack = method.name in self._setting_limit
+        if self._definition.has_records:
+            made.run = with_loans(made.run, is_command=method.is_command)
         if method.is_command and method.name in self._catching:
             made.run = noticing(made.run, has_caches=self._caches.exist)
         if self._caches.exist:
@@ -153,6 +156,7 @@ class ObjectMachine:
             raise TypeError(f"{self._name}.{min(missing)} has no value; set it in __init__")
         self.object = replicated
         self._journal: Journal = vars(replicated)["_journal"]
+        store_loans(vars(replicated))  # of the constructor
         self._tell_journal()
         self._journal.lock()
         self._seen: tuple[int, ...] | None = None
@@ -356,7 +360,7 @@ class ObjectMachine:
 
     def is_own_form(self, number: int) -> bool:
         """Whether a hash of a form is that of this class, in any edition."""
-        return any(own_form(self._definition, edition).number == number for edition in Edition)
+        return any(own_form(self._definition, edition).number == number for edition in RELEASED)
 
     @property
     def exists(self) -> bool:
@@ -709,6 +713,7 @@ class ObjectMachine:
         Raises MachineFailed if the snapshot is damaged, or if its types are not those of the class.
         """
         restored = type(self.object)()
+        store_loans(vars(restored))
         try:
             without_filling(partial(self._read, unframed(chunks), restored))
         except PackingFailed as error:

@@ -7,9 +7,11 @@ import sys
 import textwrap
 import typing
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from types import GenericAlias
 from typing import Any, ClassVar, Final, TypeVar
+
+from paxos_rsm.objects.state.models import is_model
 
 AT_TOP = "Types must be defined at the top level of a module"
 
@@ -84,6 +86,18 @@ def unaliased(annotation: Any) -> Any:
         return annotation
     given = dict(zip(alias.__type_params__, typing.get_args(annotation), strict=False))
     return unaliased(_filled(alias.__value__, given))
+
+
+def field_types(annotation: Any, names: Iterable[str]) -> dict[str, Any]:
+    """Returns the types of some fields of a class, or of all fields of a model. It may be generic, as ``Box[int]``."""
+    cls = typing.get_origin(annotation) or annotation
+    if is_model(cls):
+        return {name: field.annotation for name, field in cls.model_fields.items()}
+    given = dict(zip(getattr(cls, "__parameters__", ()), typing.get_args(annotation), strict=False))
+    bound = {variable: _filled(each, given) for variable, each in _bound(cls).items()} | given
+    hints = {field.name: field.type or Any for field in getattr(cls, "__attrs_attrs__", ())}
+    hints |= _hints(cls, cls.__qualname__, _variables_of(cls) or None)
+    return {name: _filled(hints.get(name, Any), bound) for name in names}
 
 
 def hints_as_far_as_known(cls: type) -> dict[str, Any]:

@@ -40,6 +40,7 @@ class ValueShape(Protocol):
     """The declared type of values."""
 
     is_collection: bool
+    has_records: bool
     to_encode: Callable[[Any], Any] | None
 
     def store(self, value: Any, journal: Journal) -> Any:
@@ -268,7 +269,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
 
 
 class _Anything:
-    is_collection = False
+    is_collection = has_records = False
     to_encode: Callable[[Any], Any] | None = None
 
     def store(self, value: Any, _journal: Journal) -> Any:
@@ -471,7 +472,7 @@ class TrackedSequence(Tracked, MutableSequence[Any]):
 
     def __setitem__(self, index: Any, value: Any) -> None:
         if isinstance(index, slice):
-            items = self.plain()
+            items = self.content.copy()
             items[index] = [self._item.store(each, self._journal) for each in in_order(value)]
             self._replace(items)
         elif not isinstance(value, Tracked | TrackedSet) or self.content[index] is not value:
@@ -481,7 +482,7 @@ class TrackedSequence(Tracked, MutableSequence[Any]):
 
     def __delitem__(self, index: Any) -> None:
         if isinstance(index, slice):
-            items = self.plain()
+            items = self.content.copy()
             del items[index]
             self._replace(items)
         else:

@@ -358,6 +358,16 @@ def fields_of(cls: Any) -> tuple[str, ...]:
     return tuple(getattr(cls, "__struct_fields__", getattr(cls, "_fields", ())))
 
 
+def is_frozen(cls: Any) -> bool:
+    """Whether the fields of a record cannot be set."""
+    cls = typing.get_origin(cls) or cls  # of a generic class
+    if is_model(cls):
+        return bool(cls.model_config.get("frozen"))
+    if config := getattr(cls, "__dataclass_params__", None) or getattr(cls, "__struct_config__", None):
+        return bool(config.frozen)
+    return issubclass(cls, tuple) or cls.__setattr__.__name__ == "_frozen_setattrs"  # the latter: attrs
+
+
 def fields_in(
     annotation: Any, name: str = "", *, repeats: bool = False
 ) -> Iterator[tuple[inspect.Type, str]]:

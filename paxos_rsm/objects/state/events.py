@@ -1,9 +1,10 @@
 """Events of an object, which its commands send to the programs that watch it."""
 
 from collections.abc import Iterator
+from copy import deepcopy
 from typing import Any, Generic, TypeVar
 
-from paxos_rsm.objects.state.containers import ANYTHING, TrackedDict, ValueShape
+from paxos_rsm.objects.state.containers import ANYTHING, TrackedDict
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.portable import as_bytes
 
@@ -43,15 +44,15 @@ class Events(Generic[E]):
         self.name = ""
         """The name of the attribute, in a declaration."""
         self._keep = keep
-        self.store_in(DECLARED, ANYTHING, ANYTHING)
+        self.store_in(DECLARED, TrackedDict(DECLARED, ANYTHING, ANYTHING))
 
     def __set_name__(self, owner: type, name: str) -> None:
         self.name = name
 
-    def store_in(self, journal: Journal, position: ValueShape, event: ValueShape) -> None:
+    def store_in(self, journal: Journal, elements: TrackedDict) -> None:
         """Makes them part of the state of an object."""
         self._journal = journal
-        self.elements = TrackedDict(journal, position, event)
+        self.elements = elements
         """The last events by position."""
 
     @property
@@ -62,7 +63,7 @@ class Events(Generic[E]):
     def send(self, event: E) -> None:
         """Sends an event when the command has ended. If the command raises an exception, nothing is sent."""
         events, position = self.elements, self.position + 1
-        events[position] = event
+        events[position] = deepcopy(event) if events._value.has_records else event
         while len(events) > self.keep:
             del events[position - len(events) + 1]
 

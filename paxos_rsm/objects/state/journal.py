@@ -81,6 +81,7 @@ class Journal:
         "has_read_time",
         "is_locked",
         "is_strict",
+        "loans",
         "narrowing",
         "nested",
         "sizes",
@@ -116,6 +117,8 @@ class Journal:
         self.armed: list[int] = []
         """Timers that were set since the state machine was last asked for them."""
         self.given = Given()
+        self.loans: list[Any] = []
+        """The cells whose records the running call has borrowed (``loans.py``)."""
         self.nested = 0
         """How many commands are running that were called by the program or another command."""
         self.deletes: bool | None = None

@@ -215,12 +215,12 @@ class LikeOrderedDict(LikeDict):
         return key, self.pop(key)
 
     def move_to_end(self, key: Any, last: bool = True) -> None:
-        value = self[key]
+        value = TrackedDict.__getitem__(self, key)
         if last:
             del self[key]
             self._add(key, value, GONE)
         else:
-            content = {next(each for each in self if each == key): value} | self.plain()
+            content = {next(each for each in self if each == key): value} | self._settled()
             self.clear()
             self.content = content
 

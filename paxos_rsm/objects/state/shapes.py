@@ -3,6 +3,8 @@
 What an object keeps is either a collection that can undo its changes (``containers.py``), or a value that
 cannot change. Values are encoded and decoded once when they are stored. So the state has nothing that a
 snapshot could not contain, and nothing that would be different after it, such as ``1`` in a ``float``.
+
+From ``Edition.EFFECTS`` on, it may also be a mutable record, which it keeps encoded (``loans.py``).
 """
 
 import collections
@@ -31,13 +33,15 @@ from paxos_rsm.objects.state.containers import (
     TrackedSet,
     in_order,
 )
-from paxos_rsm.objects.state.editions import Edition
+from paxos_rsm.objects.state.editions import NEWEST, Edition
 from paxos_rsm.objects.state.encodings import (
     Encoding,
     decode_hook,
+    decoded,
     encoding_of,
     fields_in,
     fields_of,
+    is_frozen,
     is_lossy,
     is_number,
     kinds_in,
@@ -45,11 +49,14 @@ from paxos_rsm.objects.state.encodings import (
 )
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.state.journal import ONLY_COMMANDS, READ_ONLY, Journal, View
+from paxos_rsm.objects.state.lenders import LENDERS
+from paxos_rsm.objects.state.loans import UNWRITTEN, Cell, lent
 from paxos_rsm.objects.state.lookalikes import LikeDefaultDict, LikeDeque, LikeDict, LikeList, LikeSet
 from paxos_rsm.objects.state.models import is_model, validator_of
 from paxos_rsm.objects.state.narrowing import Narrowing
 from paxos_rsm.objects.state.nesting import NESTING_MAX, check_nesting, has_any_depth
 from paxos_rsm.objects.state.portable import as_bytes, portable
+from paxos_rsm.objects.state.record_codecs import RecordCodec, RecordCodecs
 from paxos_rsm.objects.state.stack import roomy, with_room
 from paxos_rsm.objects.state.variants import DICTS, Variant, Varied, is_constant
 
@@ -67,6 +74,8 @@ class Shape(ABC):
     encoded: Any
     """The type in snapshots, where a dict is a list of pairs, so that it keeps its order."""
     is_collection = True
+    has_records = False
+    """Whether its values contain mutable records."""
     inner: "Shape | None" = None
     """The shape of the values in a dict, list or deque."""
     to_encode: Callable[[Any], Any] | None = None
@@ -166,13 +175,40 @@ class _Value(Shape):
     def load(self, encoded: Any, _journal: Journal) -> Any:
         return encoded
 
+    def codec(self) -> RecordCodec:
+        """Returns the codec for such values in a mutable record."""
+        exact, scratch = self._exact, Journal()
+        return RecordCodec(
+            lambda value, _: value if type(value) is exact else encodable(self.store(value, scratch), self),
+            lambda content: content if type(content) is exact else decoded(content, self.encoded),
+        )
+
+
+class _Mutable(Shape):
+    """A mutable record, or another value with mutable parts."""
+
+    is_collection, has_records = False, True
+    encoded = msgspec.Raw
+
+    def __init__(self, annotation: Any, name: str) -> None:
+        self._codec = RecordCodecs(lambda *leaf: _value_of(*leaf).codec()).of(annotation, name)
+
+    def store(self, value: Any, journal: Journal) -> Any:
+        made = Cell(journal, self._codec, UNWRITTEN)
+        made.lend(lent(value))  # It is checked at the end of the command, which may still change it.
+        return made
+
+    def load(self, encoded: Any, journal: Journal) -> Any:
+        return Cell(journal, self._codec, encoded.copy())  # or it would keep a part of a snapshot in memory
+
 
 class _Dict(Shape):
-    def __init__(self, kind: type, name: str, key: Any, value: Any = int) -> None:
+    def __init__(self, kind: type, name: str, edition: Edition, key: Any, value: Any = int) -> None:
         self._name = name
         self._kind = kind
         self._key = _value_of(key, name)
-        self.inner = self._value = shape_of(value, name)
+        self.inner = self._value = shape_of(value, name, edition)
+        self.has_records = self._value.has_records
         pair = TUPLE[self._key.encoded, self._value.encoded]
         self.encoded = LIST[pair] | VARIED[pair]
         self._declared = None if kind is dict else Variant(kind.__name__)
@@ -204,11 +240,13 @@ class _Dict(Shape):
         return Variant("defaultdict")
 
     def _empty(self, variant: Variant | None, journal: Journal) -> Any:
-        if variant is None:
+        if variant is None and not self.has_records:
             return (LikeDict if journal.edition else TrackedDict)(journal, self._key, self._value)
-        made = DICTS[variant.kind](journal, self._key, self._value)
+        made = _holding(self._value, DICTS[variant.kind] if variant else LikeDict)(
+            journal, self._key, self._value
+        )
         made.variant = variant
-        if isinstance(made, LikeDefaultDict):
+        if variant and isinstance(made, LikeDefaultDict):
             parts, shape = variant.default, self._value
             made.default = None if parts is None else partial(shape.load, shape.decoded(parts))
         return made
@@ -238,7 +276,7 @@ class _Dict(Shape):
 
 
 class _Set(Shape):
-    def __init__(self, name: str, element: Any) -> None:
+    def __init__(self, name: str, _edition: Edition, element: Any) -> None:
         self._name = name
         self._element = _value_of(element, name)
         self.encoded = LIST[self._element.encoded]
@@ -267,15 +305,19 @@ class _List(Shape):
     FIRST: type[TrackedSequence] = TrackedList
     LOOKALIKE: type[TrackedSequence] = LikeList
 
-    def __init__(self, name: str, item: Any) -> None:
+    def __init__(self, name: str, edition: Edition, item: Any) -> None:
         self._name = name
-        self.inner = self._item = shape_of(item, name)
+        self.inner = self._item = shape_of(item, name, edition)
+        self.has_records = self._item.has_records
+        self._lookalike = _holding(self._item, self.LOOKALIKE)
         self.encoded = LIST[self._item.encoded] | VARIED[self._item.encoded]
 
     def _empty(self, maxlen: int | None, journal: Journal) -> Any:
         if maxlen is None or self.LOOKALIKE is not LikeDeque:
-            return (self.LOOKALIKE if journal.edition else self.FIRST)(journal, self._item)
-        made = LikeDeque(journal, self._item)
+            return (self._lookalike if journal.edition or self.has_records else self.FIRST)(
+                journal, self._item
+            )
+        made = self._lookalike(journal, self._item)
         made.content, made.variant = collections.deque(maxlen=maxlen), Variant("deque", maxlen)
         return made
 
@@ -305,6 +347,11 @@ class _Deque(_List):
     FIRST, LOOKALIKE = TrackedDeque, LikeDeque
 
 
+def _holding(values: Shape, lookalike: Any) -> Any:
+    """Returns the class of a collection with these values."""
+    return LENDERS[lookalike.PLAIN] if isinstance(values, _Mutable) else lookalike
+
+
 def _split(encoded: Any) -> tuple[Variant | None, Any]:
     return (encoded.variant, encoded.elements) if type(encoded) is Varied else (None, encoded)
 
@@ -320,7 +367,7 @@ def with_variant(variant: Variant | None, shape: Shape, value: Any, journal: Jou
 class EventsShape(Shape):
     """Events of an object. ``declared`` is the value in the class."""
 
-    def __init__(self, name: str, annotation: Any, declared: Any) -> None:
+    def __init__(self, name: str, annotation: Any, declared: Any, edition: Edition = NEWEST) -> None:
         self._name = name
         contents = typing.get_args(annotation)
         if not contents or not isinstance(declared, Events):
@@ -329,7 +376,8 @@ class EventsShape(Shape):
         self.event = contents[0]
         self._declared = declared
         self._position = _value_of(int, name)
-        self._event = _value_of(self.event, name)
+        self._event = _single(self.event, name, edition)
+        self.has_records = self._event.has_records
         self.encoded = LIST[TUPLE[int, self._event.encoded]]
 
     def store(self, value: Any, _journal: Journal) -> Any:
@@ -340,8 +388,9 @@ class EventsShape(Shape):
 
     def load(self, encoded: Any, journal: Journal) -> Any:
         made = copy(self._declared)
-        made.store_in(journal, self._position, self._event)
-        made.elements.content = dict(encoded)
+        kind = LENDERS[dict] if self.has_records else TrackedDict
+        made.store_in(journal, kind(journal, self._position, self._event))
+        made.elements.content = {position: self._event.load(event, journal) for position, event in encoded}
         return made
 
 
@@ -353,13 +402,13 @@ COLLECTIONS: Mapping[Any, Callable[..., Shape]] = {
 }
 
 
-def shape_of(annotation: Any, name: str) -> Shape:
+def shape_of(annotation: Any, name: str, edition: Edition = NEWEST) -> Shape:
     """Returns the shape of an annotation. ``name`` is for messages. Raises TypeError if it is not supported."""
     plain = unaliased(annotation)
     kind = typing.get_origin(plain) or plain
     made = COLLECTIONS.get(kind) if isinstance(kind, type) else None
     if made is None:
-        return _value_of(annotation, name)
+        return _single(annotation, name, edition)
     contents = typing.get_args(plain)
     if not contents:
         has_values = issubclass(kind, dict) and kind is not collections.Counter
@@ -367,7 +416,17 @@ def shape_of(annotation: Any, name: str) -> Shape:
         raise TypeError(
             f"{name}: {kind.__name__} does not say what it contains; write, for example, {example}"
         )
-    return made(name, *contents)
+    return made(name, edition, *contents)
+
+
+def _single(annotation: Any, name: str, edition: Edition) -> Shape:
+    """Returns the shape of a value that is stored as a whole."""
+    try:
+        return _value_of(annotation, name)
+    except TypeError:
+        if edition < Edition.EFFECTS:
+            raise
+    return _Mutable(annotation, name)
 
 
 def _elements(value: Any, name: str) -> Iterable[Any]:
@@ -402,20 +461,20 @@ FIXED = (
 """Types whose values cannot change, if their parts cannot."""
 
 
-def _value_of(annotation: Any, name: str) -> Shape:
+def _value_of(annotation: Any, name: str) -> _Value:
     """Returns the shape of a value that cannot change."""
     for kind, where in fields_in(known(annotation), name):
         cls: Any = getattr(kind, "cls", None)
         is_fixed = isinstance(kind, FIXED)
         if isinstance(kind, inspect.CustomType) and issubclass(cls, Encoding):
             cls, is_fixed = cls.cls, not cls.is_changeable
-        if is_model(cls) and not cls.model_config.get("frozen"):
+        if is_model(cls) and not is_frozen(cls):
             raise TypeError(
                 f"{where}: a {cls.__name__} can change without the knowledge of the log. Declare it with "
                 "`model_config = ConfigDict(frozen=True)`, and store a changed copy (model_copy)"
             )
         is_record = isinstance(kind, inspect.DataclassType | inspect.StructType) or fields_of(cls)
-        if is_record and not _is_frozen(cls):
+        if is_record and not is_frozen(cls):
             raise TypeError(
                 f"{where}: a {cls.__name__} can change without the knowledge of the log. Declare it with "
                 "@dataclass(frozen=True), and store a changed copy (dataclasses.replace)"
@@ -427,13 +486,6 @@ def _value_of(annotation: Any, name: str) -> Shape:
                 "dataclass"
             )
     return _Value(annotation, name)
-
-
-def _is_frozen(cls: Any) -> bool:
-    cls = typing.get_origin(cls) or cls  # of a generic class
-    if config := getattr(cls, "__dataclass_params__", None) or getattr(cls, "__struct_config__", None):
-        return bool(config.frozen)
-    return issubclass(cls, tuple) or cls.__setattr__.__name__ == "_frozen_setattrs"  # the latter: attrs
 
 
 # ---- snapshots ---------------------------------------------------------------------------------------------
@@ -450,6 +502,8 @@ def encoder_of(view: View) -> Callable[[Any], bytes]:
     """Returns an encoder for the pieces of a view."""
 
     def as_listed(value: Any) -> Any:
+        if type(value) is Cell:
+            return value.in_view(view)
         elements = list(_elements_in(value, _content(value, view), view.narrowing))
         variant = getattr(value, "variant", None)
         return elements if variant is None else Varied(variant, elements)

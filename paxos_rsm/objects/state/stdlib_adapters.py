@@ -13,7 +13,10 @@ from importlib.util import module_from_spec
 from types import FunctionType, ModuleType
 from typing import Any
 
+from paxos_rsm.objects.state.lenders import LENDERS
 from paxos_rsm.objects.state.lookalikes import LikeDict, LikeList
+
+LISTS = (LikeList, LENDERS[list])
 
 
 @cache
@@ -66,7 +69,7 @@ def _heapq_in_python() -> ModuleType:
 
 
 def _on_heap(in_c: Callable[..., Any], in_python: Callable[..., Any], heap: Any, *item: Any) -> Any:
-    return (in_python if type(heap) is LikeList else in_c)(heap, *item)
+    return (in_python if type(heap) in LISTS else in_c)(heap, *item)
 
 
 def _with_state(dump: Callable[..., Any]) -> Callable[..., Any]:

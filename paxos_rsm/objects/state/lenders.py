@@ -1,0 +1,110 @@
+"""The collections whose values are mutable records. They contain cells, and lend the records (``loans.py``)."""
+
+import operator
+from collections.abc import Callable, Iterator, Mapping
+from functools import partialmethod
+from typing import Any
+
+from paxos_rsm.objects.state.containers import MISSING, TrackedDict, TrackedSequence
+from paxos_rsm.objects.state.loans import lent
+from paxos_rsm.objects.state.lookalikes import LikeDefaultDict, LikeDeque, LikeDict, LikeList, LikeOrderedDict
+
+
+class _LendingDict(LikeDict):
+    __slots__ = ()
+
+    def __getitem__(self, key: Any) -> Any:
+        return lent(super().__getitem__(key))
+
+    def get(self, key: Any, default: Any = None) -> Any:
+        return lent(super().get(key, default))
+
+    def pairs(self, order: Callable[[Any], Iterator[Any]] = iter) -> Iterator[tuple[Any, Any]]:
+        return ((key, lent(cell)) for key, cell in super().pairs(order))
+
+    def popitem(self, *arguments: Any, **named: Any) -> tuple[Any, Any]:
+        key, cell = super().popitem(*arguments, **named)
+        return key, lent(cell)
+
+    def plain(self) -> dict[Any, Any]:
+        return dict(self.pairs())
+
+    def copy(self) -> Any:
+        made = super().copy()
+        made.update(self.pairs())
+        return made
+
+    # These need no values, so they decode none.
+
+    def __contains__(self, key: object) -> bool:
+        return super().get(key, MISSING) is not MISSING
+
+    def __iter__(self) -> Iterator[Any]:
+        return (key for key, _ in TrackedDict.pairs(self))
+
+
+class _LendingDefaultDict(_LendingDict, LikeDefaultDict):
+    __slots__ = ()
+
+
+class _LendingOrderedDict(_LendingDict, LikeOrderedDict):
+    __slots__ = ()
+
+
+class _LendingSequence(TrackedSequence):
+    __slots__ = ()
+
+    def __getitem__(self, index: Any) -> Any:
+        found = self.content[index]
+        return list(map(lent, found)) if isinstance(index, slice) else found.lend()
+
+    def __iter__(self) -> Iterator[Any]:
+        return map(lent, self.content)
+
+    def __reversed__(self) -> Iterator[Any]:
+        return map(lent, reversed(self.content))
+
+    def __contains__(self, value: object) -> bool:
+        return value in iter(self)
+
+    def plain(self) -> Any:
+        made = self.content.copy()  # keeps `maxlen`
+        made.clear()
+        made.extend(self)
+        return made
+
+    copy = plain
+
+    def index(self, value: Any, *bounds: Any) -> Any:
+        return self.plain().index(value, *bounds) if bounds else operator.indexOf(self, value)
+
+    def _compared(self, compare: Callable[[Any, Any], Any], other: Any) -> Any:
+        return compare(self.plain(), other)
+
+    __lt__, __le__, __gt__, __ge__ = map(
+        partialmethod, [_compared] * 4, (operator.lt, operator.le, operator.gt, operator.ge)
+    )
+
+
+class _LendingList(_LendingSequence, LikeList):
+    __slots__ = ()
+
+    def sort(self, *, key: Callable[[Any], Any] | None = None, reverse: bool = False) -> None:
+        super().sort(key=lent if key is None else lambda cell: key(cell.lend()), reverse=reverse)
+
+
+class _LendingDeque(_LendingSequence, LikeDeque):
+    __slots__ = ()
+
+    def __radd__(self, other: Any) -> Any:
+        return other + self.plain()
+
+
+LENDERS: Mapping[type, Any] = {
+    dict: _LendingDict,
+    LikeDefaultDict.PLAIN: _LendingDefaultDict,
+    LikeOrderedDict.PLAIN: _LendingOrderedDict,
+    list: _LendingList,
+    LikeDeque.PLAIN: _LendingDeque,
+}
+"""By the class of Python."""

@@ -1,0 +1,211 @@
+"""Encodes mutable records: dataclasses, attrs classes and pydantic models, with everything that they contain.
+
+Decoding sets the fields directly. So ``__post_init__``, converters and validators run once, as in plain Python.
+"""
+
+import typing
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import MISSING
+from enum import Enum
+from functools import cached_property, partial, reduce
+from operator import or_
+from types import UnionType
+from typing import Any, NamedTuple, TypeAlias
+
+import msgspec
+
+from paxos_rsm.objects.state.advice import advice
+from paxos_rsm.objects.state.annotations import field_types, unaliased
+from paxos_rsm.objects.state.containers import ENCODE
+from paxos_rsm.objects.state.encodings import ELEMENTS, MAPPINGS, UNSET_FIELDS, fields_of, is_frozen
+from paxos_rsm.objects.state.models import is_model, pydantic_fields, unsupported_in
+
+Seen: TypeAlias = dict[int, Any]
+"""The mutable values that were encoded so far, by id."""
+
+DICT_CLASSES: Mapping[str, Any] = {cls.__name__: cls for cls in (defaultdict, Counter, OrderedDict, dict)}
+
+
+class RecordCodec(NamedTuple):
+    """Converts between the values of a type and what MessagePack can contain."""
+
+    dump: Callable[[Any, Seen], Any]
+    """Raises TypeError if a value has another type, or a mutable part that was seen before."""
+    build: Callable[[Any], Any]
+
+
+class RecordCodecs:
+    """Makes the codecs for one annotation. ``leaf`` makes those of immutable values without fields."""
+
+    def __init__(self, leaf: Callable[[Any, str], RecordCodec]) -> None:
+        self._leaf = leaf
+        self._records: dict[Any, RecordCodec] = {}
+
+    def of(self, annotation: Any, name: str) -> RecordCodec:
+        """Returns the codec of a type. ``name`` is for messages. Raises TypeError if it is not supported."""
+        bare, cls = _resolved(annotation)
+        parts = typing.get_args(bare)
+        if cls in (typing.Union, UnionType):
+            return self._union(parts, name)
+        if cls in MAPPINGS and parts:
+            key, value = (*parts, int)[:2]  # a Counter only names its keys
+            return _mapping(self.of(key, name), self.of(value, name), name)
+        if cls in ELEMENTS and parts:
+            items = [self.of(each, name) for each in parts if each is not ...]
+            return _elements(cls, items, name, has_length=cls is tuple and ... not in parts)
+        if _is_record(cls):
+            return self._records.get(bare) or self._record(bare, cls)
+        return self._leaf(annotation, name)
+
+    def _union(self, members: tuple[Any, ...], name: str) -> RecordCodec:
+        """A value is encoded with the name of its class. The leaves share the empty name."""
+        classes = [(each, _resolved(each)[1]) for each in members]
+        nested = [(each, cls) for each, cls in classes if cls in (*ELEMENTS, *MAPPINGS) or _is_record(cls)]
+        codecs = {cls.__name__: self.of(each, name) for each, cls in nested}
+        if len(codecs) < len(nested):
+            raise TypeError(f"{name}: two types of a union have the same name; put them into dataclasses")
+        if leaves := [each for each, cls in classes if (each, cls) not in nested]:
+            codecs[""] = self._leaf(reduce(or_, leaves), name)
+        tags = {cls: cls.__name__ for _, cls in nested}
+
+        def dump(value: Any, seen: Seen) -> Any:
+            tag = next((tags[cls] for cls in value.__class__.__mro__ if cls in tags), "")
+            if tag not in codecs:
+                raise _unexpected(name, " | ".join(codecs), value)
+            return tag, codecs[tag].dump(value, seen)
+
+        return RecordCodec(dump, lambda content: codecs[content[0]].build(content[1]))
+
+    def _record(self, annotation: Any, cls: Any) -> RecordCodec:
+        title, has_model, is_mutable = cls.__name__, is_model(cls), not is_frozen(cls)
+        if problem := next(unsupported_in(cls, is_stored=False), ""):
+            raise TypeError(problem)
+        fields: dict[str, RecordCodec] = {}
+        cached = {name for name in dir(cls) if isinstance(getattr(cls, name, None), cached_property)}
+        cached.add("__orig_class__")  # `Box[int](...)` sets it
+
+        def dump(value: Any, seen: Seen) -> Any:
+            if type(value) is not cls:
+                raise _unexpected(title, title, value)
+            if is_mutable:
+                _see(value, seen, title)
+            if lost := getattr(value, "__dict__", {}).keys() - fields.keys() - cached:
+                raise advice(TypeError(f"{title}.{min(lost)} would be lost; declare it as a field"))
+            content = {name: codec.dump(getattr(value, name), seen) for name, codec in fields.items()}
+            if has_model:
+                content[UNSET_FIELDS] = sorted(fields.keys() - value.model_fields_set)
+            return content
+
+        def build(content: dict[str, Any]) -> Any:
+            if lost := content.keys() - fields.keys() - {UNSET_FIELDS}:
+                raise advice(TypeError(f"{title}.{min(lost)} is stored, but the class has no such field"))
+            values = {
+                name: codec.build(content[name]) if name in content else _default_of(cls, name)
+                for name, codec in fields.items()
+            }
+            for name in fields.keys() - content.keys():
+                fields[name].dump(values[name], {})  # raises if the field has no default
+            return _model(cls, values, content) if has_model else _instance(cls, values)
+
+        codec = self._records[annotation] = RecordCodec(dump, build)  # first, because it may contain itself
+        types = field_types(annotation, fields_of(cls))
+        fields |= {name: self.of(each, f"{title}.{name}") for name, each in types.items()}
+        return codec
+
+
+def _elements(cls: Any, items: list[RecordCodec], name: str, *, has_length: bool) -> RecordCodec:
+    def paired(elements: Collection[Any]) -> Any:
+        return zip(items if has_length else items * len(elements), elements, strict=True)
+
+    def dump(value: Any, seen: Seen) -> Any:
+        if not isinstance(value, ELEMENTS) or (has_length and len(value) != len(items)):
+            raise _unexpected(name, f"a tuple of {len(items)}" if has_length else cls.__name__, value)
+        if not isinstance(value, tuple | frozenset):
+            _see(value, seen, name)
+        content = [item.dump(each, seen) for item, each in paired(value)]
+        if cls is deque:
+            return getattr(value, "maxlen", None), content
+        return sorted(content, key=ENCODE) if cls in (set, frozenset) else content
+
+    def build(content: Any) -> Any:
+        maxlen, content = content if cls is deque else (None, content)
+        elements = [item.build(each) for item, each in paired(content)]
+        return deque(elements, maxlen) if cls is deque else cls(elements)
+
+    return RecordCodec(dump, build)
+
+
+def _mapping(key: RecordCodec, item: RecordCodec, name: str) -> RecordCodec:
+    """As in the state, a dict keeps its class, and a defaultdict keeps the result of its factory."""
+
+    def dump(value: Any, seen: Seen) -> Any:
+        if not isinstance(value, dict):
+            raise _unexpected(name, "dict", value)
+        _see(value, seen, name)
+        kind = next(kind for kind, cls in DICT_CLASSES.items() if isinstance(value, cls))
+        factory = getattr(value, "default_factory", None)
+        defaults = [item.dump(factory(), {}) for _ in range(2)] if factory else []
+        if defaults[:1] != defaults[1:]:
+            raise advice(TypeError(f"{name}: a defaultdict in the state needs a constant default"))
+        return kind, defaults[1:], [(key.dump(at, seen), item.dump(each, seen)) for at, each in value.items()]
+
+    def build(content: Any) -> Any:
+        kind, defaults, pairs = content
+        found = {key.build(at): item.build(each) for at, each in pairs}
+        if DICT_CLASSES[kind] is defaultdict:
+            return defaultdict(partial(item.build, *defaults) if defaults else None, found)
+        return DICT_CLASSES[kind](found)
+
+    return RecordCodec(dump, build)
+
+
+def _instance(cls: Any, values: dict[str, Any]) -> Any:
+    if issubclass(cls, tuple | msgspec.Struct):
+        return cls(**values)
+    made = object.__new__(cls)
+    for name, value in values.items():
+        object.__setattr__(made, name, value)
+    return made
+
+
+def _model(cls: Any, values: dict[str, Any], content: dict[str, Any]) -> Any:
+    """Makes a model as ``pickle`` does, because ``model_construct`` would call ``model_post_init``."""
+    if cls.model_config.get("use_enum_values"):
+        values |= {name: each.value for name, each in values.items() if isinstance(each, Enum)}
+    made, given = cls.__new__(cls), content.keys() - {UNSET_FIELDS, *content[UNSET_FIELDS]}
+    made.__setstate__({"__dict__": values, "__pydantic_fields_set__": given})
+    return made
+
+
+def _default_of(cls: Any, name: str) -> Any:
+    """Returns the value of a field that was added to the class after a record was stored."""
+    if info := pydantic_fields(cls).get(name):
+        return info.get_default(call_default_factory=True)
+    if hasattr(cls, "__attrs_attrs__"):
+        default = getattr(cls.__attrs_attrs__, name).default
+        return default.factory() if hasattr(default, "factory") else default
+    field = cls.__dataclass_fields__[name]
+    return field.default if field.default_factory is MISSING else field.default_factory()
+
+
+def _resolved(annotation: Any) -> tuple[Any, Any]:
+    """Returns a type without its alias and its ``Annotated``, and the class of its values."""
+    bare = unaliased(annotation)
+    origin = typing.get_origin(bare)
+    return _resolved(typing.get_args(bare)[0]) if origin is typing.Annotated else (bare, origin or bare)
+
+
+def _is_record(cls: Any) -> bool:
+    return is_model(cls) or hasattr(cls, "__dataclass_fields__") or bool(fields_of(cls))
+
+
+def _see(value: Any, seen: Seen, name: str) -> None:
+    if id(value) in seen:
+        what = value.__class__.__name__
+        raise advice(TypeError(f"{name}: one {what} is in two places of the state; store a deep copy"))
+    seen[id(value)] = value
+
+
+def _unexpected(name: str, expected: str, value: Any) -> TypeError:
+    return advice(TypeError(f"{name}: expected {expected}, got {value.__class__.__name__}"))

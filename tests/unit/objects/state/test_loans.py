@@ -1,0 +1,307 @@
+"""Mutable records in the state behave as in plain Python, or the command fails and changes nothing."""
+
+from collections import defaultdict
+from copy import deepcopy
+from dataclasses import dataclass, field, make_dataclass
+from datetime import datetime, timedelta, timezone
+from enum import Enum
+from functools import cached_property
+from itertools import count
+from random import Random
+from typing import Any, Generic, NamedTuple, TypeVar
+from uuid import UUID, uuid4
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+from paxos_rsm.errors import CommandFailed
+from paxos_rsm.objects import Events, Replicated, command, query
+from paxos_rsm.objects.definition import definition_of, in_coming_edition
+from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.state.editions import Edition
+from paxos_rsm.objects.state.journal import Journal
+from paxos_rsm.objects.state.shapes import shape_of
+from tests.raised import raised
+from tests.unit.objects.machine.test_forms_in_log import begun
+from tests.unit.objects.places import AT, call, restored
+from tests.unit.objects.record_programs import OPERATIONS, Jobs, PlainJobs, has_alias, programs
+
+T = TypeVar("T")
+
+
+@dataclass
+class Account:
+    balance: int = 0
+    entries: list[int] = field(default_factory=list)
+
+    @cached_property
+    def total(self):
+        return sum(self.entries)
+
+    def book(self, amount):
+        self.balance += amount
+        self.entries.append(amount)
+
+
+@dataclass
+class Savings(Account):
+    rate: float = 0.1
+
+
+MISTAKES = {
+    "two places": lambda ledger: ledger.accounts.update(b=ledger.accounts["a"]),
+    "list is in two places": lambda ledger: setattr(ledger.fees, "entries", ledger.accounts["a"].entries),
+    "Account.balance: Expected `int`": lambda ledger: setattr(ledger.fees, "balance", "1"),
+    "Account.entries: expected list": lambda ledger: setattr(ledger.fees, "entries", None),
+    "Account.note would be lost": lambda ledger: setattr(ledger.fees, "note", ""),
+    "got Savings": lambda ledger: setattr(ledger, "fees", Savings()),
+    "Account cannot be stored": lambda ledger: ledger.fees.book(2**64),
+}
+
+
+@in_coming_edition
+class Ledger(Replicated):
+    accounts: dict[str, Account]
+    fees: Account = Account()
+    booked: Events[Account] = Events()
+
+    @command
+    def open(self, name: str, deposit: int) -> Account:
+        account = self.accounts[name] = Account()
+        account.book(deposit)
+        self.booked.send(account)
+        account.book(-1)
+        self.fees.book(1)
+        return account
+
+    @command(raises=ValueError)
+    def withdraw(self, name: str, amount: int) -> None:
+        self.fees.book(1)
+        self.accounts[name].book(-amount)
+        if self.accounts[name].total < 0:
+            raise ValueError("overdrawn")
+
+    @command
+    def try_to_withdraw(self, name: str, amount: int) -> list[int]:
+        entries = self.accounts[name].entries
+        entries.append(0)
+        try:
+            self.withdraw(name, amount)
+        except ValueError:
+            entries.append(0)
+        return entries
+
+    @command(raises=TypeError)
+    def make(self, mistake: str) -> None:
+        self.accounts["a"].book(5)
+        MISTAKES[mistake](self)
+
+    @query
+    def state(self) -> tuple[dict[str, Account], Account, list[Account]]:
+        return self.accounts, self.fees, list(self.booked)
+
+    @query
+    def preview(self) -> int:
+        self.fees.book(100)
+        return self.fees.balance
+
+
+OPENED = {"a": Account(9, [10, -1])}, Account(1, [1]), [Account(10, [10])]
+
+
+@pytest.fixture(params=["server", "alone"])
+def ledger(request):
+    """Calls the methods of a Ledger that has one account."""
+    [machine], alone = begun(ObjectMachine(Ledger())), Ledger()
+
+    def called(name, *arguments):
+        return (
+            call(machine, name, *arguments) if request.param == "server" else getattr(alone, name)(*arguments)
+        )
+
+    assert called("open", "a", 10) == Account(9, [10, -1])
+    return called
+
+
+def test_a_record_is_changed_after_it_is_stored_and_an_event_keeps_what_was_sent(ledger):
+    assert ledger("state") == OPENED
+    assert Ledger().fees == Ledger.fees == Account()
+
+
+def test_a_failed_command_leaves_the_records_as_they_were(ledger):
+    assert "overdrawn" in raised(ValueError, ledger, "withdraw", "a", 10)
+    assert ledger("state") == OPENED
+
+
+def test_a_failed_inner_command_is_undone_in_the_records_that_its_caller_holds(ledger):
+    assert ledger("try_to_withdraw", "a", 10) == [10, -1, 0, 0]
+    assert ledger("state")[:2] == ({"a": Account(9, [10, -1, 0, 0])}, Account(1, [1]))
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_what_the_state_cannot_keep_fails_the_command(ledger, mistake):
+    assert mistake in raised(TypeError, ledger, "make", mistake)
+    assert ledger("state") == OPENED
+
+
+def test_only_a_command_changes_a_stored_record():
+    [machine] = begun(ObjectMachine(Ledger()))
+    assert call(machine, "preview") == call(machine, "preview") == 100
+    machine.object.fees.book(100)
+    call(machine, "open", "a", 10)
+    assert call(machine, "state") == call(restored(machine), "state") == OPENED
+
+
+def test_a_constructor_cannot_store_a_record_twice():
+    @in_coming_edition
+    class Seats(Replicated):
+        def __init__(self):
+            self.seats: list[Account] = [Account()] * 2
+
+    assert "two places" in raised(TypeError, ObjectMachine, Seats())
+
+
+def test_servers_still_refuse_mutable_records():
+    class Bank(Replicated):
+        accounts: dict[str, Account]
+
+    assert "frozen=True" in raised(TypeError, Bank)
+
+
+def stored(annotation, value, read_as=None):
+    """Returns a value after a snapshot."""
+    shape, later = (shape_of(each, "x", Edition.EFFECTS) for each in (annotation, read_as or annotation))
+    return later.read(shape.parts(shape.store(value, Journal())), Journal()).lend()
+
+
+class Colour(Enum):
+    RED = "red"
+
+
+@dataclass(slots=True)
+class Box(Generic[T]):
+    content: T
+
+
+class Pair(NamedTuple):
+    account: Account
+    count: int
+
+
+class Message(msgspec.Struct):
+    words: list[str]
+
+
+class Order(pydantic.BaseModel, use_enum_values=True):
+    colour: Colour
+    id: UUID = pydantic.Field(default_factory=uuid4)
+
+
+class Secretive(pydantic.BaseModel):
+    _key: int = 0
+
+
+@dataclass
+class Empty:
+    pass
+
+
+@dataclass
+class Link:
+    next: "Link | None" = None
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Box[Account], Box(Account(1))),
+        (Box[datetime], Box(datetime(2027, 1, 1, tzinfo=timezone(timedelta(hours=2))))),
+        (Box[dict[tuple[int, str], bytes]], Box({(2, "b"): b"\xff", (1, "a"): b""})),
+        (Box[frozenset[Colour] | float], Box(frozenset(Colour))),
+        (Account | Savings, Savings(1)),
+        (tuple[Pair, Message], (Pair(Account(), 1), Message(["a"]))),
+        (list[int] | None, [1]),
+        (Order, Order(colour=Colour.RED)),
+    ],
+)
+def test_a_snapshot_gives_back_the_same_value(annotation, value):
+    assert repr(stored(annotation, value)) == repr(value)
+
+
+def test_a_value_that_would_come_back_different_is_refused():
+    ring, chain = Link(), None
+    ring.next = ring
+    for _ in range(501):
+        chain = Link(chain)
+    for annotation, value, reason in (
+        (Link, ring, "two places"),
+        (Link, chain, "levels deep"),
+        (Box[tuple[int, int]], Box((1,)), "a tuple of 2"),
+        (Box[dict[str, int]], Box([]), "expected dict"),
+        (Box[dict[str, int]], Box(defaultdict(count().__next__)), "constant default"),
+        (Account | Link, 1, "Account | Link"),
+    ):
+        assert reason in raised(TypeError, stored, annotation, value)
+
+
+def test_a_type_that_cannot_be_stored_is_refused():
+    for annotation, reason in (
+        (Box[Any], "Box.content: any is not supported"),
+        (Box[list], "Box.content: list is not supported"),
+        (Box[list[int] | list[str]], "same name"),
+        (Secretive, "private attributes"),
+        (dict[Account, int], "frozen=True"),
+        (set[Account], "frozen=True"),
+    ):
+        assert reason in raised(TypeError, shape_of, annotation, "x", Edition.EFFECTS)
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        make_dataclass(
+            "Later",
+            [("next", Link | None), ("one", int, 1), ("more", list[int], field(default_factory=list))],
+        ),
+        attrs.make_class(
+            "Later",
+            {
+                "next": attrs.field(type=Link | None),
+                "one": attrs.field(type=int, default=1),
+                "more": attrs.field(type=list[int], factory=list),
+            },
+        ),
+    ],
+)
+def test_a_new_field_gets_its_default_and_a_stored_field_is_never_dropped(later):
+    assert stored(Link, Link(), later) == later(None, 1, [])
+    assert "Link.more is stored" in raised(TypeError, stored, later, later(None), Link)
+    assert "Later.next" in raised(TypeError, stored, Empty, Empty(), later)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "name"), [(ObjectMachine, b""), (ObjectFolder, b"one\0")])
+def test_random_programs_have_the_results_of_plain_python(kind, name):
+    run, state = (definition_of(Jobs).methods[each] for each in ("run", "state"))
+    for seed in range(40):
+        rnd, plain, [machine] = Random(seed), PlainJobs(), begun(kind(Jobs()))
+        snapshot, then = machine.snapshot(), plain.state()
+        for steps, fails in programs(rnd, OPERATIONS):
+            answer, changed = machine.apply(name + run.call((steps, fails), {}), AT), deepcopy(plain)
+            results = changed.run(steps, False)
+            if fails or has_alias(changed):
+                error = "ValueError" if fails else "TypeError"
+                assert error in raised(CommandFailed, run.result, answer), (seed, steps)
+            else:
+                assert run.result(answer) == results, (seed, steps)
+                plain = changed
+            if rnd.random() < 0.2:  # The snapshot is read only now, after later commands.
+                other = kind(Jobs())
+                other.restore(snapshot)
+                assert state.result(other.query(name + state.call((), {}))) == then, seed
+                machine = restored(machine)
+                snapshot, then = machine.snapshot(), plain.state()
+            assert state.result(machine.query(name + state.call((), {}))) == plain.state(), (seed, steps)
