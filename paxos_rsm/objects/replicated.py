@@ -30,7 +30,7 @@ from paxos_rsm.objects.state.advice import advice
 from paxos_rsm.objects.state.containers import Tracked, TrackedSet
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.events import Events
-from paxos_rsm.objects.state.journal import READ_ONLY, Journal
+from paxos_rsm.objects.state.journal import READ_ONLY, Journal, Mutation
 from paxos_rsm.objects.state.loans import NO_LOANS, saved_loans, store_loans, undo_loans
 from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP
 from paxos_rsm.objects.state.stdlib_adapters import adapt_modules
@@ -122,6 +122,8 @@ class Replicated:
             journal.record(state.__setitem__, name, state[name])
         else:
             journal.record(state.__delitem__, name)
+        if journal.notes is not None:
+            journal.note(state, Mutation.SET, name, value)
         state[name] = value
 
     def __is_property(self, name: str) -> bool:
@@ -329,7 +331,7 @@ def _marked(function: Any, is_command: bool, raises: Raises = (), since: int = 1
             if journal.nested == 1 and not journal.is_locked:
                 journal.given.check()
                 if journal.loans:
-                    store_loans(vars(self))
+                    store_loans(vars(self), definition_of(type(self)).shapes)
             is_done = True
             return result
         finally:

@@ -58,6 +58,7 @@ NOT_FROM_OUTSIDE = {
     "machines.base:StateMachine.restore": "a Protocol",
     "machines.kv.machine:CommandCodec.decode": "a Protocol",
     "objects.state.encodings:Encoding.decode": "abstract",
+    "objects.state.shapes:Shape.decode": "reads effects, which no server receives yet",
     "objects.packing:Packing.pack": "unpacks what it has just packed",
     "core.replica.founding:restore_initial": "passes on the result of read_slices",
     "core.replica.loop:ReplicaLoop._restore": "calls SnapshotKeeper.restore",

@@ -21,8 +21,9 @@ from paxos_rsm.objects.folder import Folder, Placed
 from paxos_rsm.objects.machine.object_machine import ObjectMachine, framed, unframed
 from paxos_rsm.objects.methods import refusal
 from paxos_rsm.objects.replicated import Replicated
-from paxos_rsm.objects.state.containers import ANYTHING, TrackedDict
-from paxos_rsm.objects.state.journal import View
+from paxos_rsm.objects.state.containers import ANYTHING, NodePlace, TrackedDict
+from paxos_rsm.objects.state.effects import Effect, PatchWriter
+from paxos_rsm.objects.state.journal import Mutation, View
 from paxos_rsm.objects.state.shapes import Shape, encodable, encoder_of, pieces
 from paxos_rsm.objects.state.sizes import BUDGET, estimated_bytes, sample
 from paxos_rsm.objects.state.stack import with_room
@@ -62,6 +63,7 @@ class ObjectFolder(ObjectMachine):
         self._objects: TrackedDict = TrackedDict(journal, ANYTHING, ANYTHING)
         self._timers: TrackedDict = TrackedDict(journal, ANYTHING, ANYTHING)
         """The name of the object that has set each timer."""
+        self._objects.place = self._timers.place = NodePlace(None, "")  # in no object, so they get no patches
         self._in_order = SortedList()
         """The names of the objects."""
         vars(self._folder).update(_journal=journal, objects=self._objects, in_order=self._in_order)
@@ -102,6 +104,8 @@ class ObjectFolder(ObjectMachine):
     def _change(self, name: str, run: Callable[[], R]) -> R:
         """Executes a command of an object, which is :attr:`object` meanwhile."""
         journal, first = self._journal, self.object
+        if journal.notes is not None:
+            self._note_change(name)
         mark = journal.begin_from_log()
         placed: Placed | None = self._objects.get(name)
         if placed is None:
@@ -143,6 +147,38 @@ class ObjectFolder(ObjectMachine):
             return super().part_of(request)
         placed: Placed | None = self._objects.get(name.decode(errors="replace"))
         return placed and (placed, placed.changed_at, self._queries_changed)
+
+    # ---- effects -------------------------------------------------------------------------------------------
+
+    def _note_change(self, name: str) -> None:
+        """Notes the object of a call. Also lets the journal undo what :meth:`_change` keeps after a failed command."""
+        journal, first = self._journal, vars(self.object)
+        journal.note(self._objects, Mutation.SET, name)
+        journal.record(first.__setitem__, TIMERS_MADE, first[TIMERS_MADE])
+        if (placed := self._objects.get(name)) is not None:
+            journal.record(placed.content.__setitem__, TIMERS_MADE, placed.content[TIMERS_MADE])
+            journal.record(setattr, placed, "changed_at", placed.changed_at)
+
+    def _effect(self, answer: bytes) -> Effect:
+        journal = self._journal
+        name = next((note.key for note in journal.notes or () if note.target is self._objects), "")
+        placed: Placed | None = self._objects.get(name)
+        patches = [] if placed is None else PatchWriter(placed.content, self._all_shapes).patches()
+        return Effect(
+            answer, patches, journal.armed.copy(), name, placed is None, vars(self.object)[TIMERS_MADE]
+        )
+
+    def _patch(self, effect: Effect) -> None:
+        def patch_object() -> None:
+            ObjectMachine._patch(self, effect)
+            vars(self.object)[TIMERS_MADE] = effect.timers_made
+            self._journal.record(
+                setattr, self._journal, "deletes", False
+            )  # a change, so that a new object stays
+            self._journal.deletes = effect.deletes
+
+        if effect.name:
+            self._change(effect.name, patch_object)
 
     # ---- timers and forms ----------------------------------------------------------------------------------
 
@@ -253,6 +289,11 @@ class _Timers(TrackedDict):
     def __setitem__(self, timer: int, scheduled: Any) -> None:
         super().__setitem__(timer, scheduled)
         self._all[timer] = self._name
+
+    def _redo(self, mutation: Mutation, timer: int, scheduled: Any) -> None:
+        super()._redo(mutation, timer, scheduled)
+        if mutation is Mutation.SET:
+            self._all[timer] = self._name
 
     def __delitem__(self, timer: int) -> None:
         super().__delitem__(timer)

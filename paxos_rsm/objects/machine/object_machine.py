@@ -44,6 +44,7 @@ from paxos_rsm.objects.state.advice import advice_in
 from paxos_rsm.objects.state.constants import with_constants
 from paxos_rsm.objects.state.containers import ENCODE
 from paxos_rsm.objects.state.editions import NEWEST, RELEASED, Edition
+from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, PatchWriter, apply_patches
 from paxos_rsm.objects.state.journal import READ_ONLY, Journal, View
 from paxos_rsm.objects.state.loans import store_loans, with_loans
 from paxos_rsm.objects.state.nondeterministic_exceptions import (
@@ -137,7 +138,7 @@ class ObjectMachine:
         made = method.narrowed(self._narrowing) if self._narrowing and method.is_command else copy(method)
         made.needs_own_stack = method.name in self._setting_limit
         if self._definition.has_records:
-            made.run = with_loans(made.run, is_command=method.is_command)
+            made.run = with_loans(made.run, self._definition.shapes, is_command=method.is_command)
         if method.is_command and method.name in self._catching:
             made.run = noticing(made.run, has_caches=self._caches.exist)
         if self._caches.exist:
@@ -156,7 +157,7 @@ class ObjectMachine:
             raise TypeError(f"{self._name}.{min(missing)} has no value; set it in __init__")
         self.object = replicated
         self._journal: Journal = vars(replicated)["_journal"]
-        store_loans(vars(replicated))  # of the constructor
+        store_loans(vars(replicated), self._definition.shapes)  # of the constructor
         self._tell_journal()
         self._journal.lock()
         self._seen: tuple[int, ...] | None = None
@@ -399,6 +400,49 @@ class ObjectMachine:
     def part_of(self, _request: bytes) -> object:
         """See DividedStateMachine. This machine has one part."""
         return self._journal, self._journal.at, self._queries_changed
+
+    # ---- effects -------------------------------------------------------------------------------------------
+
+    def run_round(self, calls: Iterable[bytes | Timeout], seed: int) -> list[Effect]:
+        """Returns the effects of calls and timeouts, each on the state after the previous one. Changes nothing.
+
+        This is the work of the executor. ``seed`` decides the numbers of ``self.random``.
+        """
+        mark = self.begin()
+        try:
+            return [self.record(call, Position(seed, index)) for index, call in enumerate(calls)]
+        finally:
+            self.end(mark, undo=True)
+
+    def record(self, call: bytes | Timeout, seed: Position) -> Effect:
+        """Executes a call or the timeout of a timer, and returns its effect. Needs :meth:`begin` and :meth:`end`."""
+        self._journal.begin_notes()
+        try:
+            if isinstance(call, bytes):
+                return self._effect(self.apply(call, seed))
+            if self.is_armed(call.timer):  # the clock and forms are no effects
+                self.time_out([call], seed)
+            return self._effect(b"")
+        finally:
+            self._journal.notes = None
+
+    def _effect(self, answer: bytes) -> Effect:
+        patches = PatchWriter(vars(self.object), self._definition.shapes).patches()
+        return Effect(answer, patches, self._journal.armed.copy())
+
+    def apply_effect(self, data: bytes, at: Position) -> bytes:
+        """Applies an encoded effect to the state in which it was recorded, and returns its answer. Runs no command."""
+        journal, effect = self._journal, DECODE_EFFECT(data)
+        journal.at, journal.checksum = (at.slot, at.index), crc32(data, journal.checksum)
+        mark = journal.begin_from_log()
+        self._patch(effect)
+        journal.end(mark)
+        journal.armed += effect.armed
+        return effect.answer
+
+    def _patch(self, effect: Effect) -> None:
+        apply_patches(vars(self.object), self._definition.shapes, effect.patches)
+        self._caches.clear(self.object)
 
     # ---- time and versions ---------------------------------------------------------------------------------
 
@@ -713,7 +757,7 @@ class ObjectMachine:
         Raises MachineFailed if the snapshot is damaged, or if its types are not those of the class.
         """
         restored = type(self.object)()
-        store_loans(vars(restored))
+        store_loans(vars(restored), self._definition.shapes)
         try:
             without_filling(partial(self._read, unframed(chunks), restored))
         except PackingFailed as error:

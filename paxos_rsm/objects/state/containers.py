@@ -25,7 +25,7 @@ from typing import Any, Protocol
 import msgspec
 
 from paxos_rsm.objects.state.advice import advice
-from paxos_rsm.objects.state.journal import Journal
+from paxos_rsm.objects.state.journal import Journal, Mutation
 from paxos_rsm.objects.state.portable import as_bytes
 
 ENCODE = msgspec.msgpack.Encoder(order="deterministic").encode
@@ -47,8 +47,26 @@ class ValueShape(Protocol):
         """Returns a value as the state keeps it. Raises TypeError if it has another type."""
 
 
-class Tracked:
-    """Common part of the collections. Subclasses call :meth:`_record` before each change."""
+class NodePlace:
+    """Where a container is in the state (``places.py``). An index in a list may be outdated."""
+
+    __slots__ = ("key", "parent")
+
+    def __init__(self, parent: "NodePlace | None", key: Any) -> None:
+        self.parent = parent
+        """None: ``key`` is the name of an attribute."""
+        self.key = key
+
+
+class StateNode:
+    """A part of the state that changes in place."""
+
+    __slots__ = ("place",)
+    place: NodePlace | None
+
+
+class Tracked(StateNode):
+    """Common part of the collections. Subclasses call :meth:`_record` and ``Journal.note`` for each change."""
 
     __slots__ = ("_journal", "content", "seen", "variant")
     __hash__ = None  # type: ignore[assignment]
@@ -56,6 +74,7 @@ class Tracked:
     def __init__(self, journal: Journal, content: Any) -> None:
         self._journal = journal
         self.content = content
+        self.place = None
         self.seen = journal.views_made
         self.variant: Any = None
         """See ``variants.py``."""
@@ -70,6 +89,7 @@ class Tracked:
         if self.seen < self._journal.views_made:
             self._journal.leave_to_views(self)
         self._journal.record(setattr, self, "content", self.content)
+        self._journal.note(self, Mutation.REPLACE)
         self.content = content
 
     def settle(self) -> None:
@@ -138,9 +158,31 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
         if self.seen < journal.views_made:
             journal.leave_to_views(self)
         journal.changes.append((dict.__setitem__, (content, key, old)))
+        if journal.notes is not None:
+            journal.note(self, Mutation.SET, key, value)
         content[key] = value
 
+    def _redo(self, mutation: Mutation, key: Any, value: Any) -> None:
+        """Makes a change with a value that is already as the state keeps it."""
+        old = self.content.get(key, MISSING)
+        if mutation is Mutation.DELETE:
+            if key in self:
+                del self[key]
+        elif old is MISSING or old is GONE:
+            self._add(key, value, old)
+        else:
+            self._record(dict.__setitem__, self.content, key, old)
+            self.content[key] = value
+
     def _add(self, key: Any, value: Any, old: Any) -> None:
+        if self._journal.notes is not None:
+            # Undoing must be exact here. The code below, which old logs need, is not if storing converts the key.
+            key = key if key in self._again else self._key.store(key, self._journal)
+            self._journal.note(self, Mutation.SET, key, value)
+            old = self.content.get(key, MISSING)
+            if old is not MISSING and old is not GONE:
+                self._redo(Mutation.SET, key, value)
+                return
         if old is MISSING:
             key = self._key.store(key, self._journal)
             if not self._again:
@@ -159,6 +201,8 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
             del self._again[key]
         else:
             raise KeyError(key)
+        if self._journal.notes is not None:
+            self._journal.note(self, Mutation.DELETE, key)
 
     def _set_gone(self, key: Any) -> None:
         self._record(self._bring_back, key, self.content.get(key, MISSING))
@@ -247,6 +291,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
             return key, self.pop(key)
         value = self.content[key]  # No key comes after it, so it needs no GONE to keep its place.
         self._record(self._put_back, "content", key, value)
+        self._journal.note(self, Mutation.DELETE, key)
         self.content.popitem()
         self._removed += 1
         return key, value
@@ -478,6 +523,8 @@ class TrackedSequence(Tracked, MutableSequence[Any]):
         elif not isinstance(value, Tracked | TrackedSet) or self.content[index] is not value:
             value = self._item.store(value, self._journal)
             self._record(self.content.__setitem__, index, self.content[index])
+            if self._journal.notes is not None:
+                self._journal.note(self, Mutation.SET, index, value, self.content[index])
             self.content[index] = value
 
     def __delitem__(self, index: Any) -> None:
@@ -488,13 +535,32 @@ class TrackedSequence(Tracked, MutableSequence[Any]):
         else:
             value = self.content[index]
             self._record(self.content.insert, range(len(self.content))[index], value)
+            if self._journal.notes is not None:
+                self._journal.note(self, Mutation.DELETE, index, old=value)
             del self.content[index]
 
     def insert(self, index: int, value: Any) -> None:
         value = self._item.store(value, self._journal)
         index = slice(index, None).indices(len(self.content))[0]
         self._record(self.content.__delitem__, index)
+        if self._journal.notes is not None:
+            self._journal.note(self, Mutation.INSERT, index, value)
         self.content.insert(index, value)
+
+    def _redo(self, mutation: Mutation, index: int, value: Any) -> None:
+        """Makes a change with a value that is already as the state keeps it."""
+        content = self.content
+        if mutation is Mutation.DELETE:
+            del self[index]
+        elif mutation is Mutation.ROTATE:
+            self._record(content.rotate, -index)
+            content.rotate(index)
+        elif mutation is Mutation.INSERT:
+            self._record(content.__delitem__, index)
+            content.insert(index, value)
+        else:
+            self._record(content.__setitem__, index, content[index])
+            content[index] = value
 
     def extend(self, values: Iterable[Any]) -> None:
         super().extend(in_order(values))

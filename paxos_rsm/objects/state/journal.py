@@ -7,9 +7,10 @@ has taken a snapshot.
 """
 
 from collections.abc import Callable
+from enum import IntEnum
 from functools import partial
 from random import Random
-from typing import Any, Protocol, TypeAlias
+from typing import Any, NamedTuple, Protocol, TypeAlias
 from weakref import WeakSet
 
 from paxos_rsm.objects.state.advice import advice
@@ -32,6 +33,29 @@ class _ReadOnly(list[Change]):
 
 
 READ_ONLY = _ReadOnly()
+
+
+class Mutation(IntEnum):
+    """A kind of change to a container. Effects contain these numbers."""
+
+    SET = 0
+    DELETE = 1
+    INSERT = 2
+    ROTATE = 3
+    REPLACE = 4
+    """Any change of the whole content. In an effect, it empties the container, and the new content follows."""
+
+
+class Note(NamedTuple):
+    """A change that the effect of the running command must contain (``effects.py``)."""
+
+    target: Any
+    """A container, or the attributes of the object."""
+    mutation: Mutation
+    key: Any = None
+    value: Any = None
+    old: Any = None
+    """The element that leaves a list or deque."""
 
 
 class Kept(Protocol):
@@ -84,6 +108,7 @@ class Journal:
         "loans",
         "narrowing",
         "nested",
+        "notes",
         "sizes",
         "time_ms",
         "unsettled",
@@ -119,6 +144,8 @@ class Journal:
         self.given = Given()
         self.loans: list[Any] = []
         """The cells whose records the running call has borrowed (``loans.py``)."""
+        self.notes: list[Note] | None = None
+        """What the running command has changed. None: its effect is not recorded."""
         self.nested = 0
         """How many commands are running that were called by the program or another command."""
         self.deletes: bool | None = None
@@ -132,6 +159,29 @@ class Journal:
     def record(self, undo: Callable[..., object], *arguments: Any) -> None:
         """Records the call that undoes the next change. Raises TypeError outside a command."""
         self.changes.append((undo, arguments))
+
+    def note(
+        self, target: Any, mutation: Mutation, key: Any = None, value: Any = None, old: Any = None
+    ) -> None:
+        """Notes a change for the effect. Mutators first check :attr:`notes`, which is faster than a call."""
+        if (notes := self.notes) is not None:
+            self.changes.append((notes.__delitem__, (slice(len(notes), None),)))
+            notes.append(Note(target, mutation, key, value, old))
+
+    def begin_notes(self) -> None:
+        """Prepares a command whose effect is recorded. It has the strict rules, and undoing it leaves no trace."""
+        self.record(self._reset, self.at, self.checksum, self.armed, self.is_strict)
+        self._reset(self.at, self.checksum, [], is_strict=True)
+        self.notes = []
+
+    def _reset(self, at: tuple[int, ...], checksum: int, armed: list[int], is_strict: bool) -> None:
+        self.at, self.checksum, self.armed, self.is_strict, self._random = (
+            at,
+            checksum,
+            armed,
+            is_strict,
+            None,
+        )
 
     def leave_to_views(self, container: Kept) -> None:
         """Must be called before a change of a container that is older than the last view."""

@@ -6,18 +6,19 @@ lent record is encoded again, and stored if it has changed. So no change of a re
 """
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any, TypeAlias
 
 import msgspec
 
 from paxos_rsm.objects.state.advice import advice
-from paxos_rsm.objects.state.containers import ENCODE, MISSING, Tracked
+from paxos_rsm.objects.state.containers import ENCODE, MISSING, StateNode
 from paxos_rsm.objects.state.encodings import fields_of
-from paxos_rsm.objects.state.journal import Journal, View
+from paxos_rsm.objects.state.journal import Journal, Mutation, View
 from paxos_rsm.objects.state.models import is_model
-from paxos_rsm.objects.state.nesting import check_nesting
+from paxos_rsm.objects.state.nesting import NESTING_MAX, check_nesting
+from paxos_rsm.objects.state.places import Locator
 from paxos_rsm.objects.state.record_codecs import RecordCodec, Seen
 
 UNWRITTEN = msgspec.Raw(ENCODE(None))
@@ -28,7 +29,7 @@ SavedLoans: TypeAlias = tuple[int, Sequence[Callable[[], object]]]
 NO_LOANS: SavedLoans = 0, ()
 
 
-class Cell:
+class Cell(StateNode):
     """A mutable record in the state. The journal treats it as a container (see ``Kept``)."""
 
     __slots__ = ("_codec", "_journal", "_lent", "content", "seen")
@@ -38,6 +39,7 @@ class Cell:
         self._codec = codec
         self._lent: Any = MISSING
         self.content = content
+        self.place = None
         self.seen = journal.views_made
 
     def lend(self, record: Any = MISSING) -> Any:
@@ -58,7 +60,8 @@ class Cell:
         """Encodes the lent record. Raises TypeError if it cannot be stored."""
         try:
             data = ENCODE(self._codec.dump(self._lent, seen))
-            check_nesting(data)
+            if len(data) > NESTING_MAX:
+                check_nesting(data)
         except (AttributeError, ValueError, OverflowError) as error:
             told = f"this {type(self._lent).__name__} cannot be stored"
             raise advice(TypeError(f"{told}: {error}"), told) from None
@@ -74,6 +77,7 @@ class Cell:
         if self.seen < self._journal.views_made:
             self._journal.leave_to_views(self)
         self._journal.record(setattr, self, "content", self.content)
+        self._journal.note(self, Mutation.SET)
         self.content = content
 
     def settle(self) -> None:
@@ -102,28 +106,19 @@ def end_loans(journal: Journal, kept: int = 0) -> None:
     del journal.loans[kept:]
 
 
-def store_loans(state: dict[str, Any]) -> None:
+def store_loans(state: dict[str, Any], attributes: Iterable[str]) -> None:
     """Stores the changes of an object's lent records, and ends the loans. Raises TypeError if one cannot be stored."""
     journal: Journal = state["_journal"]
     try:
         contents = _encoded(journal.loans)
     except TypeError:
         # A record that was moved or deleted is still lent by a cell that has left the state.
-        present = set(_cells_in(state.values()))
-        contents = _encoded([cell for cell in journal.loans if cell in present])
+        locator = Locator(state, attributes)
+        contents = _encoded([cell for cell in journal.loans if locator.path(cell)])
     for cell, content in contents:
         if content != cell.content or cell.content is UNWRITTEN:
             cell.write(content)
     end_loans(journal)
-
-
-def _cells_in(values: Iterable[Any]) -> Iterator[Cell]:
-    for value in values:
-        if type(value) is Cell:
-            yield value
-        elif isinstance(value := getattr(value, "elements", value), Tracked):
-            content = value._settled().values() if isinstance(value.content, dict) else value.content  # type: ignore[attr-defined]
-            yield from _cells_in(content)
 
 
 def _encoded(cells: Iterable[Cell]) -> list[tuple[Cell, msgspec.Raw]]:
@@ -131,7 +126,9 @@ def _encoded(cells: Iterable[Cell]) -> list[tuple[Cell, msgspec.Raw]]:
     return [(cell, cell.encoded(seen)) for cell in cells]
 
 
-def with_loans(run: Callable[..., bytes], *, is_command: bool) -> Callable[..., bytes]:
+def with_loans(
+    run: Callable[..., bytes], attributes: Iterable[str], *, is_command: bool
+) -> Callable[..., bytes]:
     """Returns what executes a call that may borrow records. A query only changes its copies."""
 
     def run_with_loans(replicated: Any, data: bytes, **options: bool) -> bytes:
@@ -140,7 +137,7 @@ def with_loans(run: Callable[..., bytes], *, is_command: bool) -> Callable[..., 
         try:
             answer = run(replicated, data, **options)
             if is_command:
-                store_loans(state)
+                store_loans(state, attributes)
             return answer
         finally:
             end_loans(state["_journal"])

@@ -25,7 +25,7 @@ from paxos_rsm.objects.state.containers import (
     Values,
     in_order,
 )
-from paxos_rsm.objects.state.journal import READ_ONLY, Journal
+from paxos_rsm.objects.state.journal import READ_ONLY, Journal, Mutation
 
 
 class Lookalike:
@@ -77,6 +77,7 @@ class _LikeSequence(Lookalike, TrackedSequence):
 
     def _replace(self, content: Any) -> None:
         self._record(_refill, self.content, self.content.copy())
+        self._journal.note(self, Mutation.REPLACE)
         _refill(self.content, content)  # in place, so that running loops see it
 
     def __contains__(self, value: object) -> bool:
@@ -118,6 +119,8 @@ class LikeDeque(_LikeSequence, TrackedDeque):
         if len(self) == self.maxlen:
             del self[other_end]
         self._record(undo)
+        if self._journal.notes is not None:
+            self._journal.note(self, Mutation.INSERT, 0 if other_end else len(self), value)
         push(value)
 
     def insert(self, index: int, value: Any) -> None:
@@ -131,6 +134,7 @@ class LikeDeque(_LikeSequence, TrackedDeque):
     def rotate(self, steps: int = 1) -> None:
         self._record(self.content.rotate, -operator.index(steps))
         self.content.rotate(steps)
+        self._journal.note(self, Mutation.ROTATE, steps)
 
     def __radd__(self, other: Any) -> Any:
         return other + self.content if isinstance(other, deque) else super().__radd__(other)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import MISSING
 from enum import Enum
 from functools import cached_property, partial, reduce
+from inspect import getattr_static
 from operator import or_
 from types import UnionType
 from typing import Any, NamedTuple, TypeAlias
@@ -82,15 +83,16 @@ class RecordCodecs:
         if problem := next(unsupported_in(cls, is_stored=False), ""):
             raise TypeError(problem)
         fields: dict[str, RecordCodec] = {}
-        cached = {name for name in dir(cls) if isinstance(getattr(cls, name, None), cached_property)}
-        cached.add("__orig_class__")  # `Box[int](...)` sets it
+        types = field_types(annotation, fields_of(cls))
+        cached = {name for name in dir(cls) if isinstance(getattr_static(cls, name, None), cached_property)}
+        allowed = {*types, *cached, "__orig_class__"}  # `Box[int](...)` sets the last one
 
         def dump(value: Any, seen: Seen) -> Any:
             if type(value) is not cls:
                 raise _unexpected(title, title, value)
             if is_mutable:
                 _see(value, seen, title)
-            if lost := getattr(value, "__dict__", {}).keys() - fields.keys() - cached:
+            if lost := getattr(value, "__dict__", {}).keys() - allowed:
                 raise advice(TypeError(f"{title}.{min(lost)} would be lost; declare it as a field"))
             content = {name: codec.dump(getattr(value, name), seen) for name, codec in fields.items()}
             if has_model:
@@ -98,7 +100,7 @@ class RecordCodecs:
             return content
 
         def build(content: dict[str, Any]) -> Any:
-            if lost := content.keys() - fields.keys() - {UNSET_FIELDS}:
+            if lost := content.keys() - types.keys() - {UNSET_FIELDS}:
                 raise advice(TypeError(f"{title}.{min(lost)} is stored, but the class has no such field"))
             values = {
                 name: codec.build(content[name]) if name in content else _default_of(cls, name)
@@ -109,7 +111,6 @@ class RecordCodecs:
             return _model(cls, values, content) if has_model else _instance(cls, values)
 
         codec = self._records[annotation] = RecordCodec(dump, build)  # first, because it may contain itself
-        types = field_types(annotation, fields_of(cls))
         fields |= {name: self.of(each, f"{title}.{name}") for name, each in types.items()}
         return codec
 

@@ -110,6 +110,11 @@ class Shape(ABC):
         """Returns the value of an attribute from the parts that :func:`encoded` yields."""
         return with_room(self.load, self.decoded(parts), journal)
 
+    def decode(self, data: bytes, journal: Journal) -> Any:
+        """Returns a value from an effect as the state keeps it."""
+        found = with_room(self.decoder.decode, data)
+        return self.load(found if self.is_collection else found[0], journal)
+
     def parts(self, value: Any, narrowing: Narrowing | None = None) -> list[bytes]:
         """Returns the present value of an attribute as :meth:`read` needs it."""
         return list(encoded(encodable(value, self, narrowing), View(0, {}, narrowing)))

@@ -5,6 +5,7 @@ from random import Random
 
 import pytest
 
+from paxos_rsm.objects.state.effects import PatchWriter, apply_patches
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import pieces, shape_of
 
@@ -84,6 +85,43 @@ def test_it_behaves_like_pythons_and_forgets_failed_commands(python, draw):
             assert listed(ours) == listed(theirs), seed
         for view, then in views:
             assert [each for piece in pieces(ours, view) for each in piece] == then, seed
+
+
+def set_step(rnd):
+    others = rnd.sample("abcde", rnd.randrange(4))
+    updates = ["update", "difference_update", "intersection_update", "symmetric_difference_update"]
+    steps = [(rnd.choice(["add", "discard", "remove"]), rnd.choice("abcde")), (rnd.choice(updates), others)]
+    return rnd.choice([*steps, *steps, (rnd.choice(["pop", "clear"]),)])
+
+
+@pytest.mark.parametrize(
+    ("python", "draw"),
+    [(dict[str, int], dict_step), (set[str], set_step), (list[int], list_step), (deque[int], deque_step)],
+    ids=["dict", "set", "list", "deque"],
+)
+def test_the_effect_of_a_command_gives_another_server_the_same_elements_in_the_same_order(python, draw):
+    def new_state():
+        journal = Journal()
+        journal.end(-1)
+        return journal, {"_journal": journal, "x": shapes["x"].load((), journal)}
+
+    shapes, rnd = {"x": shape_of(python, "x")}, Random(1)
+    (journal, state), (other_journal, other) = new_state(), new_state()
+    for number in range(150):
+        mark = journal.begin()
+        journal.begin_notes()
+        for fails in (False, True, False):
+            nested = journal.begin()
+            for _ in range(rnd.randrange(4)):
+                take(state["x"], draw(rnd))
+            journal.end(nested, undo=fails)
+        patches = PatchWriter(state, shapes).patches()
+        journal.end(mark)
+        for undo in (True, False):
+            before, mark = listed(other["x"]), other_journal.begin()
+            apply_patches(other, shapes, patches)
+            other_journal.end(mark, undo=undo)
+            assert listed(other["x"]) == (before if undo else listed(state["x"])), number
 
 
 def test_a_set_has_the_order_in_which_it_was_filled_on_every_server():

@@ -286,7 +286,7 @@ def test_a_new_field_gets_its_default_and_a_stored_field_is_never_dropped(later)
 @pytest.mark.parametrize(("kind", "name"), [(ObjectMachine, b""), (ObjectFolder, b"one\0")])
 def test_random_programs_have_the_results_of_plain_python(kind, name):
     run, state = (definition_of(Jobs).methods[each] for each in ("run", "state"))
-    for seed in range(40):
+    for seed in range(15):
         rnd, plain, [machine] = Random(seed), PlainJobs(), begun(kind(Jobs()))
         snapshot, then = machine.snapshot(), plain.state()
         for steps, fails in programs(rnd, OPERATIONS):

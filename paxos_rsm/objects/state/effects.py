@@ -1,0 +1,195 @@
+"""The effect of a command: what it changed, so that a server can make the same changes without running it.
+
+Each mutator of a container leaves a note in the journal. At the end of the command, the notes of each container become
+one :class:`Patch`. Patches have the final values and paths, and parents come first. So a container needs no patch if it
+has left the state, or if the patch of a parent contains all of it.
+"""
+
+import operator
+from collections.abc import Callable, Iterable, Mapping
+from functools import lru_cache
+from itertools import islice
+from typing import Any, TypeAlias
+
+import msgspec
+
+from paxos_rsm.objects.state.containers import ANYTHING, ENCODE, TrackedDict
+from paxos_rsm.objects.state.journal import Journal, Mutation, Note, View
+from paxos_rsm.objects.state.loans import Cell
+from paxos_rsm.objects.state.narrowing import Narrowing
+from paxos_rsm.objects.state.places import Locator, is_dict, node_in, place, shape_in, values_in
+from paxos_rsm.objects.state.portable import SCALARS
+from paxos_rsm.objects.state.shapes import Shape, encodable, encoder_of
+
+PatchKey: TypeAlias = int | bytes
+"""The name of an attribute, an encoded key, or a position."""
+PatchStep: TypeAlias = tuple[Mutation, PatchKey, bytes]
+
+WITH_VALUE = (Mutation.SET, Mutation.INSERT)
+
+
+class Patch(msgspec.Struct, array_like=True):
+    """The changes of one container. An empty path stands for the attributes of the object."""
+
+    path: list[PatchKey]
+    steps: list[PatchStep]
+
+
+class Effect(msgspec.Struct, array_like=True):
+    """Everything that one call or timeout did to one object."""
+
+    answer: bytes
+    patches: list[Patch]
+    armed: list[int]
+    """The timers that were set, and the leases that were renewed."""
+    name: str = ""
+    """The object in a folder. Empty: the call changed none, or there is no folder."""
+    deletes: bool = False
+    """Whether that object does not exist afterwards."""
+    timers_made: int = 0
+    """The folder's count of timers afterwards."""
+
+    def encoded(self) -> bytes:
+        return ENCODE(self)
+
+
+DECODE_EFFECT = msgspec.msgpack.Decoder(Effect).decode
+
+
+class _RunningView(View):
+    """The state during a command, when dicts still contain their deleted keys."""
+
+    def content(self, container: Any) -> Any:
+        return container._settled() if is_dict(container) else container.content
+
+
+@lru_cache(maxsize=16)
+def _encoder(narrowing: Narrowing | None) -> Callable[[Any], bytes]:
+    return encoder_of(_RunningView(0, {}, narrowing))
+
+
+class PatchWriter:
+    """Turns the notes of the command that has just ended into patches."""
+
+    def __init__(self, state: dict[str, Any], shapes: Mapping[str, Shape]) -> None:
+        self._state = state
+        self._shapes = shapes
+        self._journal: Journal = state["_journal"]
+        self._written: set[int] = set()
+        """The ids of the containers that a patch contains completely."""
+
+    def patches(self) -> list[Patch]:
+        state, found = self._state, []
+        by_target: dict[int, list[Note]] = {}
+        for note in self._journal.notes or ():
+            by_target.setdefault(id(note.target), []).append(note)
+        if notes := by_target.pop(id(state), None):
+            names = {note.key: self._shapes[note.key] for note in notes}
+            steps = [(Mutation.SET, name.encode(), self._value(names[name], state[name])) for name in names]
+            found.append(Patch([], steps))
+        locator = Locator(state, self._shapes)
+        located = [(path, notes) for notes in by_target.values() if (path := locator.path(notes[0].target))]
+        for path, notes in sorted(located, key=lambda each: len(each[0])):
+            if self._written.isdisjoint([id(node) for _, _, node in path]):
+                keys = [path[0][1].encode(), *[self._in_path(parent, key) for parent, key, _ in path[1:]]]
+                target = notes[0].target
+                found.append(Patch(keys, self._changes(target, notes) or self._content(target)))
+        return found
+
+    def _changes(self, target: Any, notes: list[Note]) -> list[PatchStep] | None:
+        """Returns the steps for some notes. None: the patch needs the whole content."""
+        if type(target) is Cell:
+            return [(Mutation.SET, 0, bytes(target.content))]
+        if Mutation.REPLACE in [note.mutation for note in notes]:
+            return None
+        shape, has_keys, steps = shape_in(target), is_dict(target), []
+        for _, mutation, given, value, _ in _net_changes(notes) if has_keys else notes:
+            key = self._key(target, given) if has_keys else operator.index(given)
+            if key is None:
+                return None
+            steps.append((mutation, key, self._value(shape, value) if mutation in WITH_VALUE else b""))
+        return steps
+
+    def _content(self, target: Any) -> list[PatchStep]:
+        steps: list[PatchStep] = [(Mutation.REPLACE, 0, b"")]
+        for key, value in values_in(target):
+            where = (
+                (Mutation.SET, self._value(target._key, key)) if is_dict(target) else (Mutation.INSERT, key)
+            )
+            steps.append((*where, self._value(shape_in(target), value)))
+        return steps
+
+    def _value(self, shape: Any, value: Any) -> bytes:
+        if shape is ANYTHING:  # the values behind the elements of a set
+            return b""
+        if type(value) in SCALARS and shape.to_encode is None:
+            return ENCODE([value])
+        self._written.add(id(node_in(value)))
+        narrowing = self._journal.narrowing
+        value = encodable(value, shape, narrowing)
+        return _encoder(narrowing)(value if shape.is_collection else [value])
+
+    def _key(self, target: Any, key: Any) -> bytes | None:
+        """Encodes the key of a dict. None: it would not find its entry, such as NaN, or 1.0 for the key 1."""
+        try:
+            data = self._value(target._key, key)
+            return data if target._key.decode(data, self._journal) == key else None
+        except (TypeError, ValueError, OverflowError):
+            return None
+
+    def _in_path(self, parent: Any, key: Any) -> Any:
+        return (self._key(parent, key) or list(parent).index(key)) if is_dict(parent) else key
+
+
+def _net_changes(notes: Iterable[Note]) -> list[Note]:
+    """Returns at most one deletion and then one value for each key of a dict. New keys stay in their order."""
+    deleted: dict[Any, Note] = {}
+    values: dict[Any, Note] = {}
+    for note in notes:
+        if note.mutation is Mutation.DELETE:
+            values.pop(note.key, None)
+            deleted[note.key] = note
+        elif note.key in values:  # The dict keeps the first of two equal keys, such as 0.0 and -0.0.
+            values[note.key] = values[note.key]._replace(value=note.value)
+        else:
+            values[note.key] = note
+    return [*deleted.values(), *values.values()]
+
+
+def apply_patches(state: dict[str, Any], shapes: Mapping[str, Shape], patches: Iterable[Patch]) -> None:
+    """Changes the state of an object. The journal can undo it, and snapshots keep what they need."""
+    journal: Journal = state["_journal"]
+    for patch in patches:
+        target = _followed(state, patch.path)
+        for mutation, encoded_key, data in patch.steps:
+            key: Any = encoded_key
+            if target is state:
+                name = key.decode()
+                journal.record(state.__setitem__, name, state[name])
+                state[name] = shapes[name].decode(data, journal)
+                place(state[name], None, name)
+            elif isinstance(target, Cell):
+                target.write(msgspec.Raw(data))
+            elif mutation is Mutation.REPLACE:
+                target.clear()
+            else:
+                key = key if isinstance(key, int) else target._key.decode(key, journal)
+                value = shape_in(target).decode(data, journal) if data else None
+                target._redo(mutation, key, value)
+                if target.place is not None:  # or the next recording would search the whole state
+                    place(value, target.place, key)
+
+
+def _followed(state: dict[str, Any], path: list[Any]) -> Any:
+    target: Any = state
+    for key in path:
+        if target is state:
+            value = state[key.decode()]
+        elif not is_dict(target):
+            value = target.content[key]
+        elif isinstance(key, int):
+            [(_, value)] = islice(values_in(target), key, key + 1)
+        else:
+            value = TrackedDict.__getitem__(target, target._key.decode(key, state["_journal"]))
+        target = node_in(value)
+    return target
