@@ -5,6 +5,7 @@ Several machines get the same commands and must agree on every answer and digest
 - *alone*: a single machine. Queries must not change its state, and its snapshots must restore it.
 - *twin*: a new machine on another day (``another_day.py``). It gets whole frames if it takes them.
 - *restored*: a machine that is repeatedly replaced by one that restored its snapshot over an older state.
+- *effects*: for a replicated object, one machine runs the commands, and another one only applies their effects.
 - *bad input*: two machines that get random and damaged bytes, which must not raise.
 """
 
@@ -15,11 +16,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
 from random import Random
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.lab.engine.faults import chance
-from paxos_rsm.machines.base import BatchStateMachine, Position, StateMachine
+from paxos_rsm.machines.base import BatchStateMachine, Position, StateMachine, Timeout
+from paxos_rsm.server.bootstrap.machine_loading import is_replicated
 from paxos_rsm.testing.shared_state import changed_values, shared_values
 
 POINTS_MAX = 16
@@ -208,6 +210,60 @@ def raised(error: Exception) -> str:
     return f"raised {type(error).__name__}: {error}"
 
 
+class EffectCheck:
+    """Checks that applying a command's effect yields the state that the command left in the executor.
+
+    All servers would lose a change that is missing in an effect, so no comparison of servers could find it.
+    """
+
+    def __init__(self, executor: Any, follower: Any) -> None:
+        """Takes two machines of a replicated object in the same state."""
+        self.executor = executor
+        self.follower = follower
+        self.timeouts = [Timeout(each.timer, each.armed) for each in follower.take_timers()]
+        """Those of all timers that were set."""
+        self._digest = follower.digest()
+
+    def run(self, call: bytes | Timeout, at: Position) -> bytes:
+        """Returns the answer to a call. Raises Breach."""
+        try:
+            return self._run(call, at)
+        except Breach:
+            raise
+        except Exception as error:
+            raise _incomplete(call, f"or its effect {raised(error)}", at) from error
+
+    def _run(self, call: bytes | Timeout, at: Position) -> bytes:
+        executor, follower = self.executor, self.follower
+
+        def expect(holds: bool, otherwise: str) -> None:
+            if not holds:
+                raise _incomplete(call, otherwise, at)
+
+        # 1. The follower runs the call, too, as a leader does that executes on its own state.
+        follower.run_round([call], at.slot)
+        expect(follower.digest() == self._digest, "was undone, but left a change")
+        # 2. The executor keeps the state that the call leaves.
+        mark = executor.begin()
+        effect = executor.record(call, at)
+        executor.end(mark, undo=False)
+        # 3. The effect must yield the same state and timers.
+        answer: bytes = follower.apply_effect(effect.encoded(), at)
+        self._digest, timers = follower.digest(), follower.take_timers()
+        expect(self._digest == executor.digest(), "left another state than its effect")
+        expect(timers == executor.take_timers(), "set other timers than its effect")
+        self.timeouts += [Timeout(each.timer, each.armed) for each in timers]
+        return answer
+
+
+def _incomplete(call: bytes | Timeout, told: str, at: Position) -> Breach:
+    advice = (
+        "change the state only through its attributes, and keep __post_init__ of frozen classes idempotent; if the "
+        "class does both, it is a bug in paxos_rsm: please report it"
+    )
+    return Breach("an effect is incomplete", f"{short(call)} {told}", at, advice)
+
+
 @dataclass
 class Contract:
     """Checks the machines that ``make`` creates."""
@@ -237,7 +293,7 @@ class Contract:
         everywhere = range(len(commands))
         points = set(everywhere if len(commands) <= POINTS_MAX else rnd.sample(everywhere, POINTS_MAX))
         run = _Trial(self, case, points, rnd)
-        for during in (run.alone, run.twin, run.restored, run.bad_input):
+        for during in (run.alone, run.twin, run.restored, run.effects, run.bad_input):
             try:
                 during()
             except Breach as broken:
@@ -474,6 +530,18 @@ class _Trial:
                     raise Breach("restore does not replace", told, command.at)
                 machine, older, since = older, machine, command.at
         self._last, self._other = machine, older
+
+    # ---- effects ---------------------------------------------------------------------------------------------
+
+    def effects(self) -> None:
+        if not self._commands or not is_replicated(type(getattr(self._first.machine, "object", None))):
+            return
+        check = EffectCheck(self._new().machine, self._new().machine)
+        for at, data in self._commands:
+            check.run(data, at)
+            self._counts["effects checked"] += 1
+        for timeout in check.timeouts.copy():
+            check.run(timeout, self._commands[-1].at)
 
     # ---- bad input -------------------------------------------------------------------------------------------
 
