@@ -21,7 +21,6 @@ from typing import Any, NamedTuple, TypeVar
 from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.lab.engine.faults import chance
 from paxos_rsm.machines.base import BatchStateMachine, Position, StateMachine, Timeout
-from paxos_rsm.server.bootstrap.machine_loading import is_replicated
 from paxos_rsm.testing.shared_state import changed_values, shared_values
 
 POINTS_MAX = 16
@@ -224,42 +223,37 @@ class EffectCheck:
         """Those of all timers that were set."""
         self._digest = follower.digest()
 
-    def run(self, call: bytes | Timeout, at: Position) -> bytes:
-        """Returns the answer to a call. Raises Breach."""
+    def run(self, call: bytes | Timeout, at: Position, digest: bytes = b"", *, undoes: bool = True) -> bytes:
+        """Returns the answer to a call. Raises Breach.
+
+        ``digest`` is that of the state after the call, if it is known. With ``undoes``, undoing is checked, too.
+        """
+        executor, follower = self.executor, self.follower
         try:
-            return self._run(call, at)
-        except Breach:
-            raise
+            # 1. The follower runs and undoes the call, as a leader does that executes on its own state.
+            if undoes:
+                follower.run_round([call], at.slot)
+            is_undone = not undoes or follower.digest() == self._digest
+            # 2. The executor keeps the state that the call leaves.
+            mark = executor.begin()
+            effect = executor.record(call, at)
+            executor.end(mark, undo=False)
+            # 3. The effect must yield the same state and timers.
+            answer: bytes = follower.apply_effect(effect.encoded(), at)
+            self._digest, timers = follower.digest(), follower.take_timers()
         except Exception as error:
             raise _incomplete(call, f"or its effect {raised(error)}", at) from error
-
-    def _run(self, call: bytes | Timeout, at: Position) -> bytes:
-        executor, follower = self.executor, self.follower
-
-        def expect(holds: bool, otherwise: str) -> None:
-            if not holds:
-                raise _incomplete(call, otherwise, at)
-
-        # 1. The follower runs the call, too, as a leader does that executes on its own state.
-        follower.run_round([call], at.slot)
-        expect(follower.digest() == self._digest, "was undone, but left a change")
-        # 2. The executor keeps the state that the call leaves.
-        mark = executor.begin()
-        effect = executor.record(call, at)
-        executor.end(mark, undo=False)
-        # 3. The effect must yield the same state and timers.
-        answer: bytes = follower.apply_effect(effect.encoded(), at)
-        self._digest, timers = follower.digest(), follower.take_timers()
-        expect(self._digest == executor.digest(), "left another state than its effect")
-        expect(timers == executor.take_timers(), "set other timers than its effect")
+        if not is_undone:
+            raise _incomplete(call, "was undone, but left a change", at)
+        if timers != executor.take_timers() or (self._digest != digest and self._digest != executor.digest()):
+            raise _incomplete(call, "left another state or other timers than its effect", at)
         self.timeouts += [Timeout(each.timer, each.armed) for each in timers]
         return answer
 
 
 def _incomplete(call: bytes | Timeout, told: str, at: Position) -> Breach:
     advice = (
-        "change the state only through its attributes, and keep __post_init__ of frozen classes idempotent; if the "
-        "class does both, it is a bug in paxos_rsm: please report it"
+        "change the state only through its attributes, and keep __post_init__ of frozen classes idempotent"
     )
     return Breach("an effect is incomplete", f"{short(call)} {told}", at, advice)
 
@@ -534,11 +528,11 @@ class _Trial:
     # ---- effects ---------------------------------------------------------------------------------------------
 
     def effects(self) -> None:
-        if not self._commands or not is_replicated(type(getattr(self._first.machine, "object", None))):
+        if not self._commands or not hasattr(self._first.machine, "run_round"):
             return
         check = EffectCheck(self._new().machine, self._new().machine)
-        for at, data in self._commands:
-            check.run(data, at)
+        for number, (at, data) in enumerate(self._commands):
+            check.run(data, at, self.digests[number], undoes=number in self._points)
             self._counts["effects checked"] += 1
         for timeout in check.timeouts.copy():
             check.run(timeout, self._commands[-1].at)

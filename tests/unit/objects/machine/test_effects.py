@@ -204,6 +204,12 @@ class Log(Replicated):
         self.lines.append(line)
 
 
+def test_the_check_finds_an_incomplete_undo(monkeypatch):
+    check = checked(Log)
+    monkeypatch.setattr(Tracked, "_record", lambda *_: None)
+    assert "was undone, but left a change" in raised(Breach, check.run, encoded(Log, "add", "a"), AT)
+
+
 @pytest.mark.slow
 def test_simulate_checks_the_effect_of_every_command(monkeypatch):
     counts = simulate(Log, seeds=1, events=300, hash_seeds=()).counts
