@@ -172,9 +172,7 @@ class ObjectFolder(ObjectMachine):
         def patch_object() -> None:
             ObjectMachine._patch(self, effect)
             vars(self.object)[TIMERS_MADE] = effect.timers_made
-            self._journal.record(
-                setattr, self._journal, "deletes", False
-            )  # a change, so that a new object stays
+            self._journal.record(setattr, self._journal, "deletes", False)  # a change keeps a new object
             self._journal.deletes = effect.deletes
 
         if effect.name:

@@ -2,7 +2,6 @@
 
 import operator
 from collections.abc import Callable, Iterator, Mapping
-from functools import partialmethod
 from typing import Any
 
 from paxos_rsm.objects.state.containers import MISSING, TrackedDict, TrackedSequence
@@ -78,13 +77,6 @@ class _LendingSequence(TrackedSequence):
     def index(self, value: Any, *bounds: Any) -> Any:
         return self.plain().index(value, *bounds) if bounds else operator.indexOf(self, value)
 
-    def _compared(self, compare: Callable[[Any, Any], Any], other: Any) -> Any:
-        return compare(self.plain(), other)
-
-    __lt__, __le__, __gt__, __ge__ = map(
-        partialmethod, [_compared] * 4, (operator.lt, operator.le, operator.gt, operator.ge)
-    )
-
 
 class _LendingList(_LendingSequence, LikeList):
     __slots__ = ()
@@ -96,9 +88,6 @@ class _LendingList(_LendingSequence, LikeList):
 class _LendingDeque(_LendingSequence, LikeDeque):
     __slots__ = ()
 
-    def __radd__(self, other: Any) -> Any:
-        return other + self.plain()
-
 
 LENDERS: Mapping[type, Any] = {
     dict: _LendingDict,
@@ -107,4 +96,4 @@ LENDERS: Mapping[type, Any] = {
     list: _LendingList,
     LikeDeque.PLAIN: _LendingDeque,
 }
-"""By the class of Python."""
+"""The lending class for each collection of Python."""

@@ -56,10 +56,10 @@ class Lookalike:
     __hash__ = None  # type: ignore[assignment]
 
 
-def _on_content(function: Callable[..., Any]) -> Any:
-    """Returns a method that applies a function to the collections of Python inside its operands."""
-    return lambda *operands: function(
-        *(each.content if isinstance(each, TrackedSequence) else each for each in operands)
+def _on_plain(compare: Callable[[Any, Any], Any]) -> Any:
+    """Returns a method that compares the collections of Python inside its operands."""
+    return lambda *operands: compare(
+        *(each.plain() if isinstance(each, TrackedSequence) else each for each in operands)
     )
 
 
@@ -71,9 +71,14 @@ def _refill(content: Any, items: Iterable[Any]) -> None:
 class _LikeSequence(Lookalike, TrackedSequence):
     __slots__ = ()
 
-    __iter__, __reversed__ = _on_content(iter), _on_content(reversed)
-    __lt__, __le__ = _on_content(operator.lt), _on_content(operator.le)
-    __gt__, __ge__ = _on_content(operator.gt), _on_content(operator.ge)
+    __lt__, __le__ = _on_plain(operator.lt), _on_plain(operator.le)
+    __gt__, __ge__ = _on_plain(operator.gt), _on_plain(operator.ge)
+
+    def __iter__(self) -> Any:
+        return iter(self.content)
+
+    def __reversed__(self) -> Any:
+        return reversed(self.content)
 
     def _replace(self, content: Any) -> None:
         self._record(_refill, self.content, self.content.copy())
@@ -137,7 +142,7 @@ class LikeDeque(_LikeSequence, TrackedDeque):
         self._journal.note(self, Mutation.ROTATE, steps)
 
     def __radd__(self, other: Any) -> Any:
-        return other + self.content if isinstance(other, deque) else super().__radd__(other)
+        return other + self.plain() if isinstance(other, deque) else super().__radd__(other)
 
 
 class LikeSet(Lookalike, TrackedSet):
