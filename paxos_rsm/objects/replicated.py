@@ -31,7 +31,7 @@ from paxos_rsm.objects.state.containers import Tracked, TrackedSet
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.state.journal import READ_ONLY, Journal, Mutation
-from paxos_rsm.objects.state.loans import NO_LOANS, saved_loans, store_loans, undo_loans
+from paxos_rsm.objects.state.loans import save_records, store_loans
 from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP
 from paxos_rsm.objects.state.stdlib_adapters import adapt_modules
 from paxos_rsm.objects.stubs import Declared
@@ -322,23 +322,24 @@ def _marked(function: Any, is_command: bool, raises: Raises = (), since: int = 1
     @wraps(function)
     def run(self: Replicated, /, *arguments: Any, **named: Any) -> Any:
         journal: Journal = vars(self)["_journal"]
-        saved = saved_loans(journal) if journal.loans else NO_LOANS
+        definition = definition_of(type(self))
         mark = journal.begin()
+        saved, journal.saved = journal.saved, {}
         journal.nested += 1
         is_done = False
         try:
+            if definition.has_records:
+                save_records(journal, [*arguments, *named.values()])
             result = function(self, *arguments, **named)
             if journal.nested == 1 and not journal.is_locked:
                 journal.given.check()
-                if journal.loans:
-                    store_loans(vars(self), definition_of(type(self)).shapes)
+                store_loans(vars(self), definition.shapes)
             is_done = True
             return result
         finally:
             journal.nested -= 1
+            journal.saved = saved
             journal.end(mark, undo=not is_done)
-            if not is_done:
-                undo_loans(journal, saved)
 
     made = run if is_command else function
     declared = raises if isinstance(raises, tuple) else (raises,)

@@ -64,6 +64,9 @@ class StateNode:
     __slots__ = ("place",)
     place: NodePlace | None
 
+    def settle(self) -> None:
+        """Finishes what was postponed until the end of the command."""
+
 
 class Tracked(StateNode):
     """Common part of the collections. Subclasses call :meth:`_record` and ``Journal.note`` for each change."""
@@ -91,9 +94,6 @@ class Tracked(StateNode):
         self._journal.record(setattr, self, "content", self.content)
         self._journal.note(self, Mutation.REPLACE)
         self.content = content
-
-    def settle(self) -> None:
-        """Finishes what was postponed until the end of the command."""
 
     def plain(self) -> Any:
         """Returns a copy as a collection of Python."""

@@ -112,11 +112,10 @@ class PatchWriter:
 
     def _content(self, target: Any) -> list[PatchStep]:
         steps: list[PatchStep] = [(Mutation.REPLACE, 0, b"")]
+        mutation = Mutation.SET if is_dict(target) else Mutation.INSERT
         for key, value in values_in(target):
-            where = (
-                (Mutation.SET, self._value(target._key, key)) if is_dict(target) else (Mutation.INSERT, key)
-            )
-            steps.append((*where, self._value(shape_in(target), value)))
+            where = self._value(target._key, key) if is_dict(target) else key
+            steps.append((mutation, where, self._value(shape_in(target), value)))
         return steps
 
     def _value(self, shape: Any, value: Any) -> bytes:
@@ -159,6 +158,7 @@ def _net_changes(notes: Iterable[Note]) -> list[Note]:
 def apply_patches(state: dict[str, Any], shapes: Mapping[str, Shape], patches: Iterable[Patch]) -> None:
     """Changes the state of an object. The journal can undo it, and snapshots keep what they need."""
     journal: Journal = state["_journal"]
+    journal.loans.clear()  # the application may have read the object
     for patch in patches:
         target = _followed(state, patch.path)
         for mutation, encoded_key, data in patch.steps:

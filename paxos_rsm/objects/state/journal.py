@@ -109,6 +109,7 @@ class Journal:
         "narrowing",
         "nested",
         "notes",
+        "saved",
         "sizes",
         "time_ms",
         "unsettled",
@@ -142,8 +143,10 @@ class Journal:
         self.armed: list[int] = []
         """Timers that were set since the state machine was last asked for them."""
         self.given = Given()
-        self.loans: list[Any] = []
-        """The cells whose records the running call has borrowed (``loans.py``)."""
+        self.loans: dict[Any, Any] = {}
+        """The records that the running call has borrowed, by their cells (``loans.py``)."""
+        self.saved: dict[int, Any] = {}
+        """The parts of lent records that the innermost command can restore, by id."""
         self.notes: list[Note] | None = None
         """What the running command has changed. None: its effect is not recorded."""
         self.nested = 0
@@ -170,18 +173,9 @@ class Journal:
 
     def begin_notes(self) -> None:
         """Prepares a command whose effect is recorded. It has the strict rules, and undoing it leaves no trace."""
-        self.record(self._reset, self.at, self.checksum, self.armed, self.is_strict)
-        self._reset(self.at, self.checksum, [], is_strict=True)
-        self.notes = []
-
-    def _reset(self, at: tuple[int, ...], checksum: int, armed: list[int], is_strict: bool) -> None:
-        self.at, self.checksum, self.armed, self.is_strict, self._random = (
-            at,
-            checksum,
-            armed,
-            is_strict,
-            None,
-        )
+        for name in ("at", "checksum", "armed", "is_strict", "_random"):
+            self.record(setattr, self, name, getattr(self, name))
+        self.notes, self.armed, self.is_strict, self._random = [], [], True, None
 
     def leave_to_views(self, container: Kept) -> None:
         """Must be called before a change of a container that is older than the last view."""

@@ -28,6 +28,10 @@ Seen: TypeAlias = dict[int, Any]
 DICT_CLASSES: Mapping[str, Any] = {cls.__name__: cls for cls in (defaultdict, Counter, OrderedDict, dict)}
 
 
+class SkippingDefaults(Seen):
+    """Lets ``dump`` skip the entries of a defaultdict that equal its default."""
+
+
 class RecordCodec(NamedTuple):
     """Converts between the values of a type and what MessagePack can contain."""
 
@@ -82,6 +86,8 @@ class RecordCodecs:
         title, has_model, is_mutable = cls.__name__, is_model(cls), not is_frozen(cls)
         if problem := next(unsupported_in(cls, is_stored=False), ""):
             raise TypeError(problem)
+        if issubclass(cls, msgspec.Struct) and hasattr(cls, "__post_init__"):
+            raise TypeError(f"{title}: each copy of a Struct would run __post_init__ again; use a dataclass")
         fields: dict[str, RecordCodec] = {}
         types = field_types(annotation, fields_of(cls))
         cached = {name for name in dir(cls) if isinstance(getattr_static(cls, name, None), cached_property)}
@@ -146,10 +152,13 @@ def _mapping(key: RecordCodec, item: RecordCodec, name: str) -> RecordCodec:
         _see(value, seen, name)
         kind = next(kind for kind, cls in DICT_CLASSES.items() if isinstance(value, cls))
         factory = getattr(value, "default_factory", None)
-        defaults = [item.dump(factory(), {}) for _ in range(2)] if factory else []
+        defaults = [item.dump(factory(), type(seen)()) for _ in range(2)] if factory else []
         if defaults[:1] != defaults[1:]:
             raise advice(TypeError(f"{name}: a defaultdict in the state needs a constant default"))
-        return kind, defaults[1:], [(key.dump(at, seen), item.dump(each, seen)) for at, each in value.items()]
+        pairs = [(key.dump(at, seen), item.dump(each, seen)) for at, each in value.items()]
+        if isinstance(seen, SkippingDefaults):
+            pairs = [pair for pair in pairs if pair[1] not in defaults]
+        return kind, defaults[1:], pairs
 
     def build(content: Any) -> Any:
         kind, defaults, pairs = content

@@ -200,7 +200,8 @@ class _Mutable(Shape):
 
     def store(self, value: Any, journal: Journal) -> Any:
         made = Cell(journal, self._codec, UNWRITTEN)
-        made.lend(lent(value))  # It is checked at the end of the command, which may still change it.
+        journal.record(journal.loans.pop, made, None)
+        journal.loans[made] = lent(value)  # checked at the end of the command, which may still change it
         return made
 
     def load(self, encoded: Any, journal: Journal) -> Any:
@@ -247,9 +248,8 @@ class _Dict(Shape):
     def _empty(self, variant: Variant | None, journal: Journal) -> Any:
         if variant is None and not self.has_records:
             return (LikeDict if journal.edition else TrackedDict)(journal, self._key, self._value)
-        made = _holding(self._value, DICTS[variant.kind] if variant else LikeDict)(
-            journal, self._key, self._value
-        )
+        kind = _holding(self._value, DICTS[variant.kind] if variant else LikeDict)
+        made = kind(journal, self._key, self._value)
         made.variant = variant
         if variant and isinstance(made, LikeDefaultDict):
             parts, shape = variant.default, self._value
@@ -319,9 +319,8 @@ class _List(Shape):
 
     def _empty(self, maxlen: int | None, journal: Journal) -> Any:
         if maxlen is None or self.LOOKALIKE is not LikeDeque:
-            return (self._lookalike if journal.edition or self.has_records else self.FIRST)(
-                journal, self._item
-            )
+            kind = self._lookalike if journal.edition or self.has_records else self.FIRST
+            return kind(journal, self._item)
         made = self._lookalike(journal, self._item)
         made.content, made.variant = collections.deque(maxlen=maxlen), Variant("deque", maxlen)
         return made

@@ -1,6 +1,7 @@
 """Mutable records in the state behave as in plain Python, or the command fails and changes nothing."""
 
-from collections import defaultdict
+from collections import defaultdict, deque
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, make_dataclass
 from datetime import datetime, timedelta, timezone
@@ -103,7 +104,7 @@ class Ledger(Replicated):
     def state(self) -> tuple[dict[str, Account], Account, list[Account]]:
         return self.accounts, self.fees, list(self.booked)
 
-    @query
+    @query(raises=TypeError)
     def preview(self) -> int:
         self.fees.book(100)
         return self.fees.balance
@@ -149,10 +150,111 @@ def test_what_the_state_cannot_keep_fails_the_command(ledger, mistake):
 
 def test_only_a_command_changes_a_stored_record():
     [machine] = begun(ObjectMachine(Ledger()))
-    assert call(machine, "preview") == call(machine, "preview") == 100
+    assert "only a command" in raised(TypeError, call, machine, "preview")
     machine.object.fees.book(100)
     call(machine, "open", "a", 10)
     assert call(machine, "state") == call(restored(machine), "state") == OPENED
+
+
+@dataclass
+class Basket:
+    accounts: list[Account] = field(default_factory=list)
+    numbers: deque[int] = field(default_factory=lambda: deque([1, 2]))
+    counts: defaultdict[str, defaultdict[str, int]] = field(
+        default_factory=lambda: defaultdict(lambda: defaultdict(int))
+    )
+
+
+@in_coming_edition
+class Bank(Replicated):
+    def __init__(self):
+        self.accounts: list[Account] = [Account() for _ in range(40)]
+        self.basket: Basket = Basket()
+
+    @command
+    def book(self, account: Account, number: int, fails: bool) -> None:
+        account.book(1)
+        self.accounts[number].book(10)
+        self.accounts.append(Account(7))
+        if fails:
+            raise ValueError
+
+    @command
+    def book_twice(self, account: Account) -> None:
+        self.book(account, 1, False)
+        self.book(account, 1, True)
+
+    @command
+    def try_to_book(self) -> list[Account]:
+        first, second = self.accounts[:2]
+        self.book(first, 1, False)
+        with suppress(ValueError):
+            self.book_twice(first)
+        return [first, second]
+
+    @command
+    def book_all(self) -> int:
+        for number in range(40):
+            self.book(Account(), number, False)
+        return len(vars(self)["_journal"].changes)
+
+    @command
+    def refuse(self) -> None:
+        self.basket.counts["a"]["b"] += 1
+        raise ValueError
+
+    @command
+    def refuse_each(self) -> int:
+        for _ in self.basket.numbers:
+            with suppress(ValueError):
+                self.refuse()
+        return len(self.basket.counts)
+
+    @command(raises=TypeError)
+    def collect(self, moves: bool) -> int:
+        self.basket.accounts = self.accounts
+        if moves:
+            self.accounts = []
+        return len(self.basket.accounts)
+
+    @query(raises=TypeError)
+    def count(self, added: int) -> int:
+        self.basket.counts["a"]["b"] += added
+        return self.basket.counts["a"]["b"]
+
+
+def test_a_failed_inner_command_is_undone_in_its_arguments_and_in_the_commands_that_it_called():
+    machine = ObjectMachine(Bank())
+    assert call(machine, "try_to_book") == Bank().try_to_book() == [Account(1, [1]), Account(10, [10])]
+    assert machine.object.accounts[40:] == [Account(7)]
+
+
+def test_a_failed_inner_command_does_not_disturb_a_loop_over_what_it_has_not_changed():
+    assert call(ObjectMachine(Bank()), "refuse_each") == 0
+
+
+def test_an_inner_command_saves_only_the_records_that_it_uses():
+    assert call(ObjectMachine(Bank()), "book_all") < 40 * 20
+
+
+def test_a_collection_of_records_can_be_moved_into_a_record_but_not_shared_with_it():
+    machine = ObjectMachine(Bank())
+    assert "two places" in raised(TypeError, call, machine, "collect", False)
+    assert call(machine, "collect", True) == 40
+
+
+def test_a_query_may_read_the_default_of_a_defaultdict_in_a_record():
+    machine = ObjectMachine(Bank())
+    assert call(machine, "count", 0) == 0
+    assert "only a command" in raised(TypeError, call, machine, "count", 1)
+
+
+def test_the_application_reads_the_records_that_an_effect_has_stored():
+    machine = ObjectMachine(Ledger())
+    [effect] = machine.run_round([definition_of(Ledger).methods["open"].call(("a", 10), {})], 1)
+    assert machine.object.fees == Account()
+    machine.apply_effect(effect.encoded(), AT)
+    assert machine.object.fees == Account(1, [1])
 
 
 def test_a_constructor_cannot_store_a_record_twice():
@@ -165,10 +267,10 @@ def test_a_constructor_cannot_store_a_record_twice():
 
 
 def test_servers_still_refuse_mutable_records():
-    class Bank(Replicated):
+    class Today(Replicated):
         accounts: dict[str, Account]
 
-    assert "frozen=True" in raised(TypeError, Bank)
+    assert "frozen=True" in raised(TypeError, Today)
 
 
 def stored(annotation, value, read_as=None):
@@ -193,6 +295,11 @@ class Pair(NamedTuple):
 
 class Message(msgspec.Struct):
     words: list[str]
+
+
+class Stamped(Message):
+    def __post_init__(self):
+        self.words.append("stamp")
 
 
 class Order(pydantic.BaseModel, use_enum_values=True):
@@ -253,6 +360,7 @@ def test_a_type_that_cannot_be_stored_is_refused():
         (Box[list], "Box.content: list is not supported"),
         (Box[list[int] | list[str]], "same name"),
         (Secretive, "private attributes"),
+        (Stamped, "__post_init__ again"),
         (dict[Account, int], "frozen=True"),
         (set[Account], "frozen=True"),
     ):
@@ -280,6 +388,14 @@ def test_a_new_field_gets_its_default_and_a_stored_field_is_never_dropped(later)
     assert stored(Link, Link(), later) == later(None, 1, [])
     assert "Link.more is stored" in raised(TypeError, stored, later, later(None), Link)
     assert "Later.next" in raised(TypeError, stored, Empty, Empty(), later)
+
+
+def test_a_new_field_is_no_change_by_a_query():
+    later = make_dataclass("Later", [("id", UUID, field(default_factory=uuid4))])
+    parts = (shape := shape_of(Empty, "x", Edition.EFFECTS)).parts(shape.store(Empty(), Journal()))
+    cell = shape_of(later, "x", Edition.EFFECTS).read(parts, Journal())
+    assert cell.lend().id
+    assert not cell.has_changed()
 
 
 @pytest.mark.slow
