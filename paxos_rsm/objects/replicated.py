@@ -333,7 +333,10 @@ def _marked(function: Any, is_command: bool, raises: Raises = (), since: int = 1
             result = function(self, *arguments, **named)
             if journal.nested == 1 and not journal.is_locked:
                 journal.given.check()
-                store_loans(vars(self), definition.shapes)
+                if definition.has_records:
+                    store_loans(vars(self), definition.shapes)
+                    for cached in vars(self).keys() - {"_journal", *definition.shapes}:
+                        del vars(self)[cached]  # as on a server; it may hold records that are no longer lent
             is_done = True
             return result
         finally:

@@ -198,6 +198,14 @@ class Bank(Replicated):
             self.book(Account(), number, False)
         return len(vars(self)["_journal"].changes)
 
+    @cached_property
+    def first(self):
+        return self.accounts[0]
+
+    @command
+    def book_first(self) -> None:
+        self.first.book(1)
+
     @command
     def refuse(self) -> None:
         self.basket.counts["a"]["b"] += 1
@@ -231,6 +239,14 @@ def test_a_failed_inner_command_is_undone_in_its_arguments_and_in_the_commands_t
 
 def test_a_failed_inner_command_does_not_disturb_a_loop_over_what_it_has_not_changed():
     assert call(ObjectMachine(Bank()), "refuse_each") == 0
+
+
+def test_a_cached_property_does_not_keep_a_record_for_the_next_command():
+    machine, alone = ObjectMachine(Bank()), Bank()
+    for _ in range(2):
+        call(machine, "book_first")
+        alone.book_first()
+    assert machine.object.accounts[0] == alone.accounts[0] == Account(2, [1, 1])
 
 
 def test_an_inner_command_saves_only_the_records_that_it_uses():
