@@ -18,7 +18,7 @@ CLIENT = (
     Mutant(
         name="short-timeout-waits-for-a-long-one",
         at="client.transport.session:SessionStream.queue",
-        old="deadline < self._alarm_at",
+        old="command.deadline < self._alarm_at",
         new="self._alarm is None",
         rule="a call ends at its deadline",
         why="a command times out only at the deadline of an earlier call",
