@@ -1,8 +1,9 @@
 """``run_cron``: a timetable whose intervals begin at the times of a cron expression.
 
-The key NAME/cron says since when the schedule applies, as in ``1766750400 0 30 2 * * * UTC``. Earlier runs are not due.
+The key NAME/cron says since when the last two schedules apply, in lines such as ``1766750400 0 30 2 * * * UTC``.
 """
 
+import re
 from bisect import bisect
 from contextlib import suppress
 from datetime import UTC, datetime, timezone, tzinfo
@@ -13,6 +14,7 @@ from paxos_rsm.client.coordination.runner import Runner
 from paxos_rsm.client.txn import Op
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.arguments import is_seconds
+from paxos_rsm.util.locking.places import shown
 from paxos_rsm.util.missing_packages import needs_extra
 
 with needs_extra("cron", "run_cron"):
@@ -20,6 +22,7 @@ with needs_extra("cron", "run_cron"):
 
 ALIASES = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 ALIASES |= {"@yearly": "0 0 1 1 *", "@annually": "0 0 1 1 *", "@midnight": "0 0 * * *"}
+HINT = "Give five fields without the command, or six with the seconds first"
 
 
 class CronTimetable(Timetable):
@@ -28,7 +31,7 @@ class CronTimetable(Timetable):
         if not is_seconds(max_delay_s) or max_delay_s < 0:
             raise InvalidArgument(f"max_delay_s={max_delay_s!r} is not a time of at least 0 seconds")
         self._max_delay_s = max(max_delay_s, 1)  # even a punctual run begins slightly late
-        self._zone = _zone(tz)
+        self._name, self._zone = shown(runner.name), _zone(tz)
         fields = ALIASES.get(text := str(expression).strip().lower(), text).split()
         # cronsim applies Debian's rules for daylight saving time only to five fields, so the seconds are added later.
         seconds = fields.pop(0) if len(fields) == 6 else "0"
@@ -37,7 +40,7 @@ class CronTimetable(Timetable):
             self._seconds = sorted(CronSim(f"{seconds} * * * *", datetime.min).minutes)
             self._after_s(0)
         except (CronSimError, StopIteration) as error:
-            why = str(error) or "It never matches"
+            why = f"{error}. {HINT}" if str(error) else "It never matches"
             raise InvalidArgument(f"{expression!r} is not a valid cron expression: {why}") from None
         self._cron_key = runner.name + b"/cron"
         self._schedule = f"{seconds} {self._minutes} {self._zone}".encode()
@@ -57,19 +60,21 @@ class CronTimetable(Timetable):
         return self._current_ms, self._next_ms
 
     async def next_run(self, timeout_s: float | None = None) -> tuple[ScheduledRun | None, int]:
-        if not self._since_ms:
+        now_s = await clock_ms(self._client) // 1000
+        if not 0 < self._since_ms // 1000 <= now_s:  # a start in the future comes from a wrong clock
             found = await self._client.get(self._cron_key, timeout_s=timeout_s)
-            since_s, _, schedule = (found.value or b"").partition(b" ")
-            if schedule != self._schedule or not since_s.isdigit():
-                since_s = b"%d" % (await clock_ms(self._client) // 1000)
-                await self._client.txn([], [Op.put(self._cron_key, since_s + b" " + self._schedule)])
-            self._since_ms = int(since_s) * 1000
+            starts = {text: int(at) for at, text in re.findall(rb"(?m)^(\d+) (.+)", found.value or b"")}
+            if starts.get(self._schedule, now_s + 1) > now_s:  # keeps the other version of a deployment
+                lines = [b"%d %s" % (at, text) for text, at in (starts | {self._schedule: now_s}).items()]
+                await self._client.txn([], [Op.put(self._cron_key, b"\n".join(lines[-2:]))])
+            self._since_ms = min(starts.get(self._schedule, now_s), now_s) * 1000
         return await super().next_run(timeout_s)
 
     def _may_begin(self, at_ms: int, now_ms: int) -> bool:
         self._since_ms = min(self._since_ms, now_ms)  # the clock may have been wrong
         if at_ms > self._since_ms and (late_s := (now_ms - at_ms) / 1000) >= self._max_delay_s:
-            log.warning("skipping the run of %r that is %d s late; see max_delay_s", self._cron_key, late_s)
+            at = datetime.fromtimestamp(at_ms // 1000, self._zone)
+            log.warning("skipping the run of %s at %s, %d s late; see max_delay_s", self._name, at, late_s)
             self._since_ms = at_ms
         return at_ms > self._since_ms
 

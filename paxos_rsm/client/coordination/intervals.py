@@ -70,8 +70,7 @@ class Timetable:
     def __init__(self, client: QueueClient, name: StrOrBytes, interval_s: float, repeat: bool = True) -> None:
         if not is_seconds(interval_s) or not 0.001 <= interval_s < 1e12:
             raise InvalidArgument(f"interval_s={interval_s!r} is not a time of at least 0.001 seconds")
-        self._client = client
-        self._key = to_bytes(name, "a name") + b"/last"
+        self._client, self._key = client, to_bytes(name, "a name") + b"/last"
         self._interval_ms = round(interval_s * 1000)
         self._repeat = checked_flag("repeat", repeat)
 
@@ -117,7 +116,7 @@ class Timetable:
                 return ScheduledRun(last.at_ms, RunState.REPEATING, last.revision), 0
         if (is_bogus or not last.revision or last.at_ms < current_ms) and self._may_begin(current_ms, now_ms):
             if is_bogus:
-                log.warning("%r is in the future, so a clock was wrong. The schedule restarts", self._key)
+                log.warning("a clock was wrong: %s is in the future; the schedule restarts", shown(self._key))
             state = RunState.RUNNING if self._repeat else RunState.DONE
             return ScheduledRun(current_ms, state, last.revision), 0
         return None, next_ms - now_ms
@@ -133,8 +132,7 @@ class Timetable:
     async def _last(self, timeout_s: float | None) -> ScheduledRun:
         found = await self._client.get(self._key, timeout_s=timeout_s)
         value = b"0" if found.value is None else found.value
-        parts = re.fullmatch(rb"(\d{1,15}(?:\.\d+)?)(| running| repeating)", value)
-        if parts is None:
+        if not (parts := re.fullmatch(rb"(\d{1,15}(?:\.\d+)?)(| running| repeating)", value)):
             raise InvalidArgument(f"{shown(self._key)} holds no time; delete it, or use another name")
         return ScheduledRun(round(float(parts[1]) * 1000), RunState(parts[2]), found.mod_revision)
 

@@ -50,8 +50,7 @@ class Retries:
     """Retries after ``errors``, and logs them. The transport reports outages, so only other errors are warnings."""
 
     def __init__(self, action: str, *errors: type[Exception]) -> None:
-        self._action = action
-        self._errors = errors
+        self._action, self._errors = action, errors
         self._quiet_until = -math.inf
 
     async def until(self, attempt: Callable[[], Awaitable[bool]]) -> None:
@@ -111,12 +110,10 @@ class Runner:
         self._owner = owner_value(owner)
         if not is_seconds(grace_s) or grace_s < 0:
             raise InvalidArgument(f"grace_s={grace_s!r} is not a time in seconds; for no limit give math.inf")
-        self.client = client
-        self.ttl_s = ttl_s
+        self.client, self.ttl_s = client, ttl_s
         self._label = shown(self.name)
         self.retry = Retries(f"run {self._label}", LeaseLost, *TRANSIENT).until
-        self._work = work
-        self._grace_s = grace_s
+        self._work, self._grace_s = work, grace_s
         self._task: asyncio.Task[None] | None = None
         self._grace: asyncio.TimerHandle | None = None
         """Set once the call is ending."""

@@ -13,6 +13,7 @@ import pytest
 
 from paxos_rsm import InvalidArgument
 from paxos_rsm.client.coordination.cron import CronTimetable
+from paxos_rsm.client.coordination.intervals import SLEEP_S_MAX
 from tests.stage import simulated, until
 from tests.unit.client.test_runner import forever
 
@@ -122,6 +123,7 @@ async def test_a_missed_run_is_made_up_once_even_the_first(fleet, clock, caplog,
     await visit(fleet, clock, "2027-01-01 02:00", "30 2 * * *", **options)
     await visit(fleet, clock, f"2027-01-{back}", "30  2\t* * *", **options)
     assert caplog.text.count("max_delay_s") == (not expected)
+    assert ("'job' at 2027-01-01 02:30" in caplog.text) == (not expected)
     await visit(fleet, clock, f"2027-01-{back}Z", "30 2 * * *", **options)
     assert times(fleet) == expected
 
@@ -149,6 +151,31 @@ async def test_a_clock_that_was_far_ahead_does_not_stop_the_job(fleet, clock):
     for at in ("2037-01-05 02:29:59", "2027-01-01 02:29:59"):
         await visit(fleet, clock, at, "30 2 * * *")
     assert times(fleet) == ["05 02:30", "01 02:30"]
+
+
+async def test_a_first_start_with_a_clock_that_was_ahead_loses_no_missed_run(fleet, clock):
+    for at in ("2037-01-01 00:00", "2027-01-01 02:00", "2027-01-01 02:40"):
+        await visit(fleet, clock, at, "30 2 * * *")
+    assert times(fleet) == ["01 02:30"]
+
+
+async def test_a_running_process_corrects_a_start_in_the_future(fleet, clock, kv):
+    clock("2037-01-01 00:00")
+    fleet.start("a", "run_cron", "30 2 * * *")
+    await asyncio.sleep(1)
+    assert (await kv.get("job/cron")).value
+    clock("2027-01-01 02:00")
+    await asyncio.sleep(SLEEP_S_MAX + 1)
+    await fleet.clients["a"].close()
+    await visit(fleet, clock, "2027-01-01 02:40", "30 2 * * *")
+    assert times(fleet) == ["01 02:30"]
+
+
+async def test_an_old_version_that_starts_briefly_loses_no_missed_run(fleet, clock, kv):
+    for at, expression in (("00", "@monthly"), ("10", "30 2 * * *"), ("20", "@yearly"), ("40", "30 2 * * *")):
+        await visit(fleet, clock, f"2027-01-01 02:{at}", expression)
+    assert times(fleet) == ["01 02:30"]
+    assert len((await kv.get("job/cron")).value.splitlines()) == 2
 
 
 def timetable(expression, tz):
@@ -179,6 +206,7 @@ def test_expressions(expression, tz, following):
             (each, {}, "cron expression")
             for each in ("", "@reboot", "61 * * * *", "* " * 7, "0 0 30 2 *", None, 60)
         ),
+        ("30 2 * * * ./report.sh", {}, "without the command"),
         ("0 0 */31 2 MON#5", {}, "never matches"),
         *(("@daily", {"tz": each}, "time zone") for each in ("Mars/Base", "Europe", "", "../etc", None)),
         *(("@daily", {"max_delay_s": each}, "max_delay_s") for each in (-1, math.nan, "1h", None)),
