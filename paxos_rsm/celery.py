@@ -18,7 +18,15 @@ from celery import Celery, beat
 from kombu.exceptions import OperationalError
 
 from paxos_rsm.client import Client, Compare, GetResult, Lock, Op
-from paxos_rsm.errors import Busy, DeadlineExceeded, LeaseLost, ResourceExhausted, Unavailable, UnknownOutcome
+from paxos_rsm.errors import (
+    Busy,
+    DeadlineExceeded,
+    InvalidArgument,
+    LeaseLost,
+    ResourceExhausted,
+    Unavailable,
+    UnknownOutcome,
+)
 
 __all__ = ["Scheduler"]
 
@@ -28,6 +36,17 @@ CAMPAIGN_S = 10.0
 """Maximum seconds that one tick waits for the lock. Celery's health check expects regular ticks."""
 RETRY_S = 2.0
 """Seconds between attempts during an outage."""
+REMOVED_TTL_S = 3600
+"""Seconds for which a removed entry keeps its last run time. During a deployment, an old version may lead briefly."""
+SKEW_S = 600
+"""Maximum seconds by which a last run may be in the future. Within this limit, waiting is better than repeating it."""
+BROKER_TIMEOUT_S = 10
+"""Seconds after which a silent broker counts as an outage. A send that hangs would keep the lock."""
+TIMEOUT_OPTIONS = {
+    "amqp": ("read_timeout", "write_timeout"),
+    "redis": ("socket_timeout", "socket_connect_timeout"),
+}
+"""Kombu's transport options for that timeout. Some other transports refuse unknown options."""
 TRANSIENT = (LeaseLost, Unavailable, DeadlineExceeded, UnknownOutcome, ResourceExhausted, OperationalError)
 """Errors after which the scheduler campaigns again. Kombu raises OperationalError if the broker fails."""
 
@@ -39,7 +58,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
 
     ::
 
-        celery -A tasks beat -S paxos_rsm.celery:Scheduler
+        celery -A tasks beat --scheduler paxos_rsm.celery:Scheduler
+        celery -A tasks worker -B --scheduler paxos_rsm.celery:Scheduler    # for a worker, -S means --statedb
 
     It connects as ``Client()`` does, so it reads ``PAXOS_RSM_ENDPOINTS``. It also reads two Celery settings:
 
@@ -47,14 +67,24 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
       application. The scheduler uses only the keys under ``celery/NAME/``.
     - ``paxos_rsm_beat_ttl_s`` is the number of seconds after which a dead leader's lock expires. The default is 10.
 
-    A new entry starts when a leader first has it in its schedule. A changed entry keeps its last run time, and a
-    removed entry loses it. Celery evaluates the schedules with the leader's clock.
+    A new entry starts when a leader first has it in its schedule. A removed entry loses its last run time after an
+    hour. A changed entry keeps it, so a changed crontab or time zone can be due at once, as in Celery's scheduler.
+
+    Celery evaluates the schedules with the leader's clock. A new leader restarts an entry whose last run is more than
+    ten minutes in the future.
+
+    Sending to Redis or RabbitMQ times out after ten seconds, unless ``broker_transport_options`` has other timeouts.
+    A task whose send timed out may arrive twice. With other brokers or AMQP over TLS, a hung send can block failover.
     """
 
     def __init__(self, app: Celery, *args: Any, **kwargs: Any) -> None:
         # Celery also makes an instance for its banner, so nothing connects before the first tick.
         self._prefix = f"celery/{app.conf.get('paxos_rsm_beat_name') or app.main or 'default'}/"
         self._ttl_s = app.conf.get("paxos_rsm_beat_ttl_s", 10)
+        if type(self._ttl_s) is not int or self._ttl_s < 1:
+            raise InvalidArgument(
+                f"paxos_rsm_beat_ttl_s={self._ttl_s!r} is not a whole number of seconds, at least 1"
+            )
         self._client = Client()
         self._store = self._client.namespace(self._prefix)
         self._lock: Lock | None = None
@@ -100,16 +130,22 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
         try:
             self.apply_async(entry, producer=producer, advance=False)
         except beat.SchedulingError as error:
-            if isinstance(error.__context__, OperationalError):
+            if _is_outage(cause := error.__context__):
                 self._record(entry.name, lambda: entry.last_run_at)
                 # Moves the entry to the end, so that it cannot block the others if the broker refuses only this one.
                 self.schedule[entry.name] = self.schedule.pop(entry.name)
-                raise error.__context__ from None
+                raise OperationalError(f"cannot send {entry.name}: {cause!r}") from cause
             log.exception("skipping a run of %s, because its task cannot be sent", entry.name)
 
     def close(self) -> None:
         """Releases the lock, so that a standby takes over at once. Celery calls this from its signal handler."""
-        self._client.close()
+        leases = logging.getLogger("paxos_rsm.client.leases")
+        level = leases.level
+        leases.setLevel(max(level, logging.WARNING))  # closing a client logs its leases as lost
+        try:
+            self._client.close()
+        finally:
+            leases.setLevel(level)
         super().close()
 
     def _take_over(self) -> Lock:
@@ -122,6 +158,8 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
         # Celery would retry for most of an hour, although a standby may be able to reach the broker.
         connection = self.app.connection_for_write()
         self._leadership.callback(connection.collect)
+        for option in TIMEOUT_OPTIONS.get(connection.transport.driver_type, ()):
+            connection.transport_options.setdefault(option, BROKER_TIMEOUT_S)
         connection.ensure_connection(max_retries=len(connection.alt))
         self.producer = self.Producer(connection, auto_declare=False)
 
@@ -132,17 +170,18 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
 
     def _load_last_runs(self) -> None:
         self.setup_schedule()  # new entries start now, not when this process became a standby
-        stored = {each.key.decode(): each.value.decode() for each in self._store.scan(prefix=LAST_RUN)}
+        stored = {each.key.decode(): each for each in self._store.scan(prefix=LAST_RUN) if each.value}
         for name, entry in self.schedule.items():
             key = f"{LAST_RUN}{name}"
-            if text := stored.pop(key, None):
-                # A crontab counts in the time zone of the last run, and the text has only an offset.
-                last_run_at, zone = datetime.fromisoformat(text), entry.default_now().tzinfo
-                entry.last_run_at = last_run_at.astimezone(zone) if zone else last_run_at
-            else:  # without a record, each failover would postpone the first run
+            record = stored.pop(key, None)
+            is_restored = record is not None and _restore(entry, record.value.decode())
+            # Without a permanent record, each failover would postpone the first run.
+            if record is None or record.lease or not is_restored:
                 self._store.txn([self._still_leads], [Op.put(key, entry.last_run_at.isoformat())])
-        for removed in stored:
-            self._store.txn([self._still_leads], [Op.delete(removed)])
+        if removed := [each for each in stored.values() if not each.lease]:
+            lease = self._store.grant(REMOVED_TTL_S).id
+            for each in removed:
+                self._store.txn([self._still_leads], [Op.put(each.key, each.value, lease=lease)])
         self.populate_heap()
 
     def _record(self, name: str, last_run_at: Callable[[], datetime]) -> None:
@@ -164,3 +203,25 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
                 if result.succeeded or cast(GetResult, result.responses[0]).value in in_doubt:
                     return
                 raise LeaseLost(f"this process no longer holds the lock {self._prefix}leader")
+
+
+def _restore(entry: beat.ScheduleEntry, text: str) -> bool:
+    """Sets the entry's last run time from a record. Returns False, and restarts the entry, if a clock was wrong."""
+    now = entry.default_now()
+    last_run_at = datetime.fromisoformat(text)
+    if last_run_at.timestamp() > now.timestamp() + SKEW_S:
+        log.warning(
+            "restarting %s, because its last run at %s is in the future; check the clocks", entry.name, text
+        )
+        entry.last_run_at = now
+        return False
+    # A crontab counts in the time zone of the last run, and the text has only an offset.
+    entry.last_run_at = last_run_at.astimezone(now.tzinfo) if now.tzinfo else last_run_at
+    return True
+
+
+def _is_outage(error: BaseException | None) -> bool:
+    """Whether a send failed because of the broker. Some of Kombu's transports raise or wrap an OSError."""
+    return error is not None and (
+        isinstance(error, OperationalError | OSError) or _is_outage(error.__cause__)
+    )

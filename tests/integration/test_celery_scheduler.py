@@ -1,9 +1,14 @@
 """The scheduler of paxos_rsm.celery in this process. The tests call its ticks and set its clock."""
 
+import logging
+import socket
+import struct
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from uuid import uuid4
 
 import pytest
+from amqp.serialization import dumps
 from celery import Celery
 from celery.beat import BeatLazyFunc
 from celery.schedules import crontab
@@ -106,12 +111,33 @@ def test_a_crontab_keeps_its_local_time_when_daylight_saving_time_begins(shop):
 def test_a_deployment_adds_changes_and_removes_entries(shop, kv):
     shop.run_once({"changed": 1000, "removed": 10})
     assert shop.run_once({"changed": 100, "added": 10}, 100) == ["changed"]
-    prefix = f"celery/{shop.name}/last-run/"
-    assert [each.key.decode().removeprefix(prefix) for each in kv.range(prefix=prefix)] == [
-        "added",
-        "changed",
-    ]
+    added, changed, removed = kv.range(prefix=f"celery/{shop.name}/last-run/")
+    assert added.lease == changed.lease == 0
+    kv.revoke(removed.lease)  # as if it had expired
     assert shop.run_once({"added": 10, "removed": 10}, 10) == ["added"]
+
+
+def test_an_old_version_that_leads_briefly_loses_no_run_of_a_new_entry(shop, kv):
+    for schedules in ({"new": 100}, {}, {"new": 100}):
+        assert shop.run_once(schedules, 30) == []
+    (record,) = kv.range(prefix=f"celery/{shop.name}/last-run/")
+    assert not record.lease
+    assert shop.run_once({"new": 100}, 40) == ["new"]
+
+
+def test_a_clock_that_was_far_ahead_does_not_stop_an_entry(shop, caplog):
+    shop.run_once({"a": 10}, 100 * HOUR_S)
+    shop.now -= timedelta(hours=100)
+    assert shop.run_once({"a": 10}) == []
+    assert "future" in caplog.text
+    assert shop.run_once({"a": 10}, 11) == ["a"]
+
+
+def test_a_clock_that_was_slightly_ahead_repeats_no_run(shop):
+    schedules = {"a": crontab(minute=30)}
+    assert [shop.run_once(schedules, after_s) for after_s in (0, 1801)] == [[], ["a"]]
+    shop.now -= timedelta(seconds=60)
+    assert shop.run_once(schedules) + shop.run_once(schedules, 120) == []
 
 
 def test_celery_still_cleans_up_results(shop):
@@ -180,6 +206,47 @@ def test_a_leader_without_a_broker_makes_way(shop, caplog):
     assert shop.run_once({"a": 10}) == ["a"]
 
 
+def test_a_run_stays_due_while_the_folder_of_the_broker_is_missing(shop, tmp_path):
+    folder = tmp_path / "broker"
+    options = {"data_folder_in": folder, "data_folder_out": folder, "control_folder": tmp_path / "control"}
+    scheduler = shop.beat({"a": 10}, broker_write_url="filesystem://", broker_transport_options=options)
+    del scheduler.app.send_task
+    shop.run(scheduler)
+    shop.run(scheduler, 10)
+    folder.mkdir()
+    shop.run(scheduler)
+    assert len(list(folder.iterdir())) == 1
+
+
+def test_a_leader_whose_broker_hangs_makes_way(shop, monkeypatch):
+    """The broker answers the AMQP handshake with Start, Tune and OpenOk, and is then silent."""
+    methods = [
+        dumps("BBooFSS", (0, 10, 0, 9, {}, "PLAIN", "en_US")),
+        dumps("BBBlB", (0, 30, 10, 131072, 0)),
+        dumps("BBs", (0, 41, "")),
+    ]
+    handshake = b"".join(struct.pack(">BHIH", 1, 0, len(m), 10) + m[2:] + b"\xce" for m in methods)
+    monkeypatch.setattr(module, "BROKER_TIMEOUT_S", 1)
+    with socket.create_server(("127.0.0.1", 0)) as broker, ThreadPoolExecutor() as pool:
+        broker.settimeout(TIMEOUT_S)
+        url = f"amqp://127.0.0.1:{broker.getsockname()[1]}"
+        scheduler = shop.beat({"a": 10}, broker_write_url=url, task_publish_retry=False)
+        del scheduler.app.send_task
+        shop.run_once({"a": 10})
+        sending = pool.submit(shop.run, scheduler, 10)
+        with broker.accept()[0] as connection:
+            connection.sendall(handshake)
+            sending.result(TIMEOUT_S)
+    assert shop.run_once({"a": 10}) == ["a"]
+
+
+def test_a_clean_shutdown_reports_no_loss(shop, caplog):
+    caplog.set_level(logging.INFO)
+    shop.run_once({"a": 10})
+    assert "leading" in caplog.text
+    assert "is lost" not in caplog.text
+
+
 def test_a_broken_entry_is_logged_and_skipped(shop, caplog):
     entries = {
         "a": {"task": "a", "schedule": 10, "args": [BeatLazyFunc(lambda: 1 / 0)]},
@@ -191,5 +258,5 @@ def test_a_broken_entry_is_logged_and_skipped(shop, caplog):
 
 
 def test_a_permanent_error_ends_beat(shop):
-    with pytest.raises(InvalidArgument, match="ttl_s"):
+    with pytest.raises(InvalidArgument, match="paxos_rsm_beat_ttl_s"):
         shop.beat({}, paxos_rsm_beat_ttl_s="long").tick()
