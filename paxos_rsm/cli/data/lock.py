@@ -80,8 +80,8 @@ def lock(
     lock is held. PAXOS_RSM_LOCK_REV (also ETCD_LOCK_REV) is the fencing token, which is higher for each new holder.
 
     Exits with the exit code of COMMAND. Other exit codes: 0 --every skipped the run; 1 the lock was lost and COMMAND
-    was terminated; 2 no server could be reached; 5 interrupted, lock released; 75 the lock was still held after
-    --timeout.
+    was terminated, or another error, such as a COMMAND that cannot be started; 2 no server could be reached; 5
+    interrupted, lock released; 75 the lock was still held after --timeout; 128 invalid usage.
     """
     if every is not None and not command:
         raise click.UsageError("--every needs a COMMAND")
