@@ -218,7 +218,7 @@ def test_a_run_stays_due_while_the_folder_of_the_broker_is_missing(shop, tmp_pat
     assert len(list(folder.iterdir())) == 1
 
 
-def test_a_leader_whose_broker_hangs_makes_way(shop, monkeypatch):
+def test_a_leader_whose_broker_hangs_makes_way(shop, monkeypatch, caplog):
     """The broker answers the AMQP handshake with Start, Tune and OpenOk, and is then silent."""
     methods = [
         dumps("BBooFSS", (0, 10, 0, 9, {}, "PLAIN", "en_US")),
@@ -229,6 +229,8 @@ def test_a_leader_whose_broker_hangs_makes_way(shop, monkeypatch):
     monkeypatch.setattr(module, "BROKER_TIMEOUT_S", 1)
     with socket.create_server(("127.0.0.1", 0)) as broker, ThreadPoolExecutor() as pool:
         broker.settimeout(TIMEOUT_S)
+        # amqp sets the segment size that it has read, and Linux refuses the size of the loopback interface.
+        broker.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1400)
         url = f"amqp://127.0.0.1:{broker.getsockname()[1]}"
         scheduler = shop.beat({"a": 10}, broker_write_url=url, task_publish_retry=False)
         del scheduler.app.send_task
@@ -237,6 +239,8 @@ def test_a_leader_whose_broker_hangs_makes_way(shop, monkeypatch):
         with broker.accept()[0] as connection:
             connection.sendall(handshake)
             sending.result(TIMEOUT_S)
+    assert "OperationalError" in caplog.text
+    assert "Errno" not in caplog.text
     assert shop.run_once({"a": 10}) == ["a"]
 
 
