@@ -139,13 +139,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
 
     def close(self) -> None:
         """Releases the lock, so that a standby takes over at once. Celery calls this from its signal handler."""
-        leases = logging.getLogger("paxos_rsm.client.leases")
-        level = leases.level
-        leases.setLevel(max(level, logging.WARNING))  # closing a client logs its leases as lost
-        try:
-            self._client.close()
-        finally:
-            leases.setLevel(level)
+        self._client.close()
         super().close()
 
     def _take_over(self) -> Lock:

@@ -278,7 +278,7 @@ class AsyncHold:
                     given_up = LeaseLost(f"its place in the queue of {self._claim} was given up")
                     self._acquisition.fail(given_up if event is Event.RELEASE else error)
                 case Action.REPORT_LOSS:
-                    self._report_loss(error, logging.INFO if event is Event.ABORT else logging.WARNING)
+                    self._report_loss(error, logging.DEBUG if event is Event.ABORT else logging.WARNING)
 
     def _after(self, seconds: float, call: Callable[[], None]) -> None:
         self._end_activity = self._acquisition.loop.call_later(seconds, call).cancel
