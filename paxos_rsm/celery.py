@@ -10,7 +10,7 @@ import os
 import socket
 import time
 from collections.abc import Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from datetime import datetime
 from typing import Any, cast
 
@@ -168,7 +168,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
         for name, entry in self.schedule.items():
             key = f"{LAST_RUN}{name}"
             record = stored.pop(key, None)
-            is_restored = record is not None and _restore(entry, record.value.decode())
+            is_restored = record is not None and _restore(entry, record.value)
             # Without a permanent record, each failover would postpone the first run.
             if record is None or record.lease or not is_restored:
                 self._store.txn([self._still_leads], [Op.put(key, entry.last_run_at.isoformat())])
@@ -199,14 +199,14 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
                 raise LeaseLost(f"this process no longer holds the lock {self._prefix}leader")
 
 
-def _restore(entry: beat.ScheduleEntry, text: str) -> bool:
-    """Sets the entry's last run time from a record. Returns False, and restarts the entry, if a clock was wrong."""
-    now = entry.default_now()
-    last_run_at = datetime.fromisoformat(text)
-    if last_run_at.timestamp() > now.timestamp() + SKEW_S:
-        log.warning(
-            "restarting %s, because its last run at %s is in the future; check the clocks", entry.name, text
-        )
+def _restore(entry: beat.ScheduleEntry, record: bytes) -> bool:
+    """Sets the entry's last run time. Returns False, and restarts the entry, if the record is no time in the past."""
+    now, last_run_at = entry.default_now(), None
+    with suppress(ValueError):
+        last_run_at = datetime.fromisoformat(record.decode())
+    if last_run_at is None or last_run_at.timestamp() > now.timestamp() + SKEW_S:
+        text = "restarting %s, because its last run %r is in the future or invalid; check the clocks"
+        log.warning(text, entry.name, record.decode(errors="replace"))
         entry.last_run_at = now
         return False
     # A crontab counts in the time zone of the last run, and the text has only an offset.

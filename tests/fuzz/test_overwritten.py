@@ -2,7 +2,6 @@
 
 import pytest
 
-from paxos_rsm.errors import LeaseLost
 from tests.fuzz.target import judge
 from tests.fuzz.targets import TARGETS
 from tests.fuzz.targets_coordination import Member
@@ -33,9 +32,10 @@ def test_an_invalid_offer_gets_no_partitions(offer):
     assert judge(TARGETS["partition-offer"], offer) == "offers nothing"
 
 
-def test_a_member_whose_offer_was_overwritten_joins_again():
-    with pytest.raises(LeaseLost, match="overwritten"):
-        Member(2, b"{}", own_offer=b"x").follow()
+def test_a_member_whose_offer_was_overwritten_writes_it_again_before_it_follows_the_plan():
+    member = Member(2, b'{"2": ["0"]}', own_offer=b"x").follow()
+    assert member.written is not None
+    assert not member.owned
 
 
 @pytest.mark.parametrize("value", [DEEP])

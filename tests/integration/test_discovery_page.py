@@ -1,5 +1,6 @@
 """The commands of docs/build/discovery.md, typed in a folder that has only the example, and what the page promises."""
 
+import re
 import signal
 from contextlib import closing
 
@@ -22,8 +23,7 @@ def test_callers_use_the_copies_that_run(tmp_path):
         one, two = (f"127.0.0.1:{port}" for port in holder.take(2))
 
         def here(text):
-            for port in range(2379, 2385):
-                text = text.replace(str(port), str(port - 2379 + first))
+            text = re.sub(r"\b23(79|8[0-4])\b", lambda port: str(int(port[0]) - 2379 + first), text)
             return text.replace("127.0.0.1:8001", one).replace("127.0.0.1:8002", two)
 
         (tmp_path / "examples").mkdir()
