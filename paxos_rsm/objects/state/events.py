@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from copy import deepcopy
 from typing import Any, Generic, TypeVar
 
-from paxos_rsm.objects.state.containers import ANYTHING, TrackedDict
+from paxos_rsm.objects.state.containers import ANYTHING, TrackedDict, ValueShape
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.portable import as_bytes
 
@@ -44,15 +44,17 @@ class Events(Generic[E]):
         self.name = ""
         """The name of the attribute, in a declaration."""
         self._keep = keep
-        self.store_in(DECLARED, TrackedDict(DECLARED, ANYTHING, ANYTHING))
+        self.store_in(DECLARED, ANYTHING, ANYTHING)
 
     def __set_name__(self, owner: type, name: str) -> None:
         self.name = name
 
-    def store_in(self, journal: Journal, elements: TrackedDict) -> None:
+    def store_in(
+        self, journal: Journal, position: ValueShape, event: ValueShape, kind: type[TrackedDict] = TrackedDict
+    ) -> None:
         """Makes them part of the state of an object."""
         self._journal = journal
-        self.elements = elements
+        self.elements = kind(journal, position, event)
         """The last events by position."""
 
     @property

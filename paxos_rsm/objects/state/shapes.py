@@ -393,7 +393,7 @@ class EventsShape(Shape):
     def load(self, encoded: Any, journal: Journal) -> Any:
         made = copy(self._declared)
         kind = LENDERS[dict] if self.has_records else TrackedDict
-        made.store_in(journal, kind(journal, self._position, self._event))
+        made.store_in(journal, self._position, self._event, kind)
         made.elements.content = {position: self._event.load(event, journal) for position, event in encoded}
         return made
 
