@@ -1,18 +1,17 @@
 """The life of a hold, as a state machine without I/O. ``hold.py`` performs its actions and reports the events.
 
-A hold is one attempt to get a lock, a permit or a leadership. Every path ends with the removal of its key::
+A hold is one attempt to get a lock, a permit or a leadership. The first line is the usual path::
 
-                 +--- PAUSED <--- RETRYING <---+        a request failed, or a waiter lost its key
-                 v                             |
-       NEW --> ENTERING ------> WAITING -------+        a try goes to CHECKING instead, and does not wait
-                 |   |           |   |
-                 |   +--> HELD <-+   |
-         gives up|        |  |       |gives up
-                 |        |  +-------|---> LOST         the lease may have ended; the key is left to expire
-                 |        |  +-------|---> EVICTING --> EVICTED      the key is gone, or max_hold_s is over
-                 v        v release  |                     | release
-       WITHDRAWING --> LEAVING <-----+                     v
-                          +----------------------------> ENDED
+    NEW --> ENTERING --> WAITING --> HELD --------------------------> LEAVING --> ENDED
+              |  ^          |         |                                ^   ^        ^
+              v  |          |         +--> LOST -------- release ------+   |        |
+            CHECKING        |         |     v                              |        |
+               |            |         +--> EVICTING --> EVICTED -- release-|--------+
+               +------+-----+                                              |
+                      +--> the caller gives up (WITHDRAWING) --------------+
+                      +--> RETRYING --> PAUSED --> ENTERING
+
+A free lock skips WAITING. A try goes to CHECKING instead of WAITING, and from there to HELD if it is admitted.
 
 Invariants:
 

@@ -151,6 +151,17 @@ async def test_a_lock_that_is_lost(server):
     await run(server, work)
 
 
+async def test_a_thread_that_hangs_loses_its_lock_after_max_hold_s(server):
+    def work(kv):
+        with kv.lock("l", ttl_s=600, max_hold_s=0.01) as lock:
+            assert lock.lost.wait(20)
+            with pytest.raises(LeaseLost, match="max_hold_s"):
+                lock.check()
+            assert kv.lock("l").acquire(timeout_s=20)
+
+    await run(server, work)
+
+
 async def test_a_signal_before_the_first_step_of_a_release(server, monkeypatch):
     monkeypatch.setattr(background, "LOOK_S", 0.01)
 
