@@ -88,6 +88,15 @@ def unaliased(annotation: Any) -> Any:
     return unaliased(_filled(alias.__value__, given))
 
 
+def resolved(annotation: Any) -> tuple[Any, Any]:
+    """Returns a type without its alias, ``NewType``, ``Final`` and ``Annotated``, and the class of its values."""
+    bare = unaliased(annotation)
+    origin = typing.get_origin(bare)
+    if origin in (typing.Annotated, Final):
+        return resolved(typing.get_args(bare)[0])
+    return resolved(bare.__supertype__) if isinstance(bare, typing.NewType) else (bare, origin or bare)
+
+
 def field_types(annotation: Any, names: Iterable[str]) -> dict[str, Any]:
     """Returns the types of some fields of a class, or of all fields of a model. It may be generic, as ``Box[int]``."""
     cls = typing.get_origin(annotation) or annotation

@@ -6,7 +6,7 @@ A value of such a union is encoded as the name of its type and the value. Types 
 import typing
 from abc import abstractmethod
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from enum import Enum
 from functools import cache, reduce
@@ -18,7 +18,7 @@ from typing import Any, ClassVar
 import msgspec
 from msgspec import UNSET, inspect
 
-from paxos_rsm.objects.state.annotations import unaliased
+from paxos_rsm.objects.state.annotations import parameters_of, unaliased
 from paxos_rsm.objects.state.editions import NEWEST, Edition
 from paxos_rsm.objects.state.models import check_constraints, is_model
 
@@ -55,8 +55,8 @@ class Encoding(metaclass=_Accepted):
 
     @classmethod
     @abstractmethod
-    def decode(cls, content: Any) -> Any:
-        """Reverses :meth:`encode`. Raises TypeError or ValueError."""
+    def decode(cls, content: Any, inner: Callable[..., Any]) -> Any:
+        """Reverses :meth:`encode`, with ``inner`` for the parts. Raises TypeError or ValueError."""
 
 
 class _Enum(Encoding):
@@ -67,7 +67,7 @@ class _Enum(Encoding):
         return _checked(value, cls.cls).name
 
     @classmethod
-    def decode(cls, content: Any) -> Any:
+    def decode(cls, content: Any, _inner: Callable[..., Any]) -> Any:
         if content not in cls.cls.__members__:
             raise ValueError(f"Invalid name of a `{cls.cls.__name__}`")
         return cls.cls[content]
@@ -93,8 +93,8 @@ class _Elements(Encoding):
         return sorted(found, key=TO_BYTES) if cls.cls in (set, frozenset) else found
 
     @classmethod
-    def decode(cls, content: Any) -> Any:
-        return cls.cls(map(decoded, _checked(content, list), cls._types(content), repeat(cls.edition)))
+    def decode(cls, content: Any, inner: Callable[..., Any]) -> Any:
+        return cls.cls(map(inner, _checked(content, list), cls._types(content), repeat(cls.edition)))
 
 
 class _DictEncoding(Encoding):
@@ -109,10 +109,10 @@ class _DictEncoding(Encoding):
         return [(encoded(name, key, cls.edition), encoded(each, item, cls.edition)) for name, each in pairs]
 
     @classmethod
-    def decode(cls, content: Any) -> Any:
+    def decode(cls, content: Any, inner: Callable[..., Any]) -> Any:
         (_, key), (_, item) = cls.parts()
         pairs = content.items() if cls.edition and isinstance(content, dict) else _checked(content, list)
-        found = {decoded(name, key, cls.edition): decoded(each, item, cls.edition) for name, each in pairs}
+        found = {inner(name, key, cls.edition): inner(each, item, cls.edition) for name, each in pairs}
         return defaultdict(None, found) if cls.cls is defaultdict else cls.cls(found)
 
 
@@ -124,6 +124,11 @@ class _Record(Encoding):
     def parts(cls) -> tuple[tuple[str, Any], ...]:
         hints = typing.get_type_hints(cls.cls, include_extras=True)
         computed = [each.name for each in fields(cls.cls) if not each.init] if is_dataclass(cls.cls) else []
+        if computed and any(
+            each.default is each.empty and name not in fields_of(cls.cls) and name in hints
+            for name, each in parameters_of(cls.cls).items()
+        ):
+            computed = []  # the constructor needs an InitVar, so it cannot compute them again
         return tuple((name, hints[name]) for name in fields_of(cls.cls) if name not in computed)
 
     @classmethod
@@ -134,12 +139,12 @@ class _Record(Encoding):
         return {name: encoded(each, kind, cls.edition) for name, each, kind in found if each is not UNSET}
 
     @classmethod
-    def decode(cls, content: Any) -> Any:
-        return cls.cls(**cls._fields(_checked(content, dict)))
+    def decode(cls, content: Any, inner: Callable[..., Any]) -> Any:
+        return cls.cls(**cls._fields(_checked(content, dict), inner))
 
     @classmethod
-    def _fields(cls, given: dict[str, Any]) -> dict[str, Any]:
-        return {name: decoded(given[name], kind, cls.edition) for name, kind in cls.parts() if name in given}
+    def _fields(cls, given: dict[str, Any], inner: Callable[..., Any]) -> dict[str, Any]:
+        return {name: inner(given[name], kind, cls.edition) for name, kind in cls.parts() if name in given}
 
 
 class _Model(_Record):
@@ -162,10 +167,10 @@ class _Model(_Record):
         return found | {UNSET_FIELDS: [name for name in found if name not in value.model_fields_set]}
 
     @classmethod
-    def decode(cls, content: Any) -> Any:
+    def decode(cls, content: Any, inner: Callable[..., Any]) -> Any:
         if UNSET_FIELDS not in _checked(content, dict):
             return cls.cls.model_validate(content)
-        values = cls._fields(content)
+        values = cls._fields(content, inner)
         if cls.cls.model_config.get("use_enum_values"):
             values |= {name: each.value for name, each in values.items() if isinstance(each, Enum)}
         made = cls.cls.model_construct(_fields_set=values.keys() - content[UNSET_FIELDS], **values)
@@ -194,10 +199,10 @@ class _Union(Encoding):
         raise _unexpected(value, cls.annotation)
 
     @classmethod
-    def decode(cls, content: Any) -> Any:
+    def decode(cls, content: Any, inner: Callable[..., Any]) -> Any:
         match content:
             case [str(name), value] if name in cls._types():
-                return decoded(value, cls._types()[name][0], cls.edition)
+                return inner(value, cls._types()[name][0], cls.edition)
         raise ValueError(f"Expected `{cls.annotation}`")
 
 
@@ -214,8 +219,8 @@ class _Optional(Encoding):
         return None if value is None else encoded(value, cls._other())
 
     @classmethod
-    def decode(cls, content: Any) -> Any:
-        return None if content is None else decoded(content, cls._other())
+    def decode(cls, content: Any, inner: Callable[..., Any]) -> Any:
+        return None if content is None else inner(content, cls._other())
 
 
 def encoded(value: Any, annotation: Any, edition: Edition = NEWEST) -> Any:
@@ -231,7 +236,7 @@ def decoded(content: Any, annotation: Any, edition: Edition = NEWEST) -> Any:
 
 def decode_hook(encoding: type[Encoding], content: Any) -> Any:
     """The ``dec_hook`` of all decoders for :func:`known` annotations."""
-    return encoding.decode(content)
+    return encoding.decode(content, decoded)
 
 
 def encoding_of(annotation: Any, edition: Edition = NEWEST) -> type[Encoding] | None:
@@ -356,6 +361,11 @@ def fields_of(cls: Any) -> tuple[str, ...]:
     if hasattr(cls, "__attrs_attrs__"):
         return tuple(field.name for field in cls.__attrs_attrs__)
     return tuple(getattr(cls, "__struct_fields__", getattr(cls, "_fields", ())))
+
+
+def is_record(cls: Any) -> bool:
+    """Whether a class has typed fields."""
+    return is_model(cls) or hasattr(cls, "__dataclass_fields__") or bool(fields_of(cls))
 
 
 def is_frozen(cls: Any) -> bool:

@@ -69,9 +69,8 @@ class Cell(StateNode):
         """Whether a query has changed the lent record. It may read the default of a defaultdict."""
         if self.encoded({}) == self.content:
             return False
-        records = self.lend(), self.decoded(), self.decoded()
-        found, stored, again = (ENCODE(self._codec.dump(each, SkippingDefaults())) for each in records)
-        return found != stored == again  # The factory of a new field may give each copy another value.
+        found, stored = (self._codec.dump(each, SkippingDefaults()) for each in (self.lend(), self.decoded()))
+        return ENCODE(found) != ENCODE(stored)
 
     def in_view(self, view: View) -> Any:
         """Returns the record as a snapshot has it."""

@@ -76,6 +76,16 @@ def validator_of(annotation: Any, kinds: Iterable[inspect.Type]) -> Callable[[An
     return lambda value: validate((value,))[0]
 
 
+def checking(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+    """Returns a decoder that also does what :func:`check_dataclasses` does."""
+
+    def checked(data: bytes) -> Any:
+        check_dataclasses(value := decode(data))
+        return value
+
+    return checked
+
+
 def check_dataclasses(value: Any) -> None:
     """Checks the constraints of the pydantic dataclasses in a decoded value."""
     parts: Iterable[Any] = ()

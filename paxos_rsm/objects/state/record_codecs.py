@@ -6,21 +6,25 @@ Decoding sets the fields directly. So ``__post_init__``, converters and validato
 import typing
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import MISSING
-from enum import Enum
 from functools import cached_property, partial, reduce
 from inspect import getattr_static
 from operator import or_
 from types import UnionType
 from typing import Any, NamedTuple, TypeAlias
 
-import msgspec
-
 from paxos_rsm.objects.state.advice import advice
-from paxos_rsm.objects.state.annotations import field_types, unaliased
+from paxos_rsm.objects.state.annotations import field_types, resolved
 from paxos_rsm.objects.state.containers import ENCODE
-from paxos_rsm.objects.state.encodings import ELEMENTS, MAPPINGS, UNSET_FIELDS, fields_of, is_frozen
-from paxos_rsm.objects.state.models import is_model, pydantic_fields, unsupported_in
+from paxos_rsm.objects.state.encodings import (
+    ELEMENTS,
+    MAPPINGS,
+    UNSET_FIELDS,
+    fields_of,
+    is_frozen,
+    is_record,
+)
+from paxos_rsm.objects.state.instances import instance_of
+from paxos_rsm.objects.state.models import is_model, unsupported_in
 
 Seen: TypeAlias = dict[int, Any]
 """The mutable values that were encoded so far, by id."""
@@ -49,7 +53,7 @@ class RecordCodecs:
 
     def of(self, annotation: Any, name: str) -> RecordCodec:
         """Returns the codec of a type. ``name`` is for messages. Raises TypeError if it is not supported."""
-        bare, cls = _resolved(annotation)
+        bare, cls = resolved(annotation)
         parts = typing.get_args(bare)
         if cls in (typing.Union, UnionType):
             return self._union(parts, name)
@@ -59,14 +63,14 @@ class RecordCodecs:
         if cls in ELEMENTS and parts:
             items = [self.of(each, name) for each in parts if each is not ...]
             return _elements(cls, items, name, has_length=cls is tuple and ... not in parts)
-        if _is_record(cls):
+        if is_record(cls):
             return self._records.get(bare) or self._record(bare, cls)
         return self._leaf(annotation, name)
 
     def _union(self, members: tuple[Any, ...], name: str) -> RecordCodec:
         """A value is encoded with the name of its class. The leaves share the empty name."""
-        classes = [(each, _resolved(each)[1]) for each in members]
-        nested = [(each, cls) for each, cls in classes if cls in (*ELEMENTS, *MAPPINGS) or _is_record(cls)]
+        classes = [(each, resolved(each)[1]) for each in members]
+        nested = [(each, cls) for each, cls in classes if cls in (*ELEMENTS, *MAPPINGS) or is_record(cls)]
         codecs = {cls.__name__: self.of(each, name) for each, cls in nested}
         if len(codecs) < len(nested):
             raise TypeError(f"{name}: two types of a union have the same name; put them into dataclasses")
@@ -86,8 +90,6 @@ class RecordCodecs:
         title, has_model, is_mutable = cls.__name__, is_model(cls), not is_frozen(cls)
         if problem := next(unsupported_in(cls, is_stored=False), ""):
             raise TypeError(problem)
-        if issubclass(cls, msgspec.Struct) and hasattr(cls, "__post_init__"):
-            raise TypeError(f"{title}: each copy of a Struct would run __post_init__ again; use a dataclass")
         fields: dict[str, RecordCodec] = {}
         types = field_types(annotation, fields_of(cls))
         cached = {name for name in dir(cls) if isinstance(getattr_static(cls, name, None), cached_property)}
@@ -106,15 +108,7 @@ class RecordCodecs:
             return content
 
         def build(content: dict[str, Any]) -> Any:
-            if lost := content.keys() - types.keys() - {UNSET_FIELDS}:
-                raise advice(TypeError(f"{title}.{min(lost)} is stored, but the class has no such field"))
-            values = {
-                name: codec.build(content[name]) if name in content else _default_of(cls, name)
-                for name, codec in fields.items()
-            }
-            for name in fields.keys() - content.keys():
-                fields[name].dump(values[name], {})  # raises if the field has no default
-            return _model(cls, values, content) if has_model else _instance(cls, values)
+            return instance_of(cls, fields, content, lambda name: fields[name].build(content[name]))
 
         codec = self._records[annotation] = RecordCodec(dump, build)  # first, because it may contain itself
         fields |= {name: self.of(each, f"{title}.{name}") for name, each in types.items()}
@@ -168,46 +162,6 @@ def _mapping(key: RecordCodec, item: RecordCodec, name: str) -> RecordCodec:
         return DICT_CLASSES[kind](found)
 
     return RecordCodec(dump, build)
-
-
-def _instance(cls: Any, values: dict[str, Any]) -> Any:
-    if issubclass(cls, tuple | msgspec.Struct):
-        return cls(**values)
-    made = object.__new__(cls)
-    for name, value in values.items():
-        object.__setattr__(made, name, value)
-    return made
-
-
-def _model(cls: Any, values: dict[str, Any], content: dict[str, Any]) -> Any:
-    """Makes a model as ``pickle`` does, because ``model_construct`` would call ``model_post_init``."""
-    if cls.model_config.get("use_enum_values"):
-        values |= {name: each.value for name, each in values.items() if isinstance(each, Enum)}
-    made, given = cls.__new__(cls), content.keys() - {UNSET_FIELDS, *content[UNSET_FIELDS]}
-    made.__setstate__({"__dict__": values, "__pydantic_fields_set__": given})
-    return made
-
-
-def _default_of(cls: Any, name: str) -> Any:
-    """Returns the value of a field that was added to the class after a record was stored."""
-    if info := pydantic_fields(cls).get(name):
-        return info.get_default(call_default_factory=True)
-    if hasattr(cls, "__attrs_attrs__"):
-        default = getattr(cls.__attrs_attrs__, name).default
-        return default.factory() if hasattr(default, "factory") else default
-    field = cls.__dataclass_fields__[name]
-    return field.default if field.default_factory is MISSING else field.default_factory()
-
-
-def _resolved(annotation: Any) -> tuple[Any, Any]:
-    """Returns a type without its alias and its ``Annotated``, and the class of its values."""
-    bare = unaliased(annotation)
-    origin = typing.get_origin(bare)
-    return _resolved(typing.get_args(bare)[0]) if origin is typing.Annotated else (bare, origin or bare)
-
-
-def _is_record(cls: Any) -> bool:
-    return is_model(cls) or hasattr(cls, "__dataclass_fields__") or bool(fields_of(cls))
 
 
 def _see(value: Any, seen: Seen, name: str) -> None:

@@ -48,11 +48,12 @@ from paxos_rsm.objects.state.encodings import (
     known,
 )
 from paxos_rsm.objects.state.events import Events
+from paxos_rsm.objects.state.frozen_records import check_copy, exactly, has_hooks, parts_of, records_in
 from paxos_rsm.objects.state.journal import ONLY_COMMANDS, READ_ONLY, Journal, View
 from paxos_rsm.objects.state.lenders import LENDERS
 from paxos_rsm.objects.state.loans import UNWRITTEN, Cell, lent
 from paxos_rsm.objects.state.lookalikes import LikeDefaultDict, LikeDeque, LikeDict, LikeList, LikeSet
-from paxos_rsm.objects.state.models import is_model, validator_of
+from paxos_rsm.objects.state.models import checking, is_model, validator_of
 from paxos_rsm.objects.state.narrowing import Narrowing
 from paxos_rsm.objects.state.nesting import NESTING_MAX, check_nesting, has_any_depth
 from paxos_rsm.objects.state.portable import as_bytes, portable
@@ -73,6 +74,8 @@ class Shape(ABC):
 
     encoded: Any
     """The type in snapshots, where a dict is a list of pairs, so that it keeps its order."""
+    layout: Any
+    """The same, with ``Raw`` for each record, because :meth:`load` decodes records as the edition says."""
     is_collection = True
     has_records = False
     """Whether its values contain mutable records."""
@@ -84,7 +87,7 @@ class Shape(ABC):
     @cached_property
     def decoder(self) -> msgspec.msgpack.Decoder[Any]:
         """The decoder of what :func:`pieces` yields."""
-        content = self.encoded if self.is_collection else LIST[self.encoded]
+        content = self.layout if self.is_collection else LIST[self.layout]
         return msgspec.msgpack.Decoder(content, dec_hook=decode_hook)
 
     @abstractmethod
@@ -113,7 +116,7 @@ class Shape(ABC):
     def decode(self, data: bytes, journal: Journal) -> Any:
         """Returns a value from an effect as the state keeps it."""
         found = with_room(self.decoder.decode, data)
-        return self.load(found if self.is_collection else found[0], journal)
+        return with_room(self.load, found if self.is_collection else found[0], journal)
 
     def parts(self, value: Any, narrowing: Narrowing | None = None) -> list[bytes]:
         """Returns the present value of an attribute as :meth:`read` needs it."""
@@ -148,10 +151,14 @@ class _Value(Shape):
             exact = portable if encoding is None else lambda value: portable(prepare(value))
             self.to_encode = roomy(exact)
             self._encode = lambda value: ENCODE(exact(value))
+        self._decode = decode = msgspec.msgpack.Decoder(self.encoded, dec_hook=decode_hook).decode
+        encode = self._encode
         if validate := validator_of(annotation, kinds_in(annotation)):
-            encode = self._encode
             self._encode = lambda value: encode(validate(value))
-        self._decode = msgspec.msgpack.Decoder(self.encoded, dec_hook=decode_hook).decode
+        records = records_in(annotation)
+        self.layout = msgspec.Raw if records else self.encoded
+        self._has_hooks = any(map(has_hooks, records))
+        self._decode_exactly = partial(exactly, annotation, checking(decode) if validate else decode, encode)
         self._has_any_depth = has_any_depth(annotation)
         self._is_number = is_number(annotation)
         self._exact = annotation if annotation in (int, float, str, bytes, bool) else None
@@ -168,7 +175,8 @@ class _Value(Shape):
                 data = encode(value if journal.narrowing is None else journal.narrowing(value))
                 if self._has_any_depth and journal.is_strict and len(data) > NESTING_MAX:
                     check_nesting(data)
-                stored = self._decode(data)
+                is_exact = self._has_hooks and journal.edition >= Edition.EFFECTS
+                stored = self._exact_copy(value, data) if is_exact else self._decode(data)
         except (TypeError, ValueError, OverflowError) as error:
             told = advice_in(error) or without_values(error, f"this {type(value).__name__} cannot be stored")
             raise advice(TypeError(f"{self._name}: {error}"), f"{self._name}: {told}") from None
@@ -177,8 +185,21 @@ class _Value(Shape):
         journal.checksum = crc32(data, journal.checksum)
         return stored
 
-    def load(self, encoded: Any, _journal: Journal) -> Any:
-        return encoded
+    def _exact_copy(self, value: Any, data: bytes) -> Any:
+        if any(isinstance(part, Mapping) for part in parts_of(value)):
+            value = self._decode(data)  # A dict stands for a record whose hooks have not run yet.
+            data = self._encode(value)
+        check_copy(value, stored := self._decode_exactly(data))
+        return stored
+
+    def load(self, encoded: Any, journal: Journal) -> Any:
+        if self.layout is not msgspec.Raw:
+            return encoded
+        return (
+            self._decode_exactly(bytes(encoded))
+            if journal.edition >= Edition.EFFECTS
+            else self._decode(encoded)
+        )
 
     def codec(self) -> RecordCodec:
         """Returns the codec for such values in a mutable record."""
@@ -193,7 +214,7 @@ class _Mutable(Shape):
     """A mutable record, or another value with mutable parts."""
 
     is_collection, has_records = False, True
-    encoded = msgspec.Raw
+    encoded = layout = msgspec.Raw
 
     def __init__(self, annotation: Any, name: str) -> None:
         self._codec = RecordCodecs(lambda *leaf: _value_of(*leaf).codec()).of(annotation, name)
@@ -217,6 +238,8 @@ class _Dict(Shape):
         self.has_records = self._value.has_records
         pair = TUPLE[self._key.encoded, self._value.encoded]
         self.encoded = LIST[pair] | VARIED[pair]
+        pair = TUPLE[self._key.layout, self._value.layout]
+        self.layout = LIST[pair] | VARIED[pair]
         self._declared = None if kind is dict else Variant(kind.__name__)
         """The variant of a dict that does not bring one."""
         if kind is collections.defaultdict:
@@ -269,7 +292,7 @@ class _Dict(Shape):
     def load(self, encoded: Any, journal: Journal) -> Any:
         variant, pairs = _split(encoded)
         made = self._empty(variant or self._declared, journal)
-        made.content = {key: self._value.load(value, journal) for key, value in pairs}
+        made.content = {self._key.load(key, journal): self._value.load(each, journal) for key, each in pairs}
         return made
 
     def upgrade(self, value: Any) -> Any:
@@ -284,7 +307,7 @@ class _Set(Shape):
     def __init__(self, name: str, _edition: Edition, element: Any) -> None:
         self._name = name
         self._element = _value_of(element, name)
-        self.encoded = LIST[self._element.encoded]
+        self.encoded, self.layout = LIST[self._element.encoded], LIST[self._element.layout]
 
     def store(self, value: Any, journal: Journal) -> Any:
         journal.give(self._name, value)
@@ -297,7 +320,7 @@ class _Set(Shape):
 
     def load(self, encoded: Any, journal: Journal) -> Any:
         made = (LikeSet if journal.edition else TrackedSet)(journal, self._element)
-        made.elements.content = dict.fromkeys(encoded)
+        made.elements.content = {self._element.load(each, journal): None for each in encoded}
         return made
 
     def upgrade(self, value: Any) -> Any:
@@ -316,6 +339,7 @@ class _List(Shape):
         self.has_records = self._item.has_records
         self._lookalike = _holding(self._item, self.LOOKALIKE)
         self.encoded = LIST[self._item.encoded] | VARIED[self._item.encoded]
+        self.layout = LIST[self._item.layout] | VARIED[self._item.layout]
 
     def _empty(self, maxlen: int | None, journal: Journal) -> Any:
         if maxlen is None or self.LOOKALIKE is not LikeDeque:
@@ -383,6 +407,7 @@ class EventsShape(Shape):
         self._event = _single(self.event, name, edition)
         self.has_records = self._event.has_records
         self.encoded = LIST[TUPLE[int, self._event.encoded]]
+        self.layout = LIST[TUPLE[int, self._event.layout]]
 
     def store(self, value: Any, _journal: Journal) -> Any:
         raise advice(TypeError(f"{self._name}: events cannot be replaced; use send()"))

@@ -346,6 +346,7 @@ class Link:
         (Box[frozenset[Colour] | float], Box(frozenset(Colour))),
         (Account | Savings, Savings(1)),
         (tuple[Pair, Message], (Pair(Account(), 1), Message(["a"]))),
+        (Stamped, Stamped([])),
         (list[int] | None, [1]),
         (Order, Order(colour=Colour.RED)),
     ],
@@ -376,7 +377,6 @@ def test_a_type_that_cannot_be_stored_is_refused():
         (Box[list], "Box.content: list is not supported"),
         (Box[list[int] | list[str]], "same name"),
         (Secretive, "private attributes"),
-        (Stamped, "__post_init__ again"),
         (dict[Account, int], "frozen=True"),
         (set[Account], "frozen=True"),
     ):
@@ -406,12 +406,9 @@ def test_a_new_field_gets_its_default_and_a_stored_field_is_never_dropped(later)
     assert "Later.next" in raised(TypeError, stored, Empty, Empty(), later)
 
 
-def test_a_new_field_is_no_change_by_a_query():
+def test_a_new_field_cannot_be_drawn_for_each_copy():
     later = make_dataclass("Later", [("id", UUID, field(default_factory=uuid4))])
-    parts = (shape := shape_of(Empty, "x", Edition.EFFECTS)).parts(shape.store(Empty(), Journal()))
-    cell = shape_of(later, "x", Edition.EFFECTS).read(parts, Journal())
-    assert cell.lend().id
-    assert not cell.has_changed()
+    assert "Later.id is new" in raised(TypeError, stored, Empty, Empty(), later)
 
 
 @pytest.mark.slow
