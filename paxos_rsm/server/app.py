@@ -499,7 +499,9 @@ def run_server(
         try:
             configure_logging(config.log_level, config.log_format, outputs=config.log_outputs)
             asyncio.run(_serve_until_signal(config, files or RealFiles(), tell))
-        except Exception as error:
+        except Exception as last:
+            # asyncio needs a thread to close its loop. That must not hide why the server has stopped.
+            error = (last.__context__ or last) if _is_thread_refused(last) else last
             if not isinstance(error, PaxosRsmError | MemoryError):
                 log.error("stopped by a bug", exc_info=error)
             _say_error(error, config.name)
@@ -571,10 +573,17 @@ async def _serve(
         finish_outputs()
         # A thread that waits for a disk cannot be ended, and the interpreter would wait for it.
         os._exit(1)
-    if isinstance(failure, MemoryError):
+    except Exception as error:
+        failure = failure or error
+    if isinstance(failure, MemoryError) or _is_thread_refused(failure):
         raise ResourceExhausted(server.describe_memory()) from failure
     if failure is not None:
         raise failure
+
+
+def _is_thread_refused(error: BaseException | None) -> bool:
+    """Whether the system had no memory for the stack of a new thread. Python has no class for this error."""
+    return isinstance(error, RuntimeError) and "can't start new thread" in str(error)
 
 
 def _stop_without_memory(

@@ -497,6 +497,21 @@ def test_a_callback_without_memory_stops_the_server(place, here, monkeypatch, ca
     assert capsys.readouterr().err.startswith("Error: out of memory, with ")
 
 
+@pytest.mark.parametrize("first", [MemoryError(), RuntimeError("can't start new thread")])
+def test_a_lack_of_threads_while_stopping_does_not_hide_the_cause(place, here, monkeypatch, capsys, first):
+    async def fail(_):
+        raise first
+
+    async def stop(server, stop=Server.stop):
+        await stop(server)
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(Server, "wait", fail)
+    monkeypatch.setattr(Server, "stop", stop)
+    assert run_server(place.config()) == 1
+    assert capsys.readouterr().err.startswith("Error: out of memory, with ")
+
+
 def test_even_if_no_memory_is_left_to_describe_it_the_cause_is_said(place, here, monkeypatch, capsys):
     def fail(*_):
         raise MemoryError
