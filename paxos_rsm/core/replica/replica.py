@@ -39,6 +39,7 @@ from paxos_rsm.core.replica.forked_logs import LogForked, LogSamples
 from paxos_rsm.core.replica.local_sessions import Attachment, LocalSessions, SessionSink, expired_sentence
 from paxos_rsm.core.replica.member_requests import MemberRequests
 from paxos_rsm.core.replica.notices import Notices
+from paxos_rsm.core.replica.padding import Padding
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.core.replica.surroundings import Peers
 from paxos_rsm.core.replica.timer_requests import TimerRequests
@@ -46,6 +47,7 @@ from paxos_rsm.core.replica.timers import TWINS_LEVEL, Timers
 from paxos_rsm.core.replica.transfer import SnapshotTask, Transfer
 from paxos_rsm.errors import InvariantViolation, SessionExpired, Unavailable
 from paxos_rsm.machines.base import Caller, NewForm
+from paxos_rsm.machines.frames import Executed
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.machines.slices import Slices
 from paxos_rsm.util.structs import mutable
@@ -131,6 +133,7 @@ class Replica:
             node.distances.ticks_to,
         )
         self.comparison = Comparison(node.me)
+        self._padding = Padding(node, settings)
         self.log_samples = LogSamples(node)
         self.differences: list[Difference] = []
         """Results of comparisons for the driver to report. The driver removes them."""
@@ -265,8 +268,11 @@ class Replica:
             if has_recovered and is_time_to_compare and self._has_new_form():
                 # not simulated: the store has no versions
                 self.propose_time()  # so that it begins without a command, too
-        if expired or run_out:
-            self.node.propose(expired + run_out)
+        if run_out and leading is not None:
+            self._padding.changed(leading.next_slot)
+        frames = expired + run_out + self._padding.tick(self.machine.applied_slot)
+        if frames:
+            self.node.propose(frames)
         self.timer_requests.tick()
         latest = self.ticks.now - self.resend_ticks
         for read_id in [n for n, (asked_at, _, _) in self._reads.items() if asked_at <= latest]:
@@ -276,7 +282,7 @@ class Replica:
             waiting, self._new_reads = self._new_reads, []
             for done in waiting:
                 done(None)
-        self._again |= self.node.has_output or bool(expired or run_out or self.released)
+        self._again |= self.node.has_output or bool(frames or self.released)
 
     @property
     def resend_ticks(self) -> int:
@@ -460,6 +466,8 @@ class Replica:
                 ) from error
             for outcome in self.machine.apply_slot(slot, frames):
                 applied(outcome)
+                if type(outcome) is Executed and outcome.results:
+                    self._padding.changed(slot)
             self.bytes_since_snapshot += entry_bytes(entry)
         if self.granted and not self.node.log.waits_for_state:
             self._serve_reads()
@@ -643,5 +651,6 @@ class Replica:
             or self.timer_requests.waiting
             or self.transfer.fetching
             or self.transfer.sending
+            or self._padding.is_due(self.machine.applied_slot)
         )
         return 1 if is_busy else min(self.node.idle_ticks, TICKS_AT_ONCE_MAX)

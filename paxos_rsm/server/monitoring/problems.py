@@ -23,7 +23,7 @@ REMEDIES = {
     "PaxosLeaderChanges": "Check the disks, CPUs and network links of the members. Slow responses cause elections",
     "PaxosWritesWait": "A write needs a majority of the members and their disks. Find out which of them are slow "
     "or missing",
-    "PaxosReplicasDiffer": "The member fetches a correct state automatically. If this recurs, test its RAM",
+    "PaxosReplicasDiffer": "Run `paxos-rsm doctor`. A member is repaired only if a majority agrees on the state",
     "PaxosFilesLost": "Find the program that deletes or changes the files, such as a cleanup job for `*.log`, and "
     "exclude the data directory. The server rewrites lost files only while it runs",
     "PaxosDiskFillsUp": "Free some space. A server whose disk is full waits, and continues by itself. On a small disk, "
@@ -55,6 +55,14 @@ REPAIR_LINKS = "Check the network and the firewalls between the servers"
 NO_STATE = (
     "No member has loaded the state. If all their logs say that no snapshot covers the compacted part, the snapshots "
     "are damaged or lost: restore a backup (docs/operate/runbook.md#all-servers-are-lost)"
+)
+OUTVOTED = (
+    "The member fetches the majority's state automatically. If this recurs, compare its code and environment with "
+    "those of the others, and test its RAM"
+)
+NO_STATE_WINS = (
+    "The servers cannot tell which state is right. Start any missing member. Look for a command that is not "
+    "deterministic, and for differences in code or environment (docs/operate/runbook.md#states-differ)"
 )
 RENEW = (
     "Check the clocks. If they are right, issue new certificates from your CA, and install them. "
@@ -335,10 +343,7 @@ def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[t
             yield "PaxosNoSpareVoter", "", "the next failure of a member stops the cluster", remedy
     yield from _of_progress(answering)
     yield from _of_clocks(answering)
-    names = {server.status.member_id: server.status.name for server in servers}
-    for member_id in sorted({member_id for server in answering for member_id in server.divergent}):
-        name = names.get(member_id) or f"{member_id:x}"
-        yield "PaxosReplicasDiffer", name, f"the state of {name} differs from that of a majority"
+    yield from _of_states(servers)
     yield from _of_quota(answering)
     yield from _of_memory(answering)
     ages_ms = ((each.at_ms or now_ms) - (each.backup_at_ms or each.started_at_ms) for each in answering)
@@ -356,6 +361,23 @@ def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[t
             yield "PaxosMemberBehind", name, text, "Wait for it before you stop another server"
         elif behind > BEHIND_SLOTS:
             yield "PaxosMemberBehind", name, f"{name} is {behind:,} slots behind"
+
+
+def _of_states(servers: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, ...]]:
+    """A server that finds no majority reports itself and the members that differ from it."""
+    names = {server.status.member_id: server.status.name for server in servers}
+    outvoted: set[str] = set()
+    undecided: set[str] = set()
+    for server in servers:
+        has_no_majority = server.status.member_id in server.divergent and len(server.divergent) > 1
+        (undecided if has_no_majority else outvoted).update(
+            names.get(member_id) or f"{member_id:x}" for member_id in server.divergent
+        )
+    for name in sorted(outvoted):
+        yield "PaxosReplicasDiffer", name, f"the state of {name} differs from that of a majority", OUTVOTED
+    if undecided and not outvoted:
+        text = f"the states of {_listed(sorted(undecided))} differ, and no majority agrees"
+        yield "PaxosReplicasDiffer", "", text, NO_STATE_WINS
 
 
 def _although_all_run(servers: Sequence[pb.ServerOverview]) -> str:

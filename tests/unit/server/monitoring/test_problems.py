@@ -82,6 +82,12 @@ def test_each_problem_is_told_in_a_sentence():
         assert told(server(1), server(2), server(3, **third)) == [(f"Paxos{alert}", text)]
 
 
+def test_states_without_a_majority_are_not_said_to_repair_themselves():
+    (problem,) = problems_of([server(number, divergent=[1, 2, 3]) for number in (1, 2, 3)], NOW)
+    assert "no majority" in problem.text
+    assert not re.search("RAM|automatically", problem.remedy)
+
+
 def test_a_revocation_list_is_a_warning_once_it_has_expired():
     lists = {"clients.crl": NOW - 1, "peers.crl": NOW + 1}
     (problem,) = problems.problems_of(

@@ -1,0 +1,49 @@
+"""Fills the log of a quiet cluster up to the next digest, so that the servers compare the effects of the last commands.
+
+The padding consists of empty frames, which every release applies without effect. Only commands and timers cause it, so
+an idle cluster stays idle.
+"""
+
+from paxos_rsm.core.paxos.node import Node
+from paxos_rsm.core.paxos.types import Route, Slot
+from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+
+DELAY_COMPARISONS = 5
+"""Comparisons for which a change may wait for its digest. A follower waits twice as long, and then pads the log in
+place of a leader of an earlier release."""
+
+
+class Padding:
+    """Decides when a server proposes an empty frame."""
+
+    def __init__(self, node: Node, settings: ReplicaSettings) -> None:
+        self._node = node
+        self._digest_slots = settings.digest_slots
+        self._delay_ticks = DELAY_COMPARISONS * settings.compare_ticks
+        self._digest_slot: Slot = 0
+        """The slot whose digest covers the latest change."""
+        self._changed_at = 0
+        """The tick of the first change that this digest covers."""
+        self._proposed: tuple[Slot, Route | None] = (0, None)
+        """The applied slot and the route when the last frame was proposed."""
+
+    def changed(self, slot: Slot) -> None:
+        """Notes that a slot has a command or an expired timer."""
+        if slot > self._digest_slot:
+            self._digest_slot = slot + -slot % self._digest_slots
+            self._changed_at = self._node.ticks.now
+
+    def is_due(self, applied_slot: Slot) -> bool:
+        """Whether a change has waited too long for its digest, and there is a member to compare it with."""
+        node = self._node
+        if applied_slot >= self._digest_slot or node.route is None or node.configuration is None:
+            return False
+        delay_ticks = self._delay_ticks * (1 if node.proposer.leading else 2)
+        return node.ticks.now - self._changed_at >= delay_ticks and len(node.configuration.everybody) > 1
+
+    def tick(self, applied_slot: Slot) -> list[bytes]:
+        """Returns the frames to propose: at most one for each applied slot, because frames would share a slot."""
+        if not self.is_due(applied_slot) or self._proposed == (applied_slot, self._node.route):
+            return []
+        self._proposed = applied_slot, self._node.route
+        return [b""]
