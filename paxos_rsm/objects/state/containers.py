@@ -315,6 +315,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
 
 class _Anything:
     is_collection = has_records = False
+    exact = None
     to_encode: Callable[[Any], Any] | None = None
 
     def store(self, value: Any, _journal: Journal) -> Any:

@@ -17,7 +17,7 @@ from paxos_rsm.objects.state.containers import ANYTHING, ENCODE, TrackedDict
 from paxos_rsm.objects.state.journal import Journal, Mutation, Note, View
 from paxos_rsm.objects.state.loans import Cell
 from paxos_rsm.objects.state.narrowing import Narrowing
-from paxos_rsm.objects.state.places import Locator, is_dict, node_in, place, shape_in, values_in
+from paxos_rsm.objects.state.places import Locator, NodePath, is_dict, node_in, place, shape_in, values_in
 from paxos_rsm.objects.state.portable import SCALARS
 from paxos_rsm.objects.state.shapes import Shape, encodable, encoder_of
 
@@ -25,7 +25,8 @@ PatchKey: TypeAlias = int | bytes
 """The name of an attribute, an encoded key, or a position."""
 PatchStep: TypeAlias = tuple[Mutation, PatchKey, bytes]
 
-WITH_VALUE = (Mutation.SET, Mutation.INSERT)
+SET, DELETE, INSERT, _, REPLACE = Mutation  # faster than attributes of the class
+WITH_VALUE = (SET, INSERT)
 
 
 class Patch(msgspec.Struct, array_like=True):
@@ -84,35 +85,46 @@ class PatchWriter:
         for note in self._journal.notes or ():
             by_target.setdefault(id(note.target), []).append(note)
         if notes := by_target.pop(id(state), None):
-            names = {note.key: self._shapes[note.key] for note in notes}
-            steps = [(Mutation.SET, name.encode(), self._value(names[name], state[name])) for name in names]
-            found.append(Patch([], steps))
+            steps: dict[str, PatchStep] = {}
+            for note in notes:
+                if (name := note.key) not in steps:
+                    steps[name] = SET, name.encode(), self._value(self._shapes[name], state[name])
+            found.append(Patch([], list(steps.values())))
         locator = Locator(state, self._shapes)
-        located = [(path, notes) for notes in by_target.values() if (path := locator.path(notes[0].target))]
-        for path, notes in sorted(located, key=lambda each: len(each[0])):
-            if self._written.isdisjoint([id(node) for _, _, node in path]):
-                keys = [path[0][1].encode(), *[self._in_path(parent, key) for parent, key, _ in path[1:]]]
-                target = notes[0].target
-                found.append(Patch(keys, self._changes(target, notes) or self._content(target)))
+        located: list[tuple[int, int, NodePath, list[Note]]] = []
+        for notes in by_target.values():
+            if path := locator.path(notes[0].target):
+                located.append((len(path), len(located), path, notes))
+        for _, _, path, notes in sorted(located):
+            keys = []
+            for parent, key, node in path:
+                if id(node) in self._written:
+                    break
+                keys.append(key.encode() if parent is state else self._in_path(parent, key))
+            else:
+                found.append(Patch(keys, self._changes(node, notes) or self._content(node)))
         return found
 
     def _changes(self, target: Any, notes: list[Note]) -> list[PatchStep] | None:
         """Returns the steps for some notes. None: the patch needs the whole content."""
         if type(target) is Cell:
-            return [(Mutation.SET, 0, bytes(target.content))]
-        if Mutation.REPLACE in [note.mutation for note in notes]:
-            return None
-        shape, has_keys, steps = shape_in(target), is_dict(target), []
-        for _, mutation, given, value, _ in _net_changes(notes) if has_keys else notes:
-            key = self._key(target, given) if has_keys else operator.index(given)
+            return [(SET, 0, bytes(target.content))]
+        for note in notes:
+            if note.mutation is REPLACE:
+                return None
+        has_keys, steps = is_dict(target), []
+        shape = target._value if has_keys else target._item
+        for note in _net_changes(notes) if has_keys and len(notes) > 1 else notes:
+            key = self._key(target, note.key) if has_keys else operator.index(note.key)
             if key is None:
                 return None
-            steps.append((mutation, key, self._value(shape, value) if mutation in WITH_VALUE else b""))
+            data = self._value(shape, note.value) if note.mutation in WITH_VALUE else b""
+            steps.append((note.mutation, key, data))
         return steps
 
     def _content(self, target: Any) -> list[PatchStep]:
-        steps: list[PatchStep] = [(Mutation.REPLACE, 0, b"")]
-        mutation = Mutation.SET if is_dict(target) else Mutation.INSERT
+        steps: list[PatchStep] = [(REPLACE, 0, b"")]
+        mutation = SET if is_dict(target) else INSERT
         for key, value in values_in(target):
             where = self._value(target._key, key) if is_dict(target) else key
             steps.append((mutation, where, self._value(shape_in(target), value)))
@@ -123,13 +135,16 @@ class PatchWriter:
             return b""
         if type(value) in SCALARS and shape.to_encode is None:
             return ENCODE([value])
-        self._written.add(id(node_in(value)))
         narrowing = self._journal.narrowing
+        if shape.is_collection or shape.has_records:
+            self._written.add(id(node_in(value)))
         value = encodable(value, shape, narrowing)
         return _encoder(narrowing)(value if shape.is_collection else [value])
 
     def _key(self, target: Any, key: Any) -> bytes | None:
         """Encodes the key of a dict. None: it would not find its entry, such as NaN, or 1.0 for the key 1."""
+        if type(key) is target._key.exact is not float:
+            return ENCODE([key])
         try:
             data = self._value(target._key, key)
             return data if target._key.decode(data, self._journal) == key else None
@@ -145,11 +160,11 @@ def _net_changes(notes: Iterable[Note]) -> list[Note]:
     deleted: dict[Any, Note] = {}
     values: dict[Any, Note] = {}
     for note in notes:
-        if note.mutation is Mutation.DELETE:
+        if note.mutation is DELETE:
             values.pop(note.key, None)
             deleted[note.key] = note
         elif note.key in values:  # The dict keeps the first of two equal keys, such as 0.0 and -0.0.
-            values[note.key] = values[note.key]._replace(value=note.value)
+            values[note.key] = Note(note.target, SET, values[note.key].key, note.value)
         else:
             values[note.key] = note
     return [*deleted.values(), *values.values()]
@@ -159,25 +174,28 @@ def apply_patches(state: dict[str, Any], shapes: Mapping[str, Shape], patches: I
     """Changes the state of an object. The journal can undo it, and snapshots keep what they need."""
     journal: Journal = state["_journal"]
     journal.loans.clear()  # the application may have read the object
+    key: Any
     for patch in patches:
-        target = _followed(state, patch.path)
-        for mutation, encoded_key, data in patch.steps:
-            key: Any = encoded_key
-            if target is state:
+        if not patch.path:
+            for _, key, data in patch.steps:
                 name = key.decode()
-                journal.record(state.__setitem__, name, state[name])
-                state[name] = shapes[name].decode(data, journal)
-                place(state[name], None, name)
-            elif isinstance(target, Cell):
+                journal.changes.append((state.__setitem__, (name, state[name])))
+                state[name] = value = shapes[name].decode(data, journal)
+                if type(value) not in SCALARS:
+                    place(value, None, name)
+            continue
+        target = _followed(state, patch.path)
+        for mutation, key, data in patch.steps:
+            if type(target) is Cell:
                 target.write(msgspec.Raw(data))
-            elif mutation is Mutation.REPLACE:
+            elif mutation is REPLACE:
                 target.clear()
             else:
-                key = key if isinstance(key, int) else target._key.decode(key, journal)
+                at = key if type(key) is int else target._key.decode(key, journal)
                 value = shape_in(target).decode(data, journal) if data else None
-                target._redo(mutation, key, value)
-                if target.place is not None:  # or the next recording would search the whole state
-                    place(value, target.place, key)
+                target._redo(mutation, at, value)
+                if target.place is not None and type(value) not in SCALARS:
+                    place(value, target.place, at)  # or the next recording would search the whole state
 
 
 def _followed(state: dict[str, Any], path: list[Any]) -> Any:

@@ -35,19 +35,20 @@ def exactly(
     annotation: Any, decode: Callable[[bytes], Any], encode: Callable[[Any], bytes], data: bytes
 ) -> Any:
     """Returns the value that ``encode`` has turned into ``data``. ``decode`` is the decoder of msgspec."""
-    made = None
-    for is_first in (True, False):
-        try:
-            if encode(found := decode(data)) == data:
-                return found
-        except (RecursionError, MemoryError):
-            raise
-        except Exception:  # of a hook; `_rebuilt` reports wrong data
-            pass
-        if is_first:
-            made = _rebuilt(msgspec.msgpack.decode(data), annotation)
-            data = encode(made)  # may differ, for example by a new field or by 1.0 for 1
-    return made
+    if found := _if_unchanged(decode, encode, data):
+        return found[0]
+    made = _rebuilt(msgspec.msgpack.decode(data), annotation)
+    again = encode(made)  # may differ, for example by a new field or by 1.0 for 1
+    return ((again != data and _if_unchanged(decode, encode, again)) or [made])[0]
+
+
+def _if_unchanged(decode: Callable[[bytes], Any], encode: Callable[[Any], bytes], data: bytes) -> list[Any]:
+    try:
+        return [found] if encode(found := decode(data)) == data else []
+    except (RecursionError, MemoryError):
+        raise
+    except Exception:  # of a hook; `_rebuilt` reports wrong data
+        return []
 
 
 def _rebuilt(content: Any, annotation: Any, _edition: object = None) -> Any:

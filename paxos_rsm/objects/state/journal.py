@@ -10,8 +10,10 @@ from collections.abc import Callable
 from enum import IntEnum
 from functools import partial
 from random import Random
-from typing import Any, NamedTuple, Protocol, TypeAlias
+from typing import Any, Protocol, TypeAlias
 from weakref import WeakSet
+
+import msgspec
 
 from paxos_rsm.objects.state.advice import advice
 from paxos_rsm.objects.state.editions import NEWEST
@@ -46,7 +48,7 @@ class Mutation(IntEnum):
     """Any change of the whole content. In an effect, it empties the container, and the new content follows."""
 
 
-class Note(NamedTuple):
+class Note(msgspec.Struct):
     """A change that the effect of the running command must contain (``effects.py``)."""
 
     target: Any
@@ -56,6 +58,10 @@ class Note(NamedTuple):
     value: Any = None
     old: Any = None
     """The element that leaves a list or deque."""
+
+
+def _shorten(notes: list[Note], length: int) -> None:
+    del notes[length:]
 
 
 class Kept(Protocol):
@@ -168,14 +174,16 @@ class Journal:
     ) -> None:
         """Notes a change for the effect. Mutators first check :attr:`notes`, which is faster than a call."""
         if (notes := self.notes) is not None:
-            self.changes.append((notes.__delitem__, (slice(len(notes), None),)))
+            self.changes.append((_shorten, (notes, len(notes))))
             notes.append(Note(target, mutation, key, value, old))
 
     def begin_notes(self) -> None:
         """Prepares a command whose effect is recorded. It has the strict rules, and undoing it leaves no trace."""
-        for name in ("at", "checksum", "armed", "is_strict", "_random"):
-            self.record(setattr, self, name, getattr(self, name))
+        self.changes.append((self._set, (self.at, self.checksum, self.armed, self.is_strict, self._random)))
         self.notes, self.armed, self.is_strict, self._random = [], [], True, None
+
+    def _set(self, *values: Any) -> None:
+        self.at, self.checksum, self.armed, self.is_strict, self._random = values
 
     def leave_to_views(self, container: Kept) -> None:
         """Must be called before a change of a container that is older than the last view."""
@@ -222,8 +230,8 @@ class Journal:
         """Ends a command. With ``undo``, the state is again as it was when the command began."""
         try:
             if undo:
-                changes = self.changes
-                while len(changes) > max(mark, 0):
+                changes, kept = self.changes, max(mark, 0)
+                while len(changes) > kept:
                     revert, arguments = changes[-1]
                     revert(*arguments)
                     del changes[-1]  # only now, because the stack may run out

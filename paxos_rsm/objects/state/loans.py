@@ -81,7 +81,7 @@ class Cell(StateNode):
         """Replaces the stored record."""
         if self.seen < self._journal.views_made:
             self._journal.leave_to_views(self)
-        self._journal.record(setattr, self, "content", self.content)
+        self._journal.changes.append((setattr, (self, "content", self.content)))
         self._journal.note(self, Mutation.SET)
         self.content = content
 
@@ -104,6 +104,8 @@ def store_loans(state: dict[str, Any], attributes: Iterable[str]) -> None:
     """Stores the changes of an object's lent records, and ends the loans. Raises TypeError if one cannot be stored."""
     journal: Journal = state["_journal"]
     cells = list(journal.loans)
+    if not cells:
+        return
     try:
         contents = _encoded(cells)
     except TypeError:

@@ -13,17 +13,18 @@ from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.state.journal import Mutation
 from paxos_rsm.objects.state.portable import SCALARS
 
+REPLACE = Mutation.REPLACE
+
 NodePath: TypeAlias = list[tuple[Any, Any, StateNode]]
 """From the attributes down: each parent, the key or index in it, and the container there."""
 
 
 def node_in(value: Any) -> Any:
     """Returns the container that has the content of a stored value. None: the value cannot change."""
-    if type(value) in SCALARS:
-        return None
-    if isinstance(value, StateNode):
+    cls = type(value)
+    if issubclass(cls, StateNode):
         return value
-    return value.elements if isinstance(value, TrackedSet | Events) else None
+    return value.elements if TrackedSet in cls.__mro__ or issubclass(cls, Events) else None  # no ABC check
 
 
 def is_dict(node: Any) -> bool:
@@ -61,12 +62,15 @@ class Locator:
         """For the lists that were searched, by id: the index of each element."""
         self._removed: set[NodePlace | None] = set()
         """The places of the elements that were taken out of lists, which need no search."""
-        for target, mutation, key, value, old in state["_journal"].notes or ():
-            if target is state:
-                place(value, None, key)
-            elif target.place is not None:
-                place(target if mutation is Mutation.REPLACE else value, target.place, key)
-            if (node := node_in(old)) is not None:
+        for note in state["_journal"].notes or ():
+            if type(note.value) not in SCALARS:
+                if note.target is state:
+                    place(note.value, None, note.key)
+                elif note.target.place is not None:
+                    place(note.value, note.target.place, note.key)
+            elif note.mutation is REPLACE and note.target.place is not None:
+                place(note.target, note.target.place, None)
+            if note.old is not None and (node := node_in(note.old)) is not None:
                 self._removed.add(node.place)
 
     def path(self, node: StateNode) -> NodePath | None:
@@ -76,20 +80,27 @@ class Locator:
         return None if node.place is None else self._path_to(node.place)
 
     def _path_to(self, wanted: NodePlace) -> NodePath | None:
-        path = [] if wanted.parent is None else self._path_to(wanted.parent)
-        if path is None or wanted in self._removed:
-            return None
-        parent: Any = path[-1][2] if path else self._state
-        if not path:
+        parent: Any
+        if wanted.parent is None:
+            path, parent = [], self._state
             node = node_in(parent.get(wanted.key))
-        elif is_dict(parent):
-            node = node_in(TrackedDict.get(parent, wanted.key))  # without lending a record
         else:
-            node = self._element(parent.content, wanted)
-        return [*path, (parent, wanted.key, node)] if node is not None and node.place is wanted else None
+            path = self._path_to(wanted.parent) or []
+            if not path or wanted in self._removed:
+                return None
+            parent = path[-1][2]
+            if is_dict(parent):
+                node = node_in(TrackedDict.get(parent, wanted.key))  # without lending a record
+            else:
+                node = self._element(parent, wanted)
+        if node is None or node.place is not wanted:
+            return None
+        path.append((parent, wanted.key, node))
+        return path
 
-    def _element(self, content: Any, wanted: NodePlace) -> Any:
+    def _element(self, parent: Any, wanted: NodePlace) -> Any:
         """Returns the element with a place, and corrects its index. The ends come before a search, for queues."""
+        content = parent.content
         for index in (operator.index(wanted.key), 0, -1):
             if -len(content) <= index < len(content) and node_in(content[index]).place is wanted:
                 break

@@ -12,6 +12,8 @@ from operator import or_
 from types import UnionType
 from typing import Any, NamedTuple, TypeAlias
 
+import msgspec
+
 from paxos_rsm.objects.state.advice import advice
 from paxos_rsm.objects.state.annotations import field_types, resolved
 from paxos_rsm.objects.state.containers import ENCODE
@@ -90,6 +92,7 @@ class RecordCodecs:
         title, has_model, is_mutable = cls.__name__, is_model(cls), not is_frozen(cls)
         if problem := next(unsupported_in(cls, is_stored=False), ""):
             raise TypeError(problem)
+        is_plain = not has_model and not issubclass(cls, tuple | msgspec.Struct)
         fields: dict[str, RecordCodec] = {}
         types = field_types(annotation, fields_of(cls))
         cached = {name for name in dir(cls) if isinstance(getattr_static(cls, name, None), cached_property)}
@@ -108,6 +111,11 @@ class RecordCodecs:
             return content
 
         def build(content: dict[str, Any]) -> Any:
+            if is_plain and content.keys() == fields.keys():  # faster
+                made = object.__new__(cls)
+                for name, codec in fields.items():
+                    object.__setattr__(made, name, codec.build(content[name]))
+                return made
             return instance_of(cls, fields, content, lambda name: fields[name].build(content[name]))
 
         codec = self._records[annotation] = RecordCodec(dump, build)  # first, because it may contain itself

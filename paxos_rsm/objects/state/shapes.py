@@ -79,6 +79,8 @@ class Shape(ABC):
     is_collection = True
     has_records = False
     """Whether its values contain mutable records."""
+    exact: type | None = None
+    """The type, if its values would be the same after encoding and decoding. None: they may change."""
     inner: "Shape | None" = None
     """The shape of the values in a dict, list or deque."""
     to_encode: Callable[[Any], Any] | None = None
@@ -115,8 +117,13 @@ class Shape(ABC):
 
     def decode(self, data: bytes, journal: Journal) -> Any:
         """Returns a value from an effect as the state keeps it."""
-        found = with_room(self.decoder.decode, data)
-        return with_room(self.load, found if self.is_collection else found[0], journal)
+        if self.exact:
+            return self.decoder.decode(data)[0]
+        return with_room(self._loaded, data, journal)
+
+    def _loaded(self, data: bytes, journal: Journal) -> Any:
+        found = self.decoder.decode(data)
+        return self.load(found if self.is_collection else found[0], journal)
 
     def parts(self, value: Any, narrowing: Narrowing | None = None) -> list[bytes]:
         """Returns the present value of an attribute as :meth:`read` needs it."""
@@ -161,12 +168,11 @@ class _Value(Shape):
         self._decode_exactly = partial(exactly, annotation, checking(decode) if validate else decode, encode)
         self._has_any_depth = has_any_depth(annotation)
         self._is_number = is_number(annotation)
-        self._exact = annotation if annotation in (int, float, str, bytes, bool) else None
-        """The type, if its values would be the same after encoding and decoding. None: they may change."""
+        self.exact = annotation if annotation in (int, float, str, bytes, bool) else None
 
     def store(self, value: Any, journal: Journal) -> Any:
         try:
-            if type(value) is self._exact:
+            if type(value) is self.exact:
                 data, stored = ENCODE(value), value
             else:
                 if self._is_number and type(value) is bool and journal.edition:
@@ -203,7 +209,7 @@ class _Value(Shape):
 
     def codec(self) -> RecordCodec:
         """Returns the codec for such values in a mutable record."""
-        exact, scratch = self._exact, Journal()
+        exact, scratch = self.exact, Journal()
         return RecordCodec(
             lambda value, _: value if type(value) is exact else encodable(self.store(value, scratch), self),
             lambda content: content if type(content) is exact else decoded(content, self.encoded),
