@@ -33,6 +33,10 @@ class Given:
     def add(self, name: str, collection: Any) -> None:
         self._stored[id(collection)] = name, collection, _elements(collection)
 
+    def collections(self) -> dict[int, Any]:
+        """Returns the collections by id."""
+        return {number: stored[1] for number, stored in self._stored.items()}
+
     def forget(self, number: int) -> None:
         self._stored.pop(number, None)
 

@@ -107,22 +107,22 @@ def store_loans(state: dict[str, Any], attributes: Iterable[str]) -> None:
     if not cells:
         return
     try:
-        contents = _encoded(cells)
+        contents = _encoded(cells, journal)
     except TypeError:
         contents = None
     # A record that was moved or deleted is still lent by a cell that has left the state. Encoding lends more records
     # if one contains a collection of the state.
     if contents is None or len(cells) < len(journal.loans):
         locator = Locator(state, attributes)
-        contents = _encoded([cell for cell in journal.loans if locator.path(cell)])
+        contents = _encoded([cell for cell in journal.loans if locator.path(cell)], journal)
     for cell, content in contents:
         if content != cell.content or cell.content is UNWRITTEN:
             cell.write(content)
     journal.loans.clear()
 
 
-def _encoded(cells: Iterable[Cell]) -> list[tuple[Cell, msgspec.Raw]]:
-    seen: Seen = {}
+def _encoded(cells: Iterable[Cell], journal: Journal) -> list[tuple[Cell, msgspec.Raw]]:
+    seen = journal.given.collections()  # The state has copies of them, so no record may share them.
     return [(cell, cell.encoded(seen)) for cell in cells]
 
 

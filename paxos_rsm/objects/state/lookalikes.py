@@ -12,6 +12,7 @@ from copy import copy, deepcopy
 from types import FunctionType
 from typing import Any, ClassVar
 
+from paxos_rsm.objects.state.advice import advice
 from paxos_rsm.objects.state.containers import (
     GONE,
     MISSING,
@@ -262,7 +263,7 @@ class LikeDefaultDict(_WithMissing):
 
     def __missing__(self, key: Any) -> Any:
         if self.default is None:
-            raise KeyError(key)
+            raise advice(KeyError(key), "a defaultdict in the state needs a constant default; use setdefault")
         value = self.default(self._journal)
         if self._journal.changes is not READ_ONLY:  # a query only reads the default
             self._add(key, value, self.content.get(key, MISSING))

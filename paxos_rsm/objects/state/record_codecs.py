@@ -4,13 +4,16 @@ Decoding sets the fields directly. So ``__post_init__``, converters and validato
 """
 
 import typing
-from collections import Counter, OrderedDict, defaultdict, deque
+from collections import Counter, OrderedDict, abc, defaultdict, deque
 from collections.abc import Callable, Collection, Mapping
+from datetime import date, datetime
+from decimal import Decimal
 from functools import cached_property, partial, reduce
 from inspect import getattr_static
 from operator import or_
-from types import UnionType
+from types import NoneType, UnionType
 from typing import Any, NamedTuple, TypeAlias
+from uuid import UUID
 
 import msgspec
 
@@ -27,11 +30,20 @@ from paxos_rsm.objects.state.encodings import (
 )
 from paxos_rsm.objects.state.instances import instance_of
 from paxos_rsm.objects.state.models import is_model, unsupported_in
+from paxos_rsm.objects.state.portable import SCALARS
 
 Seen: TypeAlias = dict[int, Any]
 """The mutable values that were encoded so far, by id."""
 
 DICT_CLASSES: Mapping[str, Any] = {cls.__name__: cls for cls in (defaultdict, Counter, OrderedDict, dict)}
+ANY_OF = (bool, int, float, str, bytes, NoneType, date, datetime, Decimal, UUID, list, tuple, set, dict)
+"""The types that ``Any`` stands for."""
+CONCRETE: Mapping[Any, tuple[Any, ...]] = {
+    **dict.fromkeys([abc.Mapping, abc.MutableMapping], (dict,)),
+    **dict.fromkeys([abc.Sequence, abc.MutableSequence], (list, tuple)),
+    **dict.fromkeys([abc.Set, abc.MutableSet], (set, frozenset)),
+    **dict.fromkeys([abc.Collection, abc.Iterable], (list, tuple, set, frozenset)),
+}
 
 
 class SkippingDefaults(Seen):
@@ -51,42 +63,79 @@ class RecordCodecs:
 
     def __init__(self, leaf: Callable[[Any, str], RecordCodec]) -> None:
         self._leaf = leaf
-        self._records: dict[Any, RecordCodec] = {}
+        self._made: dict[Any, RecordCodec] = {}
 
     def of(self, annotation: Any, name: str) -> RecordCodec:
         """Returns the codec of a type. ``name`` is for messages. Raises TypeError if it is not supported."""
         bare, cls = resolved(annotation)
         parts = typing.get_args(bare)
-        if cls in (typing.Union, UnionType):
-            return self._union(parts, name)
-        if cls in MAPPINGS and parts:
-            key, value = (*parts, int)[:2]  # a Counter only names its keys
+        if (cls is Any or is_record(cls) or _is_typed_dict(cls)) and bare in self._made:
+            return self._made[bare]
+        if len(members := _members(annotation)) > 1 or cls in CONCRETE:
+            return self._union(members, name)
+        if cls in MAPPINGS:
+            key, value = (*parts, int)[:2] if parts else (Any, Any)  # a Counter only names its keys
             return _mapping(self.of(key, name), self.of(value, name), name)
-        if cls in ELEMENTS and parts:
-            items = [self.of(each, name) for each in parts if each is not ...]
-            return _elements(cls, items, name, has_length=cls is tuple and ... not in parts)
-        if is_record(cls):
-            return self._records.get(bare) or self._record(bare, cls)
-        return self._leaf(annotation, name)
+        if cls in ELEMENTS:
+            items = [self.of(each, name) for each in parts or [Any] if each is not ...]
+            return _elements(cls, items, name, has_length=cls is tuple and bool(parts) and ... not in parts)
+        if _is_typed_dict(cls):
+            return self._typed_dict(bare, cls)
+        return self._record(bare, cls) if is_record(cls) else self._leaf(annotation, name)
 
-    def _union(self, members: tuple[Any, ...], name: str) -> RecordCodec:
-        """A value is encoded with the name of its class. The leaves share the empty name."""
-        classes = [(each, resolved(each)[1]) for each in members]
+    def _union(self, members: list[Any], name: str) -> RecordCodec:
+        """A value is encoded with the name of its class, unless it is a scalar. The leaves share the empty name."""
+        classes = [(each, dict if _is_typed_dict(cls := resolved(each)[1]) else cls) for each in members]
         nested = [(each, cls) for each, cls in classes if cls in (*ELEMENTS, *MAPPINGS) or is_record(cls)]
-        codecs = {cls.__name__: self.of(each, name) for each, cls in nested}
-        if len(codecs) < len(nested):
-            raise TypeError(f"{name}: two types of a union have the same name; put them into dataclasses")
-        if leaves := [each for each, cls in classes if (each, cls) not in nested]:
-            codecs[""] = self._leaf(reduce(or_, leaves), name)
-        tags = {cls: cls.__name__ for _, cls in nested}
+        tags, scalars = (
+            {cls: cls.__name__ for _, cls in nested},
+            {each for each in SCALARS if each in members},
+        )
+        codecs: dict[str, RecordCodec] = {}
 
         def dump(value: Any, seen: Seen) -> Any:
+            if type(value) in scalars:
+                return value
             tag = next((tags[cls] for cls in value.__class__.__mro__ if cls in tags), "")
             if tag not in codecs:
                 raise _unexpected(name, " | ".join(codecs), value)
             return tag, codecs[tag].dump(value, seen)
 
-        return RecordCodec(dump, lambda content: codecs[content[0]].build(content[1]))
+        def build(content: Any) -> Any:
+            return codecs[content[0]].build(content[1]) if type(content) is list else content
+
+        codec = RecordCodec(dump, build)
+        if members == list(ANY_OF):
+            self._made[Any] = codec  # first, because it contains itself
+        codecs |= {cls.__name__: self.of(each, name) for each, cls in nested}
+        if len(codecs) < len(nested):
+            raise TypeError(f"{name}: two types of a union have the same name; put them into dataclasses")
+        if leaves := [each for each, cls in classes if (each, cls) not in nested]:
+            codecs[""] = self._leaf(reduce(or_, leaves), name)
+        return codec
+
+    def _typed_dict(self, annotation: Any, cls: Any) -> RecordCodec:
+        items: dict[str, RecordCodec] = {}
+
+        def item(key: str) -> RecordCodec:
+            if key not in items:
+                raise advice(
+                    TypeError(f"{cls.__name__} has no key {key!r}"), f"{cls.__name__} lacks a stored key"
+                )
+            return items[key]
+
+        def dump(value: Any, seen: Seen) -> Any:
+            if not isinstance(value, dict):
+                raise _unexpected(cls.__name__, "dict", value)
+            _see(value, seen, cls.__name__)
+            return [(key, item(key).dump(each, seen)) for key, each in value.items()]
+
+        codec = RecordCodec(dump, lambda pairs: {key: item(key).build(each) for key, each in pairs})
+        self._made[annotation] = codec
+        for key, each in field_types(annotation, cls.__required_keys__ | cls.__optional_keys__).items():
+            is_marked = typing.get_origin(each) in (typing.Required, typing.NotRequired)
+            items[key] = self.of(typing.get_args(each)[0] if is_marked else each, f"{cls.__name__}.{key}")
+        return codec
 
     def _record(self, annotation: Any, cls: Any) -> RecordCodec:
         title, has_model, is_mutable = cls.__name__, is_model(cls), not is_frozen(cls)
@@ -118,7 +167,7 @@ class RecordCodecs:
                 return made
             return instance_of(cls, fields, content, lambda name: fields[name].build(content[name]))
 
-        codec = self._records[annotation] = RecordCodec(dump, build)  # first, because it may contain itself
+        codec = self._made[annotation] = RecordCodec(dump, build)  # first, because it may contain itself
         fields |= {name: self.of(each, f"{title}.{name}") for name, each in types.items()}
         return codec
 
@@ -170,6 +219,21 @@ def _mapping(key: RecordCodec, item: RecordCodec, name: str) -> RecordCodec:
         return DICT_CLASSES[kind](found)
 
     return RecordCodec(dump, build)
+
+
+def _members(annotation: Any) -> list[Any]:
+    """Returns the types that a union, an abstract collection or ``Any`` allows. Another type is its only member."""
+    bare, cls = resolved(annotation)
+    parts = typing.get_args(bare)
+    if cls in (typing.Union, UnionType):
+        return [each for part in parts for each in _members(part)]
+    if cls in CONCRETE:
+        return [each[(*parts, ...) if each is tuple else parts] if parts else each for each in CONCRETE[cls]]
+    return list(ANY_OF) if cls is Any else [annotation]
+
+
+def _is_typed_dict(cls: Any) -> bool:
+    return hasattr(cls, "__required_keys__")  # `typing.is_typeddict` rejects those that pydantic needs
 
 
 def _see(value: Any, seen: Seen, name: str) -> None:

@@ -44,6 +44,7 @@ from paxos_rsm.objects.state.encodings import (
     is_frozen,
     is_lossy,
     is_number,
+    is_record,
     kinds_in,
     known,
 )
@@ -242,6 +243,7 @@ class _Dict(Shape):
         self._key = _value_of(key, name)
         self.inner = self._value = shape_of(value, name, edition)
         self.has_records = self._value.has_records
+        self._record_class: Any = value if self.has_records and is_record(value) else None
         pair = TUPLE[self._key.encoded, self._value.encoded]
         self.encoded = LIST[pair] | VARIED[pair]
         pair = TUPLE[self._key.layout, self._value.layout]
@@ -270,6 +272,8 @@ class _Dict(Shape):
             with suppress(TypeError, ValueError):  # it needs arguments, or its result could never be stored
                 shape = self._value
                 first, second = (shape.parts(shape.store(factory(), Journal()), narrowing) for _ in range(2))
+                if factory is self._record_class:  # its fields may differ each time
+                    return Variant("defaultdict", default=())
                 if first == second:
                     return Variant("defaultdict", default=tuple(first))
         return Variant("defaultdict")
@@ -282,8 +286,14 @@ class _Dict(Shape):
         made.variant = variant
         if variant and isinstance(made, LikeDefaultDict):
             parts, shape = variant.default, self._value
-            made.default = None if parts is None else partial(shape.load, shape.decoded(parts))
+            made.default = partial(shape.load, shape.decoded(parts)) if parts else None
+            if parts == ():
+                made.default = self._new_record if self._record_class else partial(shape.load, [])
         return made
+
+    def _new_record(self, journal: Journal) -> Any:
+        shape = self._value
+        return shape.read(shape.parts(shape.store(self._record_class(), Journal())), journal)
 
     def store(self, value: Any, journal: Journal) -> Any:
         if not isinstance(value, Mapping):
@@ -508,8 +518,8 @@ def _value_of(annotation: Any, name: str) -> _Value:
                 f"{where}: a {cls.__name__} can change without the knowledge of the log. Declare it with "
                 "`model_config = ConfigDict(frozen=True)`, and store a changed copy (model_copy)"
             )
-        is_record = isinstance(kind, inspect.DataclassType | inspect.StructType) or fields_of(cls)
-        if is_record and not is_frozen(cls):
+        has_fields = isinstance(kind, inspect.DataclassType | inspect.StructType) or fields_of(cls)
+        if has_fields and not is_frozen(cls):
             raise TypeError(
                 f"{where}: a {cls.__name__} can change without the knowledge of the log. Declare it with "
                 "@dataclass(frozen=True), and store a changed copy (dataclasses.replace)"

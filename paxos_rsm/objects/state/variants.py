@@ -27,7 +27,7 @@ class Variant(msgspec.Struct, frozen=True, omit_defaults=True):
     """The name of the class of Python."""
     maxlen: int | None = None
     default: tuple[bytes, ...] | None = None
-    """The encoded default value of a defaultdict."""
+    """The encoded default value of a defaultdict. Empty: an empty collection, or a new mutable record."""
 
 
 class Varied(msgspec.Struct, Generic[T]):
@@ -38,10 +38,7 @@ class Varied(msgspec.Struct, Generic[T]):
 
 
 def is_constant(factory: Any) -> bool:
-    """Whether the factory of a defaultdict can be called in advance: it neither counts nor uses the state.
-
-    ``unlike_python.py`` reports the others at the start.
-    """
+    """Whether the factory of a defaultdict can be called in advance: it neither counts nor uses the state."""
     if not isinstance(factory, FunctionType):
         return isinstance(factory, type | partial)
     # With inner code, because Python 3.11 compiles a comprehension separately and later versions do not.

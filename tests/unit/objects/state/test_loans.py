@@ -1,15 +1,17 @@
 """Mutable records in the state behave as in plain Python, or the command fails and changes nothing."""
 
 from collections import defaultdict, deque
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, make_dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
 from enum import Enum
 from functools import cached_property
 from itertools import count
 from random import Random
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, NotRequired, TypedDict, TypeVar
 from uuid import UUID, uuid4
 
 import attrs
@@ -265,6 +267,52 @@ def test_a_query_may_read_the_default_of_a_defaultdict_in_a_record():
     assert "only a command" in raised(TypeError, call, machine, "count", 1)
 
 
+@dataclass
+class Cart:
+    id: UUID = field(default_factory=uuid4)
+    items: list[str] = field(default_factory=list)
+
+
+@in_coming_edition
+class Carts(Replicated):
+    declared: defaultdict[str, Cart]
+    last: list[str]
+    extras: dict[str, Any]
+
+    def __init__(self):
+        self.made: dict[str, Cart] = defaultdict(Cart)
+
+    @command
+    def add(self, name: str) -> list[UUID]:
+        self.declared[name].items.append("bolt")
+        self.extras.setdefault(name, []).append(1)
+        return [self.declared[name].id, self.made[name].id]
+
+    @command(raises=TypeError)
+    def remember(self, copies: bool) -> None:
+        items = self.declared["a"].items
+        self.last = items.copy() if copies else items
+
+    @query
+    def items(self, name: str) -> tuple[list[str], Any]:
+        return self.declared[name].items, self.extras.get(name)
+
+
+def test_a_defaultdict_makes_each_record_with_its_class():
+    machine = restored(*begun(ObjectMachine(Carts())))
+    first, second = call(machine, "add", "a"), call(machine, "add", "b")
+    assert len({*first, *second}) == 4
+    machine = restored(machine)
+    assert call(machine, "add", "a") == first
+    assert [call(machine, "items", name) for name in "ac"] == [(["bolt"] * 2, [1, 1]), ([], None)]
+
+
+def test_an_attribute_cannot_share_a_collection_with_a_record():
+    [machine] = begun(ObjectMachine(Carts()))
+    assert "two places" in raised(TypeError, call, machine, "remember", False)
+    call(machine, "remember", True)
+
+
 def test_the_application_reads_the_records_that_an_effect_has_stored():
     machine = ObjectMachine(Ledger())
     [effect] = machine.run_round([definition_of(Ledger).methods["open"].call(("a", 10), {})], 1)
@@ -327,6 +375,11 @@ class Secretive(pydantic.BaseModel):
     _key: int = 0
 
 
+class Post(TypedDict):
+    title: str
+    replies: NotRequired[list["Post"]]
+
+
 @dataclass
 class Empty:
     pass
@@ -347,6 +400,15 @@ class Link:
         (Account | Savings, Savings(1)),
         (tuple[Pair, Message], (Pair(Account(), 1), Message(["a"]))),
         (Stamped, Stamped([])),
+        (
+            Box[Any],
+            Box({"b": [1, 2.0, None, True], (1, "a"): {b"x"}, "at": (date.max, datetime.max, uuid4())}),
+        ),
+        (Box[list], Box(["a", Decimal(1), {}])),
+        (Any, "text"),
+        (Box[Sequence[Account] | None], Box((Account(),))),
+        (Box[Mapping[str, Sequence[int]]], Box({"b": [1], "a": ()})),
+        (Post | None, {"title": "a", "replies": [{"title": "b"}]}),
         (list[int] | None, [1]),
         (Order, Order(colour=Colour.RED)),
     ],
@@ -366,6 +428,9 @@ def test_a_value_that_would_come_back_different_is_refused():
         (Box[tuple[int, int]], Box((1,)), "a tuple of 2"),
         (Box[dict[str, int]], Box([]), "expected dict"),
         (Box[dict[str, int]], Box(defaultdict(count().__next__)), "constant default"),
+        (Box[Any], Box([Account()]), "got `Account`"),
+        (Post, {"titel": "a"}, "titel"),
+        (Post, {"title": 1}, "Post.title"),
         (Account | Link, 1, "Account | Link"),
     ):
         assert reason in raised(TypeError, stored, annotation, value)
@@ -373,8 +438,7 @@ def test_a_value_that_would_come_back_different_is_refused():
 
 def test_a_type_that_cannot_be_stored_is_refused():
     for annotation, reason in (
-        (Box[Any], "Box.content: any is not supported"),
-        (Box[list], "Box.content: list is not supported"),
+        (Box[complex], "Box.content: complex is not supported"),
         (Box[list[int] | list[str]], "same name"),
         (Secretive, "private attributes"),
         (dict[Account, int], "frozen=True"),
