@@ -354,7 +354,7 @@ def _from_ours(source: "File", path: str, bump: int) -> tuple[Callable[["File"],
     """Reads a backup. Returns a function that writes the initial state, and the ids of its cluster and ancestors."""
     from paxos_rsm.core.datadir.backup_format import check_backup, read_slices
     from paxos_rsm.core.datadir.restore import copy_backup
-    from paxos_rsm.machines.kv.store_snapshot import read
+    from paxos_rsm.machines.kv.store_snapshot import read, split_objects
     from paxos_rsm.machines.slices import SliceReader
 
     backup = check_backup(source, path)
@@ -367,13 +367,14 @@ def _from_ours(source: "File", path: str, bump: int) -> tuple[Callable[["File"],
     clusters = backup.head.cluster_id, *backup.head.ancestors
     if not bump:
         return copy_backup(source), clusters
-    if machine != STORE:
+    if machine not in (STORE, STORE_WITH_OBJECTS):
         raise click.UsageError(
             f"--bump-revision needs a backup of the key-value store, but this one is of {machine}, which has no "
             "revisions"
         )
-    content = read(SliceReader(read_slices(source, backup), "the key-value store"))
-    return _store_writer(backup.head, content, bump), clusters
+    objects, store = split_objects(read_slices(source, backup))
+    content = read(SliceReader(store, "the key-value store"))
+    return _store_writer(backup.head, content, bump, objects), clusters
 
 
 def _from_etcd(source: "File", path: str, bump: int) -> tuple[Callable[["File"], None], Sequence[int]]:

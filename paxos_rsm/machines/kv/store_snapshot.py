@@ -7,7 +7,8 @@ there is access control, version 5 if people have set alarms, and version 6 if t
 servers can read the others.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
+from itertools import chain
 from struct import Struct
 from typing import NamedTuple
 
@@ -19,7 +20,7 @@ from paxos_rsm.machines.kv.records import PACKED, Record, packed
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import Compact, SetRules
 from paxos_rsm.machines.kv.view import BATCH_RECORDS, StoreView
-from paxos_rsm.machines.slices import SliceReader, Slices, sealed
+from paxos_rsm.machines.slices import SliceReader, Slices, cut, sealed
 
 MAGIC = b"paxos_rsm key-value 3\n"
 MAGIC_2 = b"paxos_rsm key-value 2\n"
@@ -28,6 +29,7 @@ MAGIC_5 = b"paxos_rsm key-value 5\n"
 MAGIC_6 = b"paxos_rsm key-value 6\n"
 MAGIC_OBJECTS = b"\0objects\n"
 """Begins a snapshot that also has replicated objects (``with_objects.py``)."""
+PART_LENGTH = Struct(">I")
 OBJECTS_MISSING = "the cluster has replicated objects that this server lacks; start it with the same --object"
 HEADER = Struct(">qqQQ")  # revision, compacted revision, armings of leases so far, leases
 # quota_bytes, and the running hash's number of uncounted records and checksum
@@ -111,6 +113,24 @@ def packed_alarms(alarms: Collection[tuple[int, int]]) -> bytes:
     if not alarms:
         return b""
     return ALARM_COUNT.pack(len(alarms)) + b"".join([ALARM.pack(*alarm) for alarm in sorted(alarms)])
+
+
+def split_objects(chunks: Iterable[bytes]) -> tuple[list[bytes], Iterator[bytes]]:
+    """Returns the slices of a snapshot that hold replicated objects, and those of the store. Needs no classes."""
+    reader = SliceReader(chunks, "the objects and the key-value store")
+    found = [reader.read(len(MAGIC_OBJECTS))]
+    if found != [MAGIC_OBJECTS]:
+        return [], chain(found, reader.rest())
+
+    def has_part() -> bool:
+        length = reader.read(PART_LENGTH.size)
+        found.append(length + reader.read(*PART_LENGTH.unpack(length)))
+        return any(length)
+
+    while has_part():  # the name of an object
+        while has_part():
+            pass
+    return list(cut(found)), reader.rest()
 
 
 def read(reader: SliceReader, replaced: MultiVersionStore | None = None) -> Restored:

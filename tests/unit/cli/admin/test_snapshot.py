@@ -2,6 +2,7 @@ import asyncio
 import errno
 import hashlib
 import os
+from contextlib import closing
 from random import Random
 
 import pytest
@@ -12,12 +13,15 @@ from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import OutputFile
 from paxos_rsm.config import ServerConfig
 from paxos_rsm.core.codec.kv import KvCodec
-from paxos_rsm.core.datadir.backup_format import HEAD_BYTES, BackupHead, write_backup
+from paxos_rsm.core.datadir.backup_format import HEAD_BYTES, STORE_WITH_OBJECTS, BackupHead, write_backup
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.datadir.identity import read_identity
 from paxos_rsm.core.wal.files import RealFiles
+from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.recipes import Counter
+from paxos_rsm.server.bootstrap.machine_loading import load_store
 from paxos_rsm.testing import InProcessCluster
 from paxos_rsm.wire.codes import StatusError
 from tests.databases import add_access_control, content, database_of, random_store
@@ -183,7 +187,7 @@ def restore(backup, directory, *options, **more):
     return read_identity(RealFiles(), str(directory))
 
 
-def restored(directory, identity):
+def restored(directory, identity, machine=None):
     """Returns the store with which a server on this directory begins."""
     opened = DataDirectory.open(
         directory,
@@ -194,7 +198,7 @@ def restored(directory, identity):
         draw_bits=lambda bits: 1,
     )
     initial = opened.initial()
-    machine = KeyValueMachine(KvCodec())
+    machine = KeyValueMachine(KvCodec()) if machine is None else machine
     machine.restore(initial.slices)
     opened.close()
     return machine
@@ -279,6 +283,28 @@ def test_an_increased_revision(backup, tmp_path):
     machine = restored(tmp_path / "one", one)
     assert (machine.revision, machine.compacted_revision, len(machine)) == (1_004, 1_004, 2)
     assert one.cluster_id == two.cluster_id != restore(backup, tmp_path / "plain").cluster_id
+
+
+def test_an_increased_revision_keeps_the_objects(tmp_path):
+    def new_machine():
+        return load_store({"ids": Counter, "counters/": Counter})
+
+    machine, file = new_machine(), tmp_path / "objects.db"
+    for count in range(2):  # at first the snapshot has no objects
+        head = BackupHead(0, 0xC1, 0x31, 17, machine.revision, STORE_WITH_OBJECTS, len(machine))
+        with closing(RealFiles().create(f"{file}{count}", 0)) as out:
+            write_backup(out, head, machine.snapshot())
+        directory = tmp_path / str(count)
+        identity = restore(f"{file}{count}", directory, "--bump-revision", "1000", "--mark-compacted")
+        found = restored(directory, identity, new_machine())
+        assert (found.revision, len(found)) == (machine.revision + 1_000, count)
+        assert b"".join(found.objects_snapshot()) == b"".join(machine.objects_snapshot())
+        machine.time_out(
+            [Timeout(timer, version) for timer, version in machine.versions.items()], Position(1, 0)
+        )
+        machine.execute(Put(b"a", b"value"))
+        for name in (b"ids", b"counters/a"):
+            assert machine.apply(b"\0%s\0add\0\x91\x07" % name, Position(2, 0))[0] == 0
 
 
 def test_a_backup_of_etcd(tmp_path):
