@@ -27,6 +27,7 @@ from paxos_rsm.util.special_files import (
     open_stream,
     status_of,
 )
+from paxos_rsm.util.text_files import open_text
 
 PRIVATE, PUBLIC = 0o600, 0o666
 """Modes of a new file, before the umask."""
@@ -43,6 +44,20 @@ class InputPath(UserPath):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return Path(STDIN) if value == "-" else super().convert(value, param, ctx)
+
+
+def read_json_text(path: Path) -> str:
+    """Returns the text of a JSON file in any encoding that editors use. Raises Failure if it is no JSON."""
+    import json  # most commands read none
+
+    try:
+        with open_text(path) as file:
+            json.loads(text := file.read())
+    except UnicodeError:
+        raise Failure(f"{path} is not in UTF-8 or UTF-16; save it as UTF-8") from None
+    except (OSError, ValueError, RecursionError) as error:
+        raise Failure(f"{path} cannot be read as JSON: {error}") from None
+    return text
 
 
 @contextlib.contextmanager

@@ -21,6 +21,7 @@ import msgspec.structs
 from paxos_rsm.errors import CommandFailed, InvalidArgument, UnreadableResult
 from paxos_rsm.objects.exceptions import details_of, from_arguments, rebuilt
 from paxos_rsm.objects.leasing import Leased
+from paxos_rsm.objects.limits import is_field, limits_of
 from paxos_rsm.objects.state.advice import advice, advice_in, without_values
 from paxos_rsm.objects.state.annotations import signature_of
 from paxos_rsm.objects.state.containers import TrackedDict, TrackedSequence, TrackedSet
@@ -125,7 +126,8 @@ class Method:
         has_encodings = any(encoding_of(each, edition) for each in types)
         self._types = types if any((has_encodings, *self._validators, *self._is_lossy)) else None
         """The types of the arguments. None: msgspec encodes all of them as they are."""
-        is_optional = [each.default is not each.empty for each in parameters]
+        self._limits = limits_of(parameters, self.title) if edition else None
+        is_optional = [_default_of(each) is not msgspec.NODEFAULT for each in parameters]
         is_plain = is_optional == sorted(is_optional) and not any(
             each.kind in VARIADIC for each in parameters
         )
@@ -169,6 +171,10 @@ class Method:
 
     def accepts(self, value: Any, annotation: Any) -> bool:
         """Whether a value can be sent as an argument of this type."""
+        if is_field(value):
+            return value.is_required() or self.accepts(
+                value.get_default(call_default_factory=True), annotation
+            )
         try:
             msgspec.msgpack.decode(
                 ENCODE(encoded(value, annotation)), type=known(annotation), dec_hook=decode_hook
@@ -183,7 +189,9 @@ class Method:
             values = self._bound(arguments, named) if named or len(arguments) != self._as_given else arguments
             # Without a call of `_encoded`, which would take a tenth of the time.
             data = ENCODE(values) if self._types is None else self._encoded(values, bool(self._edition))
-            self._decode_all(data)
+            sent = self._decode_all(data)
+            if self._limits is not None:
+                self._limits(sent)
         except RecursionError:
             if is_on_own_stack():
                 raise advice(InvalidArgument(f"{self.title}: {TOO_DEEP}")) from None
@@ -195,6 +203,11 @@ class Method:
         if self.raises and not for_timer:
             data = WANTS_DETAILS + self._count.to_bytes(4) + data[1 if self._count < 16 else 3 :]
         return self._start + data
+
+    def call_by_name(self, values: dict[str, Any], for_timer: bool = False) -> bytes:
+        """Like :meth:`call`, with one value for each parameter that is given. Raises TypeError if one is missing."""
+        arguments, named = self.spread(msgspec.structs.astuple(self.arguments(**values)))
+        return self.call(tuple(arguments), named, for_timer)
 
     def _bound(self, arguments: tuple[Any, ...], named: dict[str, Any]) -> tuple[Any, ...]:
         """Returns one value for each parameter."""
@@ -247,6 +260,10 @@ class Method:
 
     # ---- for the servers -----------------------------------------------------------------------------------
 
+    def values_in(self, data: bytes) -> tuple[Any, ...]:
+        """Returns a value for each parameter from encoded arguments. A caller may leave out those with defaults."""
+        return msgspec.structs.astuple(self._decode_arguments(data))
+
     def spread(self, values: Sequence[Any]) -> tuple[list[Any], dict[str, Any]]:
         """Returns the positional and keyword arguments of a call, given a value for each parameter."""
         arguments: list[Any] = []
@@ -279,6 +296,7 @@ class Method:
             function = self._call_as_written
         sent_as_is = () if order else SCALARS - {bool} if converts_bool else SCALARS
         has_validators = any(self._validators)  # older clients do not validate their arguments
+        limits = self._limits
 
         def run(replicated: Any, data: bytes, waits: bool = False) -> bytes:  # faster than keyword-only
             if limits_arguments and len(data) > NESTING_MAX and has_deep_arguments(replicated, data):
@@ -289,13 +307,18 @@ class Method:
                     check_dataclasses(values)
             except (ValueError, RecursionError):
                 try:  # a caller with an older class may leave out arguments with defaults
-                    values = msgspec.structs.astuple(self._decode_arguments(data))
+                    values = self.values_in(data)
                     if has_validators:
                         check_dataclasses(values)
                 except (ValueError, RecursionError) as error:
                     if isinstance(error, RecursionError) and not is_on_own_stack():
                         raise
                     return refusal(f"{self.title}: {self._explained(error)}")
+            if limits is not None:
+                try:
+                    values = limits(values)
+                except ValueError as error:
+                    return refusal(f"{self.title}: {error}")
             if count == 2:  # faster than `*values`
                 first, second = values
                 result = function(replicated, first, second)
@@ -324,7 +347,17 @@ class Method:
 
     def in_edition(self, edition: Edition) -> "Method":
         """Returns the command as an edition executes it."""
-        return self if edition else self._in_first_edition
+        if not edition:
+            return self._in_first_edition
+        return self if edition >= Edition.EFFECTS or self._limits is None else self._without_limits
+
+    @cached_property
+    def _without_limits(self) -> "Method":
+        """Earlier logs have calls that exceed the limits, and that were executed."""
+        made = copy(self)
+        made._limits = None
+        made.run = made._runner(self._order)
+        return made
 
     @cached_property
     def _in_first_edition(self) -> "Method":
@@ -345,7 +378,7 @@ class Method:
 
         def run_narrowed(replicated: Any, data: bytes, *, waits: bool = False) -> bytes:
             try:
-                values = narrowing(msgspec.structs.astuple(self._decode_arguments(data)))
+                values = narrowing(self.values_in(data))
                 data = self._encoded(values, keeps_offsets=True)
             except NotYet as error:
                 return refusal(f"{self.title}: {error}")
@@ -417,6 +450,9 @@ def _default_of(parameter: Parameter) -> Any:
     default = parameter.default
     if parameter.kind in VARIADIC:
         return msgspec.field(default_factory=VARIADIC[parameter.kind])
+    if is_field(default):
+        factory = partial(default.get_default, call_default_factory=True)
+        return msgspec.NODEFAULT if default.is_required() else msgspec.field(default_factory=factory)
     if isinstance(default, list | dict | set | bytearray):
         return msgspec.field(default_factory=partial(deepcopy, default))
     return msgspec.NODEFAULT if default is parameter.empty else default

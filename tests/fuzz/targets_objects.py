@@ -1,5 +1,6 @@
 """Calls of replicated objects, and their snapshots."""
 
+import json
 from collections import deque
 from dataclasses import dataclass
 from enum import Enum
@@ -11,7 +12,11 @@ from examples.inventory import Inventory
 from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Position, Timeout
+from paxos_rsm.machines.kv.store_snapshot import split_objects
 from paxos_rsm.objects import Replicated, command
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.json_state import state_from_json, state_to_json, stored
+from paxos_rsm.objects.json_values import json_in
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
@@ -111,11 +116,27 @@ def _make_both(rng):
 
 def _restore_both(data):
     machine = _both(_shop(Random(0)))
+    objects, store = split_objects(_chunks(data))
+    again = b"".join([*objects, *store])
+    assert again == data
     machine.restore(_chunks(data))
     return machine.digest()
 
 
+def _make_dump(rng):
+    document = state_to_json(definition_of(Inventory), _shop(rng, rng.choice((0, 3, 20))).object)
+    return document, json.dumps(document).encode()
+
+
+def _load_dump(data):
+    definition, shop = definition_of(Inventory), Inventory()
+    values = state_from_json(definition, json_in(data.decode()))
+    vars(shop).update(stored(definition, values, vars(shop)["_journal"]))
+    return state_to_json(definition, shop)
+
+
 TARGETS = (
+    Target("object-dump", _make_dump, _load_dump, (ValueError,), is_proto=False),
     _object_calls("object-call", Inventory),
     _object_calls("object-encodings", Board),
     Target("object-snapshot", _make_shop, _restore_shop, (MachineFailed,), is_proto=False),

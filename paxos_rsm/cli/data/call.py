@@ -1,7 +1,8 @@
 """``call``: calls a method of a replicated object. The servers have its class, so this machine needs none."""
 
 import json
-import math
+import re
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -10,9 +11,12 @@ from paxos_rsm.cli.connect import run
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import GlobalOptions, subcommand
 from paxos_rsm.cli.output import print_json
+from paxos_rsm.errors import ClientError
 
 if TYPE_CHECKING:
     from paxos_rsm.client import AsyncClient
+
+PADDED_BASE64 = re.compile(r"([A-Za-z0-9]{4})*[A-Za-z0-9]([AQgw]==|[A-Za-z0-9][AEIMQUYcgkosw048]=)")
 
 
 @subcommand("call")
@@ -31,52 +35,68 @@ def call(settings: GlobalOptions, name: str, method: str, arguments: tuple[str, 
       paxos-rsm call carts/ names                     the objects in a folder
       paxos-rsm call -- ids add -5                    a negative number comes after --
     """
-    texts, named = [], {}
-    for each in arguments:
-        key, equals, text = each.partition("=")
-        if equals and key.isidentifier():
-            named[key] = text
-        else:
-            texts.append(each)
     try:
         import paxos_rsm.objects  # noqa: F401
     except ModuleNotFoundError as error:
         raise Failure(str(error)) from None
-    print_json(run(settings, lambda client: _call(client, name, method, texts, named)))
+    print_json(run(settings, lambda client: _call(client, name, method, arguments)))
 
 
-async def _call(
-    client: "AsyncClient", name: str, method: str, texts: list[str], named: dict[str, str]
-) -> Any:
+def _split(arguments: tuple[str, ...], *, expects_base64: bool = False) -> tuple[list[str], dict[str, str]]:
+    """Returns the positional and the named arguments. Base64 with its padding looks like ``NAME=``."""
+    texts, named = [], {}
+    for each in arguments:
+        key, equals, text = each.partition("=")
+        if equals and key.isidentifier() and not (expects_base64 and PADDED_BASE64.fullmatch(each)):
+            named[key] = text
+        else:
+            texts.append(each)
+    return texts, named
+
+
+async def _call(client: "AsyncClient", name: str, method: str, arguments: tuple[str, ...]) -> Any:
     import msgspec
 
     from paxos_rsm.objects.json_calls import ENCODE_CALL
-    from paxos_rsm.objects.methods import Outcome
+    from paxos_rsm.objects.json_values import to_json
+    from paxos_rsm.objects.methods import RETURNED, Outcome
 
     def result_of(answer: bytes) -> Any:
         match answer[0] if answer else None:
             case Outcome.RETURNED:
                 return msgspec.msgpack.decode(answer[1:])
             case Outcome.RAISED:
-                declared, *details = msgspec.msgpack.decode(answer[1:])
-                raise Failure(f"{method} raised {declared}: {json.dumps(_plain(details))}")
+                raise Failure(f"{method} raised {_exception(*msgspec.msgpack.decode(answer[1:]))}")
             case Outcome.REFUSED | Outcome.FAILED:
                 raise Failure(answer[1:].decode(errors="replace"))
         raise Failure(f"the servers have no object {name!r}; `paxos-rsm status` lists their objects")
 
+    async def convert(*request: Any) -> bytes:
+        return await client.query(prefix + ENCODE_CALL + msgspec.msgpack.encode((method, *request)))
+
     prefix = b"\0%s\0" % name.encode() if name else b""
-    request = ENCODE_CALL + msgspec.msgpack.encode((method, texts, named))
-    is_command, encoded = result_of(await client.query(prefix + request))
-    return _plain(result_of(await (client.submit if is_command else client.query)(prefix + encoded)))
+    converted = await convert(*_split(arguments))
+    if not converted.startswith(RETURNED) and any(map(PADDED_BASE64.fullmatch, arguments)):
+        converted = await convert(*_split(arguments, expects_base64=True))
+    is_command, encoded = result_of(converted)
+    answer = await (client.submit if is_command else client.query)(prefix + encoded)
+    result = result_of(answer)
+    if isinstance(result, list | dict):
+        try:
+            return json.loads(result_of(await convert(answer[1:], {})))
+        except (Failure, ClientError) as error:  # the call has succeeded, so this is no reason to fail
+            click.echo(f"Warning: the server did not convert the result to plain JSON ({error})", err=True)
+    return to_json(result)
 
 
-def _plain(value: Any) -> Any:
-    """Returns a value of MessagePack as one of JSON."""
-    import msgspec
+def _exception(declared: str, *details: Any) -> str:
+    """Returns the class of a declared exception, and its arguments and fields as JSON."""
+    from paxos_rsm.objects.json_values import to_json
+    from paxos_rsm.objects.tagged import untagged
 
-    if isinstance(value, float) and not math.isfinite(value):
-        return json.dumps(value)  # as a string, because JSON has no such number
-    if isinstance(value, dict):
-        keys = (key if isinstance(key, str) else json.dumps(key) for key in map(_plain, value))
-        return dict(zip(keys, map(_plain, value.values()), strict=True))
-    return list(map(_plain, value)) if isinstance(value, list | tuple) else msgspec.to_builtins(value)
+    shown: Any = details[-1]
+    with suppress(TypeError, ValueError):  # only the arguments were sent, or a key is a record
+        subclass, arguments, fields = details
+        shown = {key: untagged(each, ()) for key, each in {"args": arguments, **fields}.items()}
+        declared = subclass or declared
+    return f"{declared}: {json.dumps(to_json(shown))}"

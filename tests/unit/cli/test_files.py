@@ -10,7 +10,7 @@ import pytest
 from paxos_rsm.cli.app import cli
 from paxos_rsm.cli.diagnose.support_bundle import of_logs, write_bundle
 from paxos_rsm.cli.failures import Failure
-from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, seekable
+from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, read_json_text, seekable
 from tests.unit.cli.helpers import refused
 
 
@@ -107,3 +107,14 @@ def test_every_file_of_a_command_has_a_type_that_knows_pipes():
         "setup package",
     }  # pip reads a wheel's name
     assert set(others(cli, click.Context(cli))) == no_pipes
+
+
+def test_json_is_read_as_editors_save_it(tmp_path):
+    file = tmp_path / "state.json"
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-be"):
+        file.write_bytes('{\r\n"a": "é"}\r\n'.encode(encoding))
+        assert read_json_text(file) == '{\n"a": "é"}\n'
+    for data, word in (('["é"]'.encode("cp1252"), "UTF-8"), (b'{\n"a": 1,}', "line 2")):
+        file.write_bytes(data)
+        with pytest.raises(Failure, match=word):
+            read_json_text(file)

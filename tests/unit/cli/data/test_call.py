@@ -1,13 +1,17 @@
 """Replicated objects on the command line: ``call``, and their list in ``status`` and ``top``."""
 
+import collections
+import json
 import math
 from dataclasses import dataclass
 from datetime import date
 
+import msgspec
 import pytest
+from pydantic import BaseModel
 
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.objects import Replicated, command, query
+from paxos_rsm.objects import Replicated, command, json_calls, query
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
 from tests.unit.cli.helpers import check_refused, run, shown
 
@@ -21,6 +25,10 @@ class Parcel:
 @dataclass(frozen=True)
 class Letter:
     urgent: bool = False
+
+
+class Item(BaseModel):
+    count: int = 1
 
 
 class Depot(Replicated):
@@ -46,6 +54,10 @@ class Depot(Replicated):
     def all(self) -> dict[tuple[str, int], Parcel]:
         return self.shelves
 
+    @query
+    def view(self, data: bytes, note: str = "-") -> tuple[dict[str, Item], collections.Counter[str]]:
+        return {data.decode(): Item()}, collections.Counter([note])
+
 
 PARCEL = '{"label": "/w==", "due": "2030-01-02"}'
 
@@ -65,7 +77,7 @@ def test_arguments_get_their_declared_types(server):
     expected = {
         """call depot weigh '{"a": [["Letter", {"urgnet": true}]]}'""": "urgnet",
         f"""call depot store a '{PARCEL[:-1]}, "lable": 1}}'""": "lable",
-        f"call depot store 7 '{PARCEL}'": "KeyError",
+        f"call depot store 7 '{PARCEL}'": 'KeyError: {"args": ["7"]}',
         "call depot store a {}": "parcel",
         "call depot store a": "parcel",
         "call depot store a row=b": "takes",
@@ -75,6 +87,20 @@ def test_arguments_get_their_declared_types(server):
         "call '' all": "no object",
     }
     check_refused(expected, code=1)
+
+
+def test_results_are_plain_json(server):
+    for data, text in (("aGk=", "hi"), ("aA==", "h"), ("data=aGk=", "hi"), ("aGV5", "hey")):
+        assert shown("call", "depot", "view", data, "note=") == [{text: {"count": 1}}, {"": 1}]
+    check_refused({"call depot view aGk= ntoe=": "quotes"}, code=1)
+
+
+def test_a_server_that_cannot_convert_results_fails_no_call(server, monkeypatch):
+    released = msgspec.msgpack.Decoder(tuple[str, list[str], dict[str, str]])
+    monkeypatch.setattr(json_calls, "DECODE", released.decode)
+    result = run("call", "depot", "view", "aGk=")
+    assert (result.exit_code, json.loads(result.stdout)[1]) == (0, [["-", 1]])
+    assert "Warning" in result.stderr
 
 
 def test_objects_are_listed_with_class_and_size(server):

@@ -1,0 +1,170 @@
+"""The whole state of an object as plain JSON (``paxos-rsm object dump`` and ``load``)."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from functools import partial
+from typing import Annotated, Any
+
+import msgspec
+from msgspec import Meta
+
+from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.objects.definition import Definition
+from paxos_rsm.objects.json_values import Hidden, JsonReader, Unread, WrongJson, to_json
+from paxos_rsm.objects.replicated import Scheduled, Seconds
+from paxos_rsm.objects.state.journal import Journal
+from paxos_rsm.objects.state.shapes import EventsShape
+from paxos_rsm.objects.state.stack import with_room
+
+TIMERS, LEASES, TIMERS_MADE = BOOKKEEPING = "_timers", "_Replicated__leases", "_timers_made"
+DICT: Any = dict
+
+
+@dataclass(frozen=True)
+class DumpedTimer:
+    id: Annotated[int, Meta(ge=1)]
+    method: str
+    arguments: dict[str, Unread] | bytes
+    """The arguments by name. They stay encoded if this class cannot reproduce them exactly."""
+    after_s: Seconds | None = None
+    at: Annotated[datetime, Meta(tz=True)] | None = None
+    lease: int | None = None
+    """The number of the last renewal. None: the timer is no lease."""
+
+
+@dataclass(frozen=True)
+class Dump:
+    state: dict[str, Unread]
+    timers: list[DumpedTimer] = field(default_factory=list)
+    timers_made: int = 0
+    events: dict[str, Unread] = field(default_factory=dict)
+    """The last events of each attribute, by position."""
+    hidden: dict[str, Hidden] = field(default_factory=dict)
+
+
+def state_to_json(definition: Definition, replicated: Any) -> dict[str, Any]:
+    """Returns everything that :func:`state_from_json` needs. The object does not change."""
+    state = vars(replicated)
+    hidden: dict[str, Hidden] = {}
+    found: dict[str, Any] = {"state": {}, "events": {}}
+    loans = state["_journal"].loans
+    lent_before = dict(loans)
+    try:
+        for name in _declared(definition):
+            section, annotation = _place_of(definition, name)
+            value = getattr(replicated, name)
+            value = value.elements if section == "events" else value
+            found[section][name] = with_room(to_json, value, annotation, f"{section}.{name}", hidden)
+    finally:
+        loans.clear()
+        loans.update(lent_before)
+    timers = [_timer_to_json(definition, timer, each, state[LEASES]) for timer, each in state[TIMERS].items()]
+    return found | {
+        "timers": timers,
+        "timers_made": state[TIMERS_MADE],
+        "hidden": msgspec.to_builtins(hidden),
+    }
+
+
+def state_from_json(definition: Definition, document: Any) -> dict[str, Any]:
+    """Returns a value for each attribute, for :func:`stored`. Raises WrongJson, which names the path of the value."""
+    dump = JsonReader().read(document, Dump, "$")
+    reader, values = JsonReader(dump.hidden), _timers_from_json(definition, dump)
+    names = _declared(definition)
+    for section in ("state", "events"):
+        known = [name for name in names if _place_of(definition, name)[0] == section]
+        for name, content in getattr(dump, section).items():
+            path = f"{section}.{name[:100]}"
+            if name not in known:
+                raise WrongJson(f"{path}: {definition.name} has no such attribute; it has {', '.join(known)}")
+            values[name] = with_room(
+                partial(reader.read, is_tracked=True), content, _place_of(definition, name)[1], path
+            )
+            positions = list(values[name]) if section == "events" else []
+            if positions and positions != list(range(first := max(positions[0], 1), first + len(positions))):
+                raise WrongJson(f"{path}: the positions of events must be positive and consecutive")
+    if reader.unused:
+        raise WrongJson(
+            f"hidden: there is no collection {min(reader.unused)}; rename or remove that entry, too"
+        )
+    if definition.shapes.keys() - values.keys():
+        return state_from_json(definition, state_to_json(definition, definition.cls())) | values
+    return values
+
+
+def stored(definition: Definition, values: Mapping[str, Any], journal: Journal) -> dict[str, Any]:
+    """Returns the result of :func:`state_from_json` as the state keeps it. Call ``store_loans`` afterwards."""
+    found = {}
+    for name, shape in definition.shapes.items():
+        if isinstance(shape, EventsShape):
+            found[name] = shape.load((), journal)
+            found[name].elements.update(values[name])
+        else:
+            found[name] = shape.store(values[name], journal)
+    return found
+
+
+def _declared(definition: Definition) -> list[str]:
+    return [name for name in definition.shapes if name not in BOOKKEEPING]
+
+
+def _place_of(definition: Definition, name: str) -> tuple[str, Any]:
+    """Returns the section of a dump that has an attribute, and its type there."""
+    shape = definition.shapes[name]
+    if isinstance(shape, EventsShape):
+        return "events", DICT[int, shape.event]
+    return "state", definition.annotations[name]
+
+
+def _timer_to_json(
+    definition: Definition, timer: int, scheduled: Scheduled, leases: Mapping[int, int]
+) -> Any:
+    name, _, data = scheduled.call.partition(b"\0")
+    arguments = to_json(data)
+    with suppress(Exception):  # an unknown method, or a hook that fails
+        method = definition.calls[name]
+        pairs = zip(method.parameters, method.values_in(data), strict=True)
+        plain = {each.name: to_json(value, each.annotation) for each, value in pairs}
+        if _call_of(definition, name.decode(), plain, "") == scheduled.call:
+            arguments = plain
+    due = (
+        {"after_s": scheduled.due / 1000}
+        if isinstance(scheduled.due, int)
+        else {"at": to_json(scheduled.due)}
+    )
+    lease = {"lease": leases[timer]} if timer in leases else {}
+    return {"id": timer, "method": name.decode(), "arguments": arguments} | due | lease
+
+
+def _timers_from_json(definition: Definition, dump: Dump) -> dict[str, Any]:
+    timers, leases = {}, {}
+    for at, timer in enumerate(dump.timers):
+        path = f"timers[{at}]"
+        due = timer.at if timer.after_s is None else round(timer.after_s * 1000)
+        if due is None or (timer.at and timer.after_s is not None) or timer.id in timers:
+            raise WrongJson(f"{path}: a timer needs a unique id, and either after_s or at")
+        timers[timer.id] = Scheduled(_call_of(definition, timer.method, timer.arguments, path), due)
+        if timer.lease is not None:
+            leases[timer.id] = timer.lease
+    return {TIMERS: timers, LEASES: leases, TIMERS_MADE: max([dump.timers_made, *timers, *leases.values()])}
+
+
+def _call_of(definition: Definition, name: str, arguments: Mapping[str, Any] | bytes, path: str) -> bytes:
+    if isinstance(arguments, bytes):
+        return name.encode() + b"\0" + arguments
+    method = definition.calls.get(name.encode())
+    if method is None or not method.is_command:
+        raise WrongJson(f"{path}.method: {definition.name} has no command {name[:100]!r}")
+    types = {each.name: each.annotation for each in method.parameters}
+    if unknown := arguments.keys() - types.keys():
+        raise WrongJson(f"{path}.arguments.{min(unknown)[:100]}: {method.title} has no such parameter")
+    values = {
+        key: JsonReader({}).read(each, types[key], f"{path}.arguments.{key}")
+        for key, each in arguments.items()
+    }
+    try:
+        return method.call_by_name(values, for_timer=True)
+    except (TypeError, InvalidArgument) as error:
+        raise WrongJson(f"{path}.arguments: {error}") from None

@@ -1,0 +1,367 @@
+"""Converts between values and plain JSON, by their declared type.
+
+Records and dicts are objects, and other collections are arrays. A key that is not a string is written as JSON text.
+A value that fits several types of its union is ``[name of its type, value]``. msgspec converts all other values.
+"""
+
+import json
+import math
+import typing
+from collections import defaultdict, deque
+from collections.abc import Collection, Mapping, Set
+from contextlib import suppress
+from copy import deepcopy
+from dataclasses import MISSING
+from decimal import Decimal
+from enum import Enum
+from functools import cache, partial
+from types import GenericAlias, NoneType, UnionType
+from typing import Annotated, Any
+
+import msgspec
+
+from paxos_rsm.objects.state.annotations import field_types, unaliased
+from paxos_rsm.objects.state.encodings import UNSET_FIELDS, decoded, encoded, fields_of, is_record
+from paxos_rsm.objects.state.instances import _declared_default, instance_of
+from paxos_rsm.objects.state.models import ANNOTATED, check_constraints, is_model, pydantic_fields
+from paxos_rsm.objects.state.record_codecs import DICT_CLASSES
+
+UNIONS = (typing.Union, UnionType)
+WRAPPERS = (Annotated, typing.Final, typing.Required, typing.NotRequired)
+NOT_FINITE = ("NaN", "Infinity", "-Infinity")
+"""JSON has no such numbers, so they are strings."""
+SINGLE = (str, bytes, bytearray, memoryview, Enum)
+"""Classes that have a length or elements, but are no collections in JSON."""
+Unread = Annotated[Any, "unread"]
+"""The type of JSON that is read later, when its real type is known."""
+
+
+class WrongJson(ValueError):
+    """JSON does not fit the declared type. The message begins with the path of the value."""
+
+
+class Hidden(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+    """The properties of a stored value that its JSON does not show."""
+
+    maxlen: int | None = None
+    kind: typing.Literal["dict", "defaultdict", "Counter", "OrderedDict"] | None = None
+    default: Unread = msgspec.UNSET
+    """The result of a defaultdict's factory."""
+    unset: list[str] | None = None
+    """The unset fields of a model. None: those that equal their default."""
+
+
+def json_in(text: str) -> Any:
+    """Reads JSON, and keeps all digits of its numbers. Raises ValueError, also for a repeated key."""
+
+    def unique(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        found: dict[str, Any] = {}
+        for key, each in pairs:
+            if key in found:
+                raise ValueError(f"the key {key[:100]!r} occurs twice in one object")
+            found[key] = each
+        return found
+
+    return json.loads(text, parse_float=Decimal, parse_constant=str, object_pairs_hook=unique)
+
+
+def to_json(
+    value: Any, annotation: Any = Any, path: str = "", hidden: dict[str, Hidden] | None = None
+) -> Any:
+    """Returns a value as plain JSON. Adds to ``hidden``, by path, what :class:`JsonReader` needs beside it."""
+    cls, parts, types, _ = _described(annotation)
+    if cls in UNIONS:
+        classes = [_described(each)[0] for each in parts]
+        ranks = [
+            (each is value.__class__, isinstance(each, type) and isinstance(value, each)) for each in classes
+        ]
+        member = parts[ranks.index(max(ranks))] if any(max(ranks)) else Any
+        content = to_json(value, member, path, hidden)
+        is_optional = len(parts) == 2 and NoneType in parts and not isinstance(content, list)
+        if (
+            member is Any
+            or is_optional
+            or [each for each, _ in JsonReader({}).fitting(content, parts, path)[0]] == [member]
+        ):
+            return content
+        return [_name_of(member), content]
+    if types is not None:
+        if is_model(cls) and hidden is not None:
+            unset = [name for name in types if name not in value.model_fields_set]
+            if unset != _at_default(cls, vars(value)):
+                hidden[path] = Hidden(unset=unset)
+        get = value.get if isinstance(value, dict) else partial(getattr, value)
+        names = {name: key for key, name in _aliases(cls).items() if issubclass(cls, msgspec.Struct)}
+        return _tag_of(cls) | {
+            names.get(name, name): to_json(each, kind, f"{path}.{name}", hidden)
+            for name, kind in types.items()
+            if (each := get(name, msgspec.UNSET)) is not msgspec.UNSET
+        }
+    if isinstance(value, Mapping):
+        key, item = (*parts, int)[:2] if parts else (Any, Any)  # a Counter only names its keys
+        kind = next((name for name, each in DICT_CLASSES.items() if isinstance(value, each)), "dict")
+        if hidden is not None and (DICT_CLASSES[kind] is not cls or cls is defaultdict):
+            hidden[path] = Hidden(kind=typing.cast(Any, kind))
+            if factory := getattr(value, "default_factory", None):
+                hidden[path].default = to_json(factory(), item, f"{path}()", hidden)
+        texts = ((_key_text(at, key), each) for at, each in value.items())
+        return {text: to_json(each, item, _entry(path, text), hidden) for text, each in texts}
+    if isinstance(value, Collection) and not isinstance(value, SINGLE):
+        if hidden is not None and (maxlen := getattr(value, "maxlen", None)) is not None:
+            hidden[path] = Hidden(maxlen=maxlen)
+        if type(value) in (set, frozenset):  # the sets of the state have an order
+            value = sorted(value, key=lambda each: json.dumps(to_json(each, *parts[:1])))
+            with suppress(TypeError, ArithmeticError):
+                value = sorted(value)
+        kinds = _item_types(cls, parts, len(value))
+        return [to_json(each, kinds[at], f"{path}[{at}]", hidden) for at, each in enumerate(value)]
+    if isinstance(value, float) and not math.isfinite(value):
+        return json.dumps(value)
+    return msgspec.to_builtins(encoded(value, annotation))
+
+
+class JsonReader:
+    """Reverses :func:`to_json`.
+
+    Without ``hidden``, it makes new records with their constructors. With it, the records were stored before, so it
+    sets their fields and runs no hooks.
+    """
+
+    def __init__(self, hidden: Mapping[str, Hidden] | None = None) -> None:
+        self._hidden = hidden
+        self.unused = {path for path, each in (hidden or {}).items() if each.unset is None}
+        """The paths in ``hidden`` at which no collection was read."""
+
+    def read(self, content: Any, annotation: Any, path: str, *, is_tracked: bool = False) -> Any:
+        """Returns a value, or raises WrongJson. With ``is_tracked``, sets keep their order, as in the state."""
+        if annotation == Unread:
+            return content
+        cls, parts, types, limits = _described(annotation)
+        try:
+            if cls in UNIONS:
+                return self._member(content, parts, path)
+            if types is not None:
+                return self._record(content, cls, types, path)
+            if not isinstance(cls, type) or not issubclass(cls, Collection) or issubclass(cls, SINGLE):
+                return _single(content, annotation, cls)
+            self.unused.discard(path)
+            if issubclass(cls, Mapping):
+                made = self._mapping(content, cls, parts, path, is_tracked)
+            else:
+                made = self._elements(content, cls, parts, path, is_tracked)
+            if limits:
+                msgspec.convert([None] * len(made), ANNOTATED[list, *limits])
+            return made
+        except (WrongJson, RecursionError):
+            raise
+        except Exception as error:  # also of a constructor
+            raise WrongJson(explained(error, path)) from None
+
+    def fitting(self, content: Any, members: Collection[Any], path: str) -> tuple[list[Any], list[str]]:
+        """Returns the types of a union that accept some JSON, each with its value, and the errors of the others."""
+        tagged = [each for each in members if type(content) is list and content[:-1] == [_name_of(each)]]
+        natural = {Decimal: [float, Decimal], int: [int, float]}.get(type(content), [type(content)])
+        is_single = not isinstance(content, list | dict)
+        exact = [[each] for cls in natural if is_single for each in members if _described(each)[0] is cls]
+        errors: list[str] = []
+        for group in (tagged, *exact, members):
+            found = []
+            for each in group:
+                try:
+                    found.append((each, self.read(content[1] if group is tagged else content, each, path)))
+                except WrongJson as error:
+                    errors.append(str(error))
+            if found:
+                break
+        return found, errors
+
+    def _member(self, content: Any, members: tuple[Any, ...], path: str) -> Any:
+        others = [each for each in members if each is not NoneType or content is None]
+        found, errors = self.fitting(content, others, path)
+        if not found:
+            raise WrongJson("; or ".join(dict.fromkeys(errors)))
+        if len(found) > 1:
+            names = [_name_of(each) for each, _ in found]
+            raise ValueError(f'the value fits {" and ".join(names)}; write ["{names[0]}", VALUE]')
+        return found[0][1]
+
+    def _hidden_at(self, path: str) -> Hidden:
+        return (self._hidden or {}).get(path) or Hidden()
+
+    def _elements(self, content: Any, cls: Any, parts: Any, path: str, is_tracked: bool) -> Any:
+        kinds = _item_types(cls, parts, len(msgspec.convert(content, list)))
+        if len(kinds) != len(content):
+            raise ValueError(f"expected {len(kinds)} elements, got {len(content)}")
+        is_tracked &= cls in (list, deque, set)
+        items = [
+            self.read(each, kinds[at], f"{path}[{at}]", is_tracked=is_tracked)
+            for at, each in enumerate(content)
+        ]
+        if cls is deque:
+            if len(made := deque(items, self._hidden_at(path).maxlen)) < len(items):
+                raise ValueError(f"there are more elements than the maxlen of {made.maxlen}")
+            return made
+        if issubclass(cls, Set):
+            return dict.fromkeys(items).keys() if is_tracked else (cls if cls is frozenset else set)(items)
+        return tuple(items) if cls is tuple else items
+
+    def _mapping(self, content: Any, cls: Any, parts: Any, path: str, is_tracked: bool) -> Any:
+        key, item = (*parts, int)[:2] if parts else (Any, Any)
+        hidden = self._hidden_at(path)
+        made = DICT_CLASSES.get(hidden.kind or cls.__name__, dict)()
+        if hidden.default is not msgspec.UNSET:
+            made.default_factory = partial(deepcopy, self.read(hidden.default, item, f"{path}()"))
+        elif cls is defaultdict and not hidden.kind and _described(item)[0] not in UNIONS:
+            made.default_factory = _described(item)[0]
+        if type(content) is list and self._hidden is None:  # pairs, as release 0.2.0 took them
+            return dict(self.read(content, GenericAlias(list, GenericAlias(tuple, (key, item))), path))
+        for text, each in msgspec.convert(content, dict).items():
+            where = _entry(path, text)
+            if (at := self.read_text(text, key, where, is_key=_described(key)[0] not in UNIONS)) in made:
+                raise WrongJson(f"{where}: the key occurs twice")
+            made[at] = self.read(each, item, where, is_tracked=is_tracked)
+        return made
+
+    def read_text(self, text: str, annotation: Any, path: str, *, is_key: bool = False) -> Any:
+        """Reads JSON text, or a string without quotes. With ``is_key``, it tries the string first."""
+        if is_key:
+            with suppress(WrongJson):
+                return self.read(text, annotation, path)
+        try:
+            return self.read(json_in(text), annotation, path)
+        except ValueError as error:
+            try:
+                return self.read(text, annotation, path)
+            except WrongJson:
+                if isinstance(error, WrongJson):
+                    raise error from None
+                if text.startswith(("[", "{")):
+                    raise WrongJson(f"{path}: this is no JSON: {error}") from None
+                raise
+
+    def _record(self, content: Any, cls: Any, types: dict[str, Any], path: str) -> Any:
+        if type(content) is list and issubclass(cls, tuple | msgspec.Struct):
+            keys = [*_tag_of(cls), *types]
+            content = dict(zip(keys, content, strict=len(content) > len(keys)))
+        values: dict[str, Any] = {}
+        tag, validates = _tag_of(cls), is_model(cls) and self._hidden is None
+        for key, each in msgspec.convert(content, dict).items():
+            if (name := key if key in types else _aliases(cls).get(key, key)) in types:
+                try:
+                    values[name] = self.read(each, types[name], f"{path}.{name}")
+                except WrongJson:
+                    if not validates or isinstance(each, list | dict):
+                        raise
+                    values[name] = _single(each, Any, Any)  # a validator may convert it
+            elif (key, each) not in tag.items() and not (validates and key == UNSET_FIELDS):
+                raise WrongJson(
+                    f"{path}.{key[:100]}: {cls.__name__} has no such field; it has {', '.join(types)}"
+                )
+        if validates:
+            return cls.model_validate(values, by_name=True, by_alias=False)
+        if issubclass(cls, dict):
+            if missing := cls.__required_keys__ - values.keys():
+                raise WrongJson(f"{path}.{min(missing)}: the field is missing")
+            return values
+        if self._hidden is None:
+            names = {each.name: each.alias for each in getattr(cls, "__attrs_attrs__", ())}
+            return cls(**{names.get(name, name): each for name, each in values.items()})
+        for name in [name for name in types if name not in values]:
+            default, factory = _declared_default(cls, name)
+            if default is MISSING and not callable(factory):
+                raise WrongJson(f"{path}.{name}: the field is missing")
+            values[name] = factory() if default is MISSING else default
+        if is_model(cls):
+            unset = self._hidden_at(path).unset
+            values[UNSET_FIELDS] = _at_default(cls, values) if unset is None else unset
+        made = instance_of(cls, types, values, values.__getitem__)
+        if pydantic_fields(cls):
+            check_constraints(made)
+        return made
+
+
+def explained(error: Exception, path: str) -> str:
+    """Returns an error as one line that begins with the path of the value."""
+    if type(error).__module__.startswith("pydantic_core") and hasattr(error, "errors"):
+        first = error.errors()[0]
+        steps = (f"[{each}]" if isinstance(each, int) else f".{each}" for each in first["loc"])
+        return f"{path}{''.join(steps)}: {first['msg']}"
+    return f"{path}: {error}"
+
+
+def _single(content: Any, annotation: Any, cls: Any) -> Any:
+    if cls is float and content in NOT_FINITE:
+        content = float(content)
+    elif cls is not Decimal and isinstance(content, Decimal | list | dict):
+        content = msgspec.json.decode(json.dumps(content, default=float))
+    value = decoded(content, annotation)
+    msgspec.msgpack.encode(content)  # refuses integers of more than 64 bits, and invalid Unicode
+    return value
+
+
+def _described(annotation: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any] | None, tuple[Any, ...]]:
+    """Returns the class of a type, its parameters, the types of its fields if it is a record, and its limits."""
+    try:
+        return _describe(annotation)
+    except TypeError:  # not hashable
+        return _describe.__wrapped__(annotation)
+
+
+@cache
+def _describe(annotation: Any) -> tuple[Any, tuple[Any, ...], dict[str, Any] | None, tuple[Any, ...]]:
+    bare = unaliased(annotation)
+    cls, parts = typing.get_origin(bare) or bare, typing.get_args(bare)
+    if cls in WRAPPERS or hasattr(bare, "__supertype__"):
+        limits = tuple(each for each in parts if isinstance(each, msgspec.Meta))
+        cls, parts, types, inner = _described(parts[0] if parts else getattr(bare, "__supertype__", Any))
+        return cls, parts, types, inner + limits
+    if cls is typing.Literal:
+        return type(parts[0]), (), None, ()
+    return NoneType if cls is None else getattr(cls, "stands_for", cls), parts, _fields(bare), ()
+
+
+def _fields(annotation: Any) -> dict[str, Any] | None:
+    cls = typing.get_origin(annotation) or annotation
+    if isinstance(cls, type) and hasattr(cls, "__required_keys__"):
+        return field_types(annotation, cls.__annotations__)
+    return field_types(annotation, fields_of(cls)) if is_record(cls) or _tag_of(cls) else None
+
+
+def _item_types(cls: Any, parts: tuple[Any, ...], count: int) -> list[Any]:
+    return list(parts) if cls is tuple and parts and ... not in parts else [(*parts, Any)[0]] * count
+
+
+@cache
+def _aliases(cls: Any) -> dict[Any, str]:
+    """Returns the names of fields by the other names that the class declares for JSON."""
+    found = {each.alias: name for name, each in pydantic_fields(cls).items()}
+    return found | dict(zip(getattr(cls, "__struct_encode_fields__", ()), fields_of(cls), strict=False))
+
+
+def _tag_of(cls: Any) -> dict[str, Any]:
+    config = getattr(cls, "__struct_config__", None)
+    return {config.tag_field: config.tag} if config and config.tag_field else {}
+
+
+def _at_default(cls: Any, values: Mapping[str, Any]) -> list[str]:
+    return [name for name, each in cls.model_fields.items() if values[name] == each.default]
+
+
+def _name_of(annotation: Any) -> str:
+    return getattr(_described(annotation)[0], "__name__", "")
+
+
+def _key_text(key: Any, annotation: Any) -> str:
+    content = to_json(key, annotation)
+    if isinstance(content, str):
+        if _described(annotation)[0] not in UNIONS:
+            return content
+        try:
+            json_in(content)  # then it needs quotes, or "1" would be read as 1
+        except ValueError:
+            return content
+    return json.dumps(content, ensure_ascii=False)
+
+
+def _entry(path: str, key: str) -> str:
+    return f"{path}.{key}" if key.isidentifier() else f"{path}[{json.dumps(key, ensure_ascii=False)}]"
