@@ -398,6 +398,7 @@ class Frame(_message.Message):
     EXPIRE_FIELD_NUMBER: _builtins.int
     TIMEOUTS_FIELD_NUMBER: _builtins.int
     CALLER_FIELD_NUMBER: _builtins.int
+    EFFECTS_FIELD_NUMBER: _builtins.int
     session: _builtins.int
     first_seq: _builtins.int
     """sequence number of commands[0]. The first command of a session has 1"""
@@ -415,6 +416,12 @@ class Frame(_message.Message):
     def caller(self) -> Global___Caller:
         """set by servers if access control is on. Refused in frames of clients"""
 
+    @_builtins.property
+    def effects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """Set by the leader for replicated objects: what each command or timeout changes. Without those, the parts of a
+        large effect that follows. Refused in frames of clients.
+        """
+
     def __init__(
         self,
         *,
@@ -426,10 +433,11 @@ class Frame(_message.Message):
         expire: Global___Expire | None = ...,
         timeouts: _abc.Iterable[Global___Timeout] | None = ...,
         caller: Global___Caller | None = ...,
+        effects: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["caller", b"caller", "expire", b"expire", "register", b"register"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["caller", b"caller", "commands", b"commands", "expire", b"expire", "first_seq", b"first_seq", "received_below", b"received_below", "register", b"register", "session", b"session", "timeouts", b"timeouts"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["caller", b"caller", "commands", b"commands", "effects", b"effects", "expire", b"expire", "first_seq", b"first_seq", "received_below", b"received_below", "register", b"register", "session", b"session", "timeouts", b"timeouts"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -45,6 +45,8 @@ class Frame:
     timeouts: Sequence[Timeout] = ()
     caller: Caller | None = None
     """The user of the commands or of the new session. None if access control is off."""
+    effects: Sequence[bytes] = ()
+    """One for each command or timeout (``effects.py``). Without those, the parts of a large effect that follows."""
 
 
 @frozen
@@ -75,6 +77,14 @@ class Gap:
     session: int
     first_seq: int
     next_seq: int
+
+
+@frozen
+class Stale:
+    """A command or timeout lacks an effect that fits the state. The frame stopped there, and the gate repeats it."""
+
+    session: int
+    """0 for timeouts."""
 
 
 @frozen
@@ -127,4 +137,6 @@ class Refused:
     reason: str
 
 
-FrameOutcome: TypeAlias = Executed | Gap | Overloaded | Expired | Registered | Ended | TimedOut | Refused
+FrameOutcome: TypeAlias = (
+    Executed | Gap | Stale | Overloaded | Expired | Registered | Ended | TimedOut | Refused
+)

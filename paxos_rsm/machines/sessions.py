@@ -6,6 +6,7 @@ snapshot with the user's state and the applied slot (rule 7).
 
 - *Commands* below the session's ``next_seq`` are duplicates. If a frame *starts* above it, there is a gap, and nothing
   is executed. By a frame without commands, a server asks whether everything that it has sent is in the log.
+- *Effects.* A frame stops at a command whose effect is stale (``effects.py``). That command keeps its sequence number.
 - *Results* of ``received_below <= seq < next_seq`` are kept, as the machine returned them. Every frame, even a refused
   one, says which results its client has received.
 - *Sessions* end with an Expire that names the last executed command. There is no clock here: its proposer has to watch
@@ -38,6 +39,7 @@ from paxos_rsm.machines.base import (
     TimedStateMachine,
     Timer,
 )
+from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.frames import (
     BadFrame,
     Ended,
@@ -49,6 +51,7 @@ from paxos_rsm.machines.frames import (
     Overloaded,
     Refused,
     Registered,
+    Stale,
     TimedOut,
 )
 from paxos_rsm.machines.session_snapshots import SessionState, SessionsView, packed
@@ -127,6 +130,8 @@ class SessionMachine:
             self._apply_batch = self._apply_each
         self._apply_as = machine.apply_as if isinstance(machine, GuardedStateMachine) else None
         self._timed = machine if isinstance(machine, TimedStateMachine) else None
+        self.with_effects = machine if isinstance(machine, EffectStateMachine) else None
+        """The user's machine, if the log has the effects of its commands."""
         self._begin_query: Callable[[bytes], bytes | Iterator[bytes]] = getattr(
             machine, "begin_query", machine.query
         )
@@ -221,6 +226,8 @@ class SessionMachine:
         session = self._sessions.get(frame.session)
         first_seq, caller = frame.first_seq, frame.caller
         if session is None:
+            if frame.effects and not frame.session and self.with_effects is not None:
+                self._call(Position(slot, index), 1, "", self.with_effects.add_parts, frame.effects)
             return Expired(frame.session, first_seq)
         commands = frame.commands
         if (
@@ -249,12 +256,17 @@ class SessionMachine:
             if end_seq - session.received_below > self._results_max:
                 return Overloaded(frame.session, first_seq, next_seq)
             known = next_seq - first_seq
-            results = self._run(
-                commands[known:] if known else commands, Position(slot, index + known), caller
-            )
+            new, at = commands[known:] if known else commands, Position(slot, index + known)
+            if self.with_effects is None:
+                results = self._run(new, at, caller)
+            else:
+                apply = self.with_effects.apply_effects
+                results = self._call(at, len(new), "", apply, caller, new, frame.effects[known:], at)
             session.results += results
-            session.next_seq = end_seq
+            session.next_seq += len(results)
             self._tally += len(session.results)
+            if session.next_seq < end_seq:
+                return Stale(frame.session)
         if first_seq < next_seq:
             first_seq = max(first_seq, session.received_below)
             start = first_seq - session.received_below
@@ -290,7 +302,13 @@ class SessionMachine:
     def _time_out(self, frame: Frame, at: Position) -> FrameOutcome:
         if self._timed is None:
             return Refused("the state machine has no timers")
-        self._call(at, 1, " in time_out, before that command", self._timed.time_out, frame.timeouts, at)
+        where = " in time_out, before that command"
+        if self.with_effects is None or not frame.effects:
+            self._call(at, 1, where, self._timed.time_out, frame.timeouts, at)
+        elif not self._call(
+            at, 1, where, self.with_effects.apply_timeouts, frame.timeouts, frame.effects, at
+        ):
+            return Stale(0)
         return TimedOut(len(frame.timeouts))
 
     def take_timers(self) -> Sequence[Timer | OneShot]:

@@ -3,12 +3,18 @@
 import logging
 import typing
 from collections.abc import Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from paxos_rsm.objects.leasing import END, RENEW
 from paxos_rsm.objects.methods import METHOD, Marked, Method
 from paxos_rsm.objects.packing import Packing
-from paxos_rsm.objects.pitfalls import constants_in_state, lost_methods, wrong_defaults, wrong_wrapper
+from paxos_rsm.objects.pitfalls import (
+    constants_in_state,
+    lost_methods,
+    unsupported_declarations,
+    wrong_defaults,
+    wrong_wrapper,
+)
 from paxos_rsm.objects.retired import Retired
 from paxos_rsm.objects.state.annotations import attributes_of
 from paxos_rsm.objects.state.editions import NEWEST, Edition
@@ -19,8 +25,6 @@ from paxos_rsm.objects.watching import EventQuery
 
 LEASE_FUNCTIONS = {RENEW: "_Replicated__renew_lease", END: "_Replicated__end_lease"}
 """Methods of Replicated. Their names are private, so that users' classes can use the plain ones."""
-
-C = TypeVar("C", bound=type)
 
 log = logging.getLogger(__name__)
 
@@ -52,7 +56,8 @@ class Definition:
         if any(shape.has_records and not shape.is_collection for shape in self.shapes.values()):
             lend_attributes(cls)
         self.properties = {name: value for name, value in declared.items() if isinstance(value, property)}
-        """The properties whose setters and deleters commands can use."""
+        self.unused_setters: set[str] = set()
+        """The properties that commands of ``Edition.PLAIN_PYTHON`` cannot set or delete (``replay/determinism.py``)."""
         self.methods: dict[str, Method] = {}
         self.calls: dict[bytes, Method] = {}
         """The methods by the names in calls."""
@@ -87,13 +92,11 @@ class Definition:
         self.retired = {
             name for value in declared.values() if isinstance(value, Retired) for name in value.names
         }
-        """The commands and attributes that will be removed."""
-        if unknown := self.retired - self.shapes.keys() - self.methods.keys():
-            raise TypeError(f"{self.name} has no {min(unknown)}; remove it from Retired(...), too")
+        """The commands, attributes and fields that will be removed. The class may lack them already."""
         self._look_for_pitfalls()
 
     def _look_for_pitfalls(self) -> None:
-        self.object_to(*lost_methods(self.cls))
+        self.object_to(*lost_methods(self.cls), *unsupported_declarations(self))
         self.object_to(*getattr(self.cls, "_wrong_constants", tuple)())  # of a ready-made object
         for method in self.methods.values():
             self.object_to(*wrong_defaults(method))
@@ -149,9 +152,3 @@ def definition_of(cls: type) -> Definition:
     if found is None:
         found = _DEFINITIONS[cls] = Definition(cls)
     return found
-
-
-def in_coming_edition(cls: C) -> C:
-    """Lets a class declare the types of ``Edition.EFFECTS``. Only for tests, because no server begins that edition."""
-    _DEFINITIONS[cls] = Definition(cls, Edition.EFFECTS)
-    return cls

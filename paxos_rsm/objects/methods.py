@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, MappingView, Sequence
 from copy import copy, deepcopy
 from enum import Enum, IntEnum
-from functools import cached_property, partial
+from functools import partial
 from inspect import Parameter, Signature, unwrap
 from types import FunctionType, GenericAlias, MethodType
 from typing import Any, NamedTuple, get_args, get_origin
@@ -99,6 +99,7 @@ class Method:
         self.name = self.__name__ = name
         self.function, self.is_command, self.raises, self.since, alias, made = self._marked = marked
         self._edition = edition
+        self._in_editions = {edition: self}
         for base in owner.__mro__ if edition else ():  # an override may call `super()`
             inherited = getattr(vars(base).get(name), METHOD, marked).raises
             self.raises += tuple(each for each in inherited if each not in self.raises)
@@ -126,7 +127,7 @@ class Method:
         has_encodings = any(encoding_of(each, edition) for each in types)
         self._types = types if any((has_encodings, *self._validators, *self._is_lossy)) else None
         """The types of the arguments. None: msgspec encodes all of them as they are."""
-        self._limits = limits_of(parameters, self.title) if edition else None
+        self._limits = limits_of(parameters, self.title) if edition >= Edition.EFFECTS else None
         is_optional = [_default_of(each) is not msgspec.NODEFAULT for each in parameters]
         is_plain = is_optional == sorted(is_optional) and not any(
             each.kind in VARIADIC for each in parameters
@@ -347,21 +348,9 @@ class Method:
 
     def in_edition(self, edition: Edition) -> "Method":
         """Returns the command as an edition executes it."""
-        if not edition:
-            return self._in_first_edition
-        return self if edition >= Edition.EFFECTS or self._limits is None else self._without_limits
-
-    @cached_property
-    def _without_limits(self) -> "Method":
-        """Earlier logs have calls that exceed the limits, and that were executed."""
-        made = copy(self)
-        made._limits = None
-        made.run = made._runner(self._order)
-        return made
-
-    @cached_property
-    def _in_first_edition(self) -> "Method":
-        return Method(self._owner, self.name, self._marked, Edition.FIRST)
+        if edition not in self._in_editions:
+            self._in_editions[edition] = Method(self._owner, self.name, self._marked, edition)
+        return self._in_editions[edition]
 
     def narrowed(self, narrowing: Narrowing) -> "Method":
         """Returns the method as servers execute it that do not know new fields of its arguments and results."""

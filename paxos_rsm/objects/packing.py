@@ -10,7 +10,6 @@ from typing import Any
 
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.nondeterministic_exceptions import fatal_in
 from paxos_rsm.objects.state.shapes import Shape
 from paxos_rsm.objects.state.stack import with_room
 from paxos_rsm.objects.state.value_caches import without_filling
@@ -138,10 +137,10 @@ class Packing:
         """Calls a function of the author, and ``then`` with its result."""
         try:
             return with_room(without_filling, lambda: then(function(given)))
-        except (Exception, SystemExit) as caught:
+        except MemoryError:
+            raise
+        except Exception as caught:
             error = caught
-        if fatal := fatal_in(error):
-            raise fatal
         where = extract_tb(error.__traceback__, limit=-1)[-1]
         told = f": {error}" if isinstance(error, TypeError) else ""  # others may contain values
         raise PackingFailed(

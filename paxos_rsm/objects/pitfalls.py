@@ -5,11 +5,22 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property, partialmethod
 from types import FunctionType
-from typing import Any, ClassVar, Final, get_origin
+from typing import TYPE_CHECKING, Any, ClassVar, Final, get_origin
+
+from msgspec.inspect import CustomType
 
 from paxos_rsm.objects.methods import METHOD, Method
 from paxos_rsm.objects.state.annotations import hints_as_far_as_known
+from paxos_rsm.objects.state.encodings import Encoding, kinds_in
+from paxos_rsm.objects.state.models import unsupported_in
+from paxos_rsm.objects.state.variants import is_constant
 
+if TYPE_CHECKING:
+    from paxos_rsm.objects.definition import Definition
+
+RESERVED = frozenset(["_has_edition", "_is_lease", "_own_journal", "_timers", "_timers_made"])
+"""Private names of Replicated."""
+FACTORY = "a defaultdict in the state needs a constant default; write `defaultdict(lambda: VALUE)`, or use setdefault"
 WRAPPERS_MAX = 10
 """Levels of decorators that are searched for a command."""
 
@@ -68,6 +79,37 @@ def wrong_defaults(method: Method) -> Iterator[str]:
                 f"{method.title}: the default of `{each.name}` does not have its type; "
                 f"write `{each.name}: TYPE | None = None` ({place_of(method.function)})"
             )
+
+
+def _classes_in(annotation: Any) -> list[Any]:
+    classes = [kind.cls for kind in kinds_in(annotation) if hasattr(kind, "cls")]
+    return [cls.cls if isinstance(cls, type) and issubclass(cls, Encoding) else cls for cls in classes]
+
+
+def unsupported_declarations(definition: "Definition") -> Iterator[str]:
+    """Yields a sentence for each name or type of a class that would lose data, or fail at the call."""
+    for cls in [each for each in definition.cls.__mro__ if hasattr(each, "_own_journal")][:-1]:  # subclasses
+        for name in sorted(RESERVED & {*vars(cls), *inspect.get_annotations(cls)}):
+            yield f"{cls.__name__}.{name}: Replicated uses this name; choose another one"
+    for name, shape in definition.shapes.items():
+        factory = getattr(getattr(definition.cls, name, None), "default_factory", None)
+        if factory and not is_constant(factory):
+            yield f"{definition.name}.{name}: {FACTORY}"
+        for cls in _classes_in(shape.encoded):
+            yield from unsupported_in(cls, is_stored=True)
+    for method in definition.methods.values():
+        where = place_of(method.function)
+        if any(BaseExceptionGroup in getattr(each, "__mro__", ()) for each in method.raises):
+            yield f"{method.title}: an ExceptionGroup cannot be sent; raise one exception with a list ({where})"
+        for annotation in (method.returned, *(each.annotation for each in method.parameters)):
+            for kind in kinds_in(annotation):
+                if isinstance(kind, CustomType) and issubclass(kind.cls, Encoding):
+                    yield from unsupported_in(kind.cls.cls, is_stored=False)
+                elif isinstance(kind, CustomType) and kind.cls is not object:
+                    yield (
+                        f"{method.title}: a {kind.cls.__name__} cannot be sent; declare a dataclass, a pydantic model, "
+                        f"or a built-in type such as str or list[int] ({where})"
+                    )
 
 
 def constants_in_state(cls: type, attributes: dict[str, Any]) -> Iterator[str]:

@@ -127,7 +127,9 @@ class Replicated:
         state[name] = value
 
     def __is_property(self, name: str) -> bool:
-        return name in definition_of(type(self)).properties and self._has_edition(Edition.PLAIN_PYTHON)
+        definition = definition_of(type(self))
+        since = Edition.EFFECTS if name in definition.unused_setters else Edition.PLAIN_PYTHON
+        return name in definition.properties and self._has_edition(since)
 
     def __delattr__(self, name: str) -> None:
         if self.__is_property(name):

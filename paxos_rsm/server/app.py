@@ -48,12 +48,13 @@ from paxos_rsm.core.wal.files import FileSystem, RealFiles
 from paxos_rsm.errors import ConfigError, PaxosRsmError, ResourceExhausted
 from paxos_rsm.etcd.services import EtcdServices
 from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.server.assembly import ServerHost, make_replica
 from paxos_rsm.server.bootstrap.joining import publish_addresses
 from paxos_rsm.server.bootstrap.lone_founder import give_way, must_give_way
 from paxos_rsm.server.bootstrap.machine_code import MachineCode, users_machines
-from paxos_rsm.server.bootstrap.machine_loading import check_machine, check_source, load_machine, load_store
+from paxos_rsm.server.bootstrap.machine_loading import check_machine, load_machine, load_store
 from paxos_rsm.server.bootstrap.other_members import record_others
 from paxos_rsm.server.bootstrap.preparation import prepared
 from paxos_rsm.server.http_server import HttpServer
@@ -83,6 +84,7 @@ if TYPE_CHECKING:
     from paxos_rsm.objects import Replicated
     from paxos_rsm.objects.remote import AsyncObject
     from paxos_rsm.server.monitoring.metrics import Metrics
+    from paxos_rsm.server.objects.contained import ContainedExecutor
 
 T = TypeVar("T")
 
@@ -132,6 +134,7 @@ class Server:
         self._certificates: asyncio.Task[None] | None = None
         self._code: MachineCode | None = None
         self._embedded: EmbeddedCalls | None = None
+        self._executor: ContainedExecutor | None = None
         self._had_leader = False
         self._starting: asyncio.Task[None] | None = None
         self._served = False
@@ -169,10 +172,11 @@ class Server:
         self.config.validate()
         config = self.config
         require_all_free(config)
+        of_server = system.descriptors() if self._host.owns_process else set()
         machine = self._machine = self._choose_machine()
+        if self._host.owns_process and isinstance(machine, EffectStateMachine):
+            self._contain(machine, system.descriptors() - of_server)
         machines = users_machines(machine)
-        classes = [type(getattr(each, "object", each)) for each in machines]
-        check_source(classes, is_alone="," not in config.initial_cluster)
         directory = await self._take_directory(config)
         if await asyncio.to_thread(must_give_way, self.config, directory, machine):
             self._directory = None
@@ -222,6 +226,17 @@ class Server:
             },
         )
         log_security(config)
+
+    def _contain(self, machine: Any, kept: set[int]) -> None:
+        """Lets another process run the commands of the objects. It keeps the descriptors that their modules opened."""
+        from paxos_rsm.server.objects.contained import ContainedExecutor
+
+        def on_failed(error: Exception) -> None:
+            if self._replica_loop is not None:
+                self._replica_loop.on_failed(error)
+
+        self._executor = ContainedExecutor(machine.objects, self.config.tuning, kept, on_failed)
+        machine.use_executor(self._executor)
 
     async def _take_directory(self, config: ServerConfig) -> DataDirectory:
         """Finds out which member this server is, and opens its directory."""
@@ -427,6 +442,8 @@ class Server:
             for part in (self._directory, self._tracing, self._audit):
                 if part is not None:
                     steps.push_async_callback(in_thread, part.close)
+            if self._executor is not None:
+                steps.callback(self._executor.close)
             if loop is not None:
                 steps.push_async_callback(loop.stop)
             if self._grpc is not None:
@@ -531,7 +548,7 @@ async def _serve(
         replica.watch_leader(manager.set_leader)
         recording.append(asyncio.create_task(record_others(replica, directory)))
 
-    server = Server(config, host=ServerHost(files, watch=watch))
+    server = Server(config, host=ServerHost(files, watch=watch, owns_process=True))
 
     def reload() -> None:
         log.info("SIGHUP: certificates are read again; a change of other settings needs a restart")

@@ -61,6 +61,8 @@ class ServerHost:
     """Whether a thread can tell the peers that this server is alive while its event loop is busy."""
     watch: Callable[[ReplicaLoop, DataDirectory], None] = lambda loop, directory: None
     """Called with the replica before it starts. Simulated worlds check everything that it writes and sends."""
+    owns_process: bool = False
+    """Whether the server may fork and use signals, to limit the calls of replicated objects."""
 
 
 async def make_replica(

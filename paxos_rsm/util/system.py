@@ -177,6 +177,11 @@ def open_descriptors() -> int:
     return len(os.listdir("/dev/fd"))
 
 
+def descriptors() -> set[int]:
+    """Returns the file descriptors that this process has open."""
+    return {int(name) for name in os.listdir("/dev/fd") if os.path.exists(f"/dev/fd/{name}")}
+
+
 def clock_is_synchronised() -> bool | None:
     """Whether NTP or a similar service keeps the clock synchronised. None: the system does not say."""
     state = _clock_state() if sys.platform == "linux" and _is_survived(_clock_state) else -1

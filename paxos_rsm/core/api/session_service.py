@@ -562,8 +562,8 @@ class SessionCall:
             )
         if frame.HasField("register") or frame.HasField("expire") or frame.timeouts:
             raise InvalidArgument("a client's frame holds commands only; open sessions with Open")
-        if frame.HasField("caller"):
-            raise InvalidArgument("a client's frame must not name a caller; the server determines it")
+        if frame.HasField("caller") or frame.effects:
+            raise InvalidArgument("a client's frame must not have a caller or effects; the servers add them")
         if frame.session != self.session or not frame.session:
             raise InvalidArgument(
                 f"the frame is of session {frame.session}, but session {self.session} is open on this stream"

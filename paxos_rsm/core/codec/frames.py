@@ -34,6 +34,7 @@ def decode_frame(data: bytes) -> Frame | BadFrame:
         expire,
         tuple(map(_timeout_from_pb, message.timeouts)),
         caller,
+        tuple(message.effects),
     )
 
 
@@ -61,6 +62,7 @@ def encode_frame(frame: Frame) -> bytes:
             for each in frame.timeouts
         ],
         caller=None if frame.caller is None else caller_to_pb(frame.caller),
+        effects=frame.effects,
     ).SerializeToString()
 
 
@@ -80,6 +82,11 @@ def caller_to_pb(caller: Caller) -> pb.Caller:
 def caller_field(caller: Caller) -> bytes:
     """Encodes the field that a server appends to an encoded frame without a caller."""
     return pb.Frame(caller=caller_to_pb(caller)).SerializeToString()
+
+
+def effects_field(effects: Iterable[bytes]) -> bytes:
+    """Encodes the field that the leader appends to an encoded frame."""
+    return pb.Frame(effects=effects).SerializeToString()
 
 
 def register_frame(nonce: int, timeout_ms: int, caller: Caller | None = None) -> bytes:

@@ -9,6 +9,7 @@ A slow or full log must not make a session look silent:
 - Time only counts once the frames that reached the leader in that time are applied (:class:`Backlog`).
 - A frame that the leader drops, because its queue is full, also shows that its session is alive.
 - A session that is attached to the leader is alive, wherever its frames wait.
+- A session whose frames wait in the gate is alive (``gate.py``).
 """
 
 from collections.abc import Container, Iterable
@@ -69,11 +70,17 @@ class Expiry:
                 self._seen.pop(frame.session, None)
 
     def tick(
-        self, leading: bool, machine: SessionMachine, lag_ticks: int = 0, attached: Container[int] = ()
+        self,
+        leading: bool,
+        machine: SessionMachine,
+        lag_ticks: int = 0,
+        attached: Container[int] = (),
+        held: Container[int] = (),
     ) -> list[bytes]:
         """Returns the Expire frames to propose, about once a second. Forgets everything while not leading.
 
-        ``lag_ticks`` is that of the :class:`Backlog`. ``attached`` has the sessions of this server.
+        ``lag_ticks`` is that of the :class:`Backlog`. ``attached`` has the sessions of this server, and ``held`` those
+        with frames in the gate.
         """
         if not leading:
             self._seen = {}
@@ -86,7 +93,7 @@ class Expiry:
         frames: list[bytes] = []
         for info in machine.sessions():
             slot, since = self._seen.get(info.session, (-1, 0))
-            if slot != info.last_active_slot or info.session in attached:
+            if slot != info.last_active_slot or info.session in attached or info.session in held:
                 since = now
             elif (now - lag_ticks - since) * self._tick_ms >= info.timeout_ms:
                 frames.append(encode_frame(Frame(expire=Expire(info.session, info.last_seq))))

@@ -20,6 +20,7 @@ from paxos_rsm.core.paxos.messages import (
     Accepted,
     Envelope,
     FetchSnapshot,
+    Forward,
     Heartbeat,
     HeartbeatReply,
     Message,
@@ -36,6 +37,7 @@ from paxos_rsm.core.paxos.types import Ballot, Batch, Entry, NodeId, Route, Slot
 from paxos_rsm.core.replica.comparison import Comparison, Difference, StateVerdict
 from paxos_rsm.core.replica.expiry import Backlog, Expiry
 from paxos_rsm.core.replica.forked_logs import LogForked, LogSamples
+from paxos_rsm.core.replica.gate import Gate
 from paxos_rsm.core.replica.local_sessions import Attachment, LocalSessions, SessionSink, expired_sentence
 from paxos_rsm.core.replica.member_requests import MemberRequests
 from paxos_rsm.core.replica.notices import Notices
@@ -47,7 +49,7 @@ from paxos_rsm.core.replica.timers import TWINS_LEVEL, Timers
 from paxos_rsm.core.replica.transfer import SnapshotTask, Transfer
 from paxos_rsm.errors import InvariantViolation, SessionExpired, Unavailable
 from paxos_rsm.machines.base import Caller, NewForm
-from paxos_rsm.machines.frames import Executed
+from paxos_rsm.machines.frames import Executed, Stale
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.machines.slices import Slices
 from paxos_rsm.util.structs import mutable
@@ -174,6 +176,9 @@ class Replica:
         self.notices = notices
         """None if the state machine needs no notices."""
         self._time_is_due = False
+        self._gate: Gate | None = None
+        """Exists while this server leads, if its state machine has effects."""
+        self._ask_turn = ask_turn
         self.has_caught_up = False
         """Whether a linearizable read has succeeded since the start. Until then the state may be very old."""
 
@@ -199,6 +204,9 @@ class Replica:
                 self.timer_requests.asked(sender, message)  # type: ignore[arg-type]
             elif kind is TimerReply:
                 self.timer_requests.answered(message)  # type: ignore[arg-type]
+            elif kind is Forward and self.machine.with_effects is not None and self.node.proposer.leading:
+                frames = message.frames  # type: ignore[union-attr]
+                self._expiry.dropped(frames[self._propose(frames) :])
             else:
                 step(sender, message)
         if needs_turn or self.node.is_stirred:
@@ -259,7 +267,8 @@ class Replica:
         mine = leading is not None and route == self._frames_sent_by
         self.local.tick(self.resend_ticks, mine)
         lag_ticks = self._backlog.lag_ticks(self.machine.applied_slot)
-        expired = self._expiry.tick(leading is not None, self.machine, lag_ticks, self.local)
+        held = () if self._gate is None else self._gate.held_sessions
+        expired = self._expiry.tick(leading is not None, self.machine, lag_ticks, self.local, held)
         run_out: list[bytes] = []
         if not self.node.log.waits_for_state:
             # While the state is being replaced, the machine must not be used. Timers only run longer.
@@ -272,7 +281,7 @@ class Replica:
             self._padding.changed(leading.next_slot)
         frames = expired + run_out + self._padding.tick(self.machine.applied_slot)
         if frames:
-            self.node.propose(frames)
+            self._propose(frames)
         self.timer_requests.tick()
         latest = self.ticks.now - self.resend_ticks
         for read_id in [n for n, (asked_at, _, _) in self._reads.items() if asked_at <= latest]:
@@ -352,7 +361,10 @@ class Replica:
         self._again = False
         if self._compact_to:
             self._compact()
+        gate = None if self.machine.with_effects is None else self._current_gate()
         self._send_frames()
+        if gate is not None:
+            gate.pump()
         # The first read asks the leader, because only its answer can show a forked log.
         if self._new_reads and (node.route is not None or (self.has_caught_up and node.reads.quorum.are_on)):
             self._next_read += 1
@@ -360,6 +372,8 @@ class Replica:
             self._new_reads = []
             node.read(self._next_read, by_leader=not self.has_caught_up)
         ready = node.ready(clock_us)
+        if gate is not None:
+            gate.note_slots()
         if ready.dropped_frames:
             self._expiry.dropped(ready.dropped_frames)
         if ready.change_replies:
@@ -418,9 +432,29 @@ class Replica:
         # With a full queue, these frames are left from an earlier turn, which has put a notice before them.
         if self.notices is not None and not self._full:  # not simulated: the store has no versions
             local.outgoing.insert(0, timeouts_frame(self.notices.make()))
-        taken = self.node.propose(local.outgoing)
+        taken = self._propose(local.outgoing)
         self._full = taken < len(local.outgoing)
         del local.outgoing[:taken]
+
+    def _propose(self, frames: Sequence[bytes]) -> int:
+        """Does what ``Node.propose`` does, but through the gate of a leader whose state machine has effects."""
+        if self.machine.with_effects is None or self.node.proposer.leading is None:
+            return self.node.propose(frames)
+        gate = self._current_gate()
+        return 0 if gate is None else gate.offer(frames)
+
+    def _current_gate(self) -> Gate | None:
+        """Returns the gate of this leadership. There is none while the state is being replaced."""
+        node, machine, notices = self.node, self.machine.with_effects, self.notices
+        leading = None if node.log.waits_for_state else node.proposer.leading
+        if machine is not None and self._gate is not None and self._gate.leading is not leading:
+            machine.end_rounds()
+            self._gate = self._frames_sent_by = None  # the frames in it are lost
+        if self._gate is None and leading is not None and machine is not None and notices is not None:
+            self._gate = Gate(
+                leading, self.machine, machine, notices, self.settings, node.draw_nonce, self._ask_turn
+            )
+        return self._gate
 
     def _may_notify(self) -> bool:  # not simulated: the store has no versions
         """Whether this server can make a notice.
@@ -468,6 +502,8 @@ class Replica:
                 applied(outcome)
                 if type(outcome) is Executed and outcome.results:
                     self._padding.changed(slot)
+                elif type(outcome) is Stale and self._gate is not None:
+                    self._gate.note_stale(outcome.session)
             self.bytes_since_snapshot += entry_bytes(entry)
         if self.granted and not self.node.log.waits_for_state:
             self._serve_reads()
@@ -495,9 +531,15 @@ class Replica:
         transfer = self.transfer
         if self.node.log.waits_for_state or transfer.fetching or self.machine.applied_slot <= transfer.newest:
             return False
+        if transfer.newest < self._snapshot_wanted:
+            return True
         if transfer.newest < transfer.wanted_from <= self.machine.applied_slot:  # not simulated: rare
             return True
         return self.bytes_since_snapshot >= (self._late_bytes if transfer.sending else self._threshold_bytes)
+
+    @property
+    def _snapshot_wanted(self) -> Slot:
+        return 0 if self.machine.with_effects is None else self.machine.with_effects.snapshot_wanted
 
     @property
     def _threshold_bytes(self) -> int:
@@ -518,7 +560,7 @@ class Replica:
         self.transfer.newest = max(self.transfer.newest, slot)
         self.snapshot_bytes = size
         self.bytes_since_snapshot -= self._bytes_at_snapshot
-        self._compact_to = self._compact_through(slot)
+        self._compact_to = max(self._compact_through(slot), min(self._snapshot_wanted, slot))
         self._compact()
 
     def _fetch_snapshot(self, peer: NodeId, at_least: Slot) -> None:
@@ -639,6 +681,7 @@ class Replica:
             or self.transfer.has_output
             or (bool(self.local.outgoing) and not self._full)
             or self._compact_to > 0
+            or (self._gate is not None and self._gate.needs_turn)
         )
 
     @property

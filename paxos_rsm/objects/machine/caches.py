@@ -1,33 +1,35 @@
 """Keeps what methods cache between calls out of the results of commands.
 
-A cache is not part of the state: a query fills it at one server, and a server that restores a snapshot lacks it. So
-under the strict rules each command begins with empty caches. Queries use a shadow of the object, which has the same
-state and separate caches. It lasts until the next command, so that queries still profit from them.
+A cache is not part of the state, and an effect does not update it. So each command and each effect empties the caches.
+Queries use a shadow of the object, which has the same state and separate caches. It lasts until the next change.
 
-Before the strict rules, the caches that commands fill stay, as they did in the releases that wrote such logs.
+Before the strict rules (``replay/``), the caches that commands fill stay, as in the releases that wrote such logs.
 """
 
+import decimal
 import sys
-from collections.abc import Callable, MutableMapping, MutableSequence, MutableSet
+from collections.abc import Callable, Iterator, MutableMapping, MutableSequence, MutableSet
+from contextlib import suppress
 from copy import deepcopy
-from functools import cache, partial
+from functools import partial
 from inspect import getattr_static, signature
-from types import FunctionType, GetSetDescriptorType, MemberDescriptorType
+from types import FunctionType, GetSetDescriptorType, MemberDescriptorType, ModuleType
 from typing import Any, TypeAlias
 
-from paxos_rsm.objects.analysis.used_code import UsedCode
-from paxos_rsm.objects.definition import definition_of
+from msgspec.inspect import DecimalType
+
+from paxos_rsm.objects.definition import Definition, definition_of
+from paxos_rsm.objects.state.annotations import signature_of
 from paxos_rsm.objects.state.constants import static_attribute
+from paxos_rsm.objects.state.encodings import Encoding, fields_in, known
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.nondeterministic_exceptions import catches_accidents
-from paxos_rsm.objects.state.source_code import with_inner
+from paxos_rsm.objects.state.shapes import EventsShape
+from paxos_rsm.objects.state.source_code import functions_in
 from paxos_rsm.objects.state.value_caches import FILLED, empty, note_fillings, without_filling
 
 Run: TypeAlias = Callable[..., bytes]
 """See :attr:`Method.run`."""
 
-BY_HAND = frozenset(["vars", "__dict__", "__setattr__"])
-"""Names by which code can set an attribute that is not part of the state."""
 NOT_CACHING = (FunctionType, staticmethod, classmethod, property, GetSetDescriptorType, MemberDescriptorType)
 EXACT = ("str", "bytes", "int", str, bytes, int)
 """Annotations of arguments that are alike if they are equal, unlike 1 and 1.0."""
@@ -36,26 +38,35 @@ EXACT = ("str", "bytes", "int", str, bytes, int)
 class Caches:
     """The caches that the objects of a class may use."""
 
-    def __init__(self, replicated: Any, code: UsedCode) -> None:
+    def __init__(self, replicated: Any) -> None:
         """``replicated``: a new object."""
+        definition = definition_of(type(replicated))
+        values = list(dict.fromkeys(classes_in(definition)))
         members = {name: static_attribute(type(replicated), name) for name in dir(type(replicated))}
         cached = {name for name, each in members.items() if _may_cache(each) and not name.startswith("__")}
         self._attributes = frozenset(vars(replicated).keys() - cached)
         """Those of a new object. Others are caches."""
-        undeclared = self._attributes - definition_of(type(replicated)).shapes.keys() - {"_journal"}
+        undeclared = self._attributes - definition.shapes.keys() - {"_journal"}
         self._undeclared = {name: vars(replicated)[name] for name in undeclared}
         """The first values of the attributes that ``__init__`` has set beside the state."""
         self._empty = {name: deepcopy(each) for name, each in self._undeclared.items() if _is_empty(each)}
         """Those that are empty collections. Each command gets new ones."""
-        self._functions = [*_memoized_in(code), *filter(_is_memoized, self._undeclared.values())]
+        self._own_functions = list(filter(is_memoized, self._undeclared.values()))
         self._of_values: list[tuple[Any, str]] = []
         """The cached properties of values that commands have filled."""
         self._shadow: tuple[Any, Any] = None, None
         """The object of the last query, and its shadow."""
-        self._noted = [cls for cls in code.values if note_fillings(cls)]
+        self._noted = [cls for cls in values if note_fillings(cls)]
         """The classes of values with cached properties."""
-        self.exist = bool(cached or self._empty or self._noted or self._functions or _sets_attributes(code))
-        """Whether there may be any. If not, calls need nothing of this class."""
+        self._has_attributes = bool(cached or self._empty or self._noted)
+        self.near_class = _memoized_near([type(replicated), *values])
+        self.watch(self.near_class)
+
+    def watch(self, functions: list[Any], *, sets_attributes: bool = False) -> None:
+        """Says which memoized functions to empty from now on."""
+        self._functions = functions + self._own_functions
+        self.exist = bool(self._has_attributes or self._functions or sets_attributes)
+        """Whether there may be any caches. If not, calls need nothing of this class."""
 
     def command(self, run: Run) -> Run:
         """Returns what executes a command without the caches of other calls."""
@@ -128,19 +139,7 @@ def _may_cache(member: Any) -> bool:
     return hasattr(type(member), "__get__") and not isinstance(member, NOT_CACHING)
 
 
-@cache
-def _sets_attributes(used: UsedCode) -> bool:
-    codes = [code for each in filter(used.is_written, used.of_all) for code in with_inner(each.__code__)]
-    return any(BY_HAND.intersection(code.co_names) for code in codes if not code.co_name.startswith("__"))
-
-
-@cache
-def _memoized_in(used: UsedCode) -> list[Any]:
-    """Returns the functions whose caches may change a result."""
-    return [each for each in used.of_all if _is_memoized(each) and not _is_pure(each, used)]
-
-
-def _is_memoized(each: Any) -> bool:
+def is_memoized(each: Any) -> bool:
     """Whether it is a function with the interface of ``lru_cache``, and not one of the standard library."""
     if isinstance(each, type) or not callable(each) or getattr_static(each, "cache_clear", None) is None:
         return False
@@ -149,22 +148,42 @@ def _is_memoized(each: Any) -> bool:
     return str(each.__module__).partition(".")[0] not in sys.stdlib_module_names
 
 
-def _is_pure(memoized: Any, used: UsedCode) -> bool:
-    """Whether the cache of a function cannot change a result, as that of ``compiled(pattern: str)``.
+def _memoized_near(classes: list[type]) -> list[Any]:
+    """Returns the memoized functions that may read the state: of some classes, their modules, and modules in those."""
+    modules = [sys.modules.get(cls.__module__) for each in classes for cls in each.__mro__]
+    members = [each for module in filter(_is_users, dict.fromkeys(modules)) for each in vars(module).values()]
+    members += [each for module in filter(_is_users, members) for each in vars(module).values()]
+    members += [each for cls in classes for _, each in functions_in(cls)]
+    for each in members:  # also goes through those that it adds
+        if type(each) is FunctionType and hasattr(each, "__wrapped__"):
+            members.append(each.__wrapped__)
+    return list({id(each): each for each in members if is_memoized(each) and _may_get_state(each)}.values())
 
-    Its arguments cannot lead to the state, it reads no constant that the log may change, it does not shorten its own
-    recursion, and it cannot cache a result of an accident.
-    """
-    function = getattr(memoized, "__wrapped__", None)
-    if not isinstance(function, FunctionType) or function.__closure__:
-        return False
-    called = list(filter(used.is_written, used.of(function)))
-    names = {name for each in called for code in with_inner(each.__code__) for name in code.co_names}
-    if any(map(catches_accidents, called)) or not names.isdisjoint(used.constants):
-        return False
-    try:
-        parameters = signature(function).parameters.values()
-    except NameError:  # in an annotation
-        return False
-    is_recursive = any(function.__name__ in each.co_names for each in with_inner(function.__code__))
-    return not is_recursive and all(each.annotation in EXACT for each in parameters)
+
+def _is_users(module: Any) -> bool:
+    package = module.__name__.partition(".")[0] if type(module) is ModuleType else "paxos_rsm"
+    return package != "paxos_rsm" and package not in sys.stdlib_module_names
+
+
+def _may_get_state(memoized: Any) -> bool:
+    """Whether a function may get a part of the state, unlike ``compiled(pattern: str)``."""
+    with suppress(NameError, ValueError):  # in an annotation, or there is no signature
+        return any(each.annotation not in EXACT for each in signature(memoized).parameters.values())
+    return True
+
+
+def classes_in(definition: Definition) -> Iterator[type]:
+    """Yields the classes in the types of the state, of arguments and of results, with their bases."""
+    annotations = [
+        shape.event if isinstance(shape, EventsShape) else definition.annotations[name]
+        for name, shape in definition.shapes.items()
+    ]
+    for method in definition.methods.values():
+        parameters, returned = signature_of(method.function, definition.cls)
+        annotations += [returned, *(each.annotation for each in parameters)]
+    for annotation in annotations:
+        for kind, _ in fields_in(known(annotation)):
+            cls: Any = decimal.Decimal if isinstance(kind, DecimalType) else getattr(kind, "cls", None)
+            if isinstance(cls, type) and issubclass(cls, Encoding):
+                cls = cls.cls
+            yield from getattr(getattr(cls, "__origin__", cls), "__mro__", ())

@@ -5,6 +5,7 @@ of the log does not depend on their number.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from decimal import getcontext
 from functools import partial
 from hashlib import blake2b
 from itertools import chain
@@ -18,6 +19,8 @@ from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.slices import cut
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.folder import Folder, Placed
+from paxos_rsm.objects.machine.caches import Caches
+from paxos_rsm.objects.machine.calls import Calls
 from paxos_rsm.objects.machine.object_machine import ObjectMachine, framed, unframed
 from paxos_rsm.objects.methods import refusal
 from paxos_rsm.objects.replicated import Replicated
@@ -51,7 +54,7 @@ class ObjectFolder(ObjectMachine):
         self._all_shapes = definition_of(type(replicated)).shapes
         """Also those of attributes that some servers do not have yet."""
         self._folder = Folder()
-        self._folder_machine = _FolderMachine(self._folder)
+        self._folder_calls = _FolderCalls(definition_of(Folder), Caches(self._folder), getcontext(), {})
         super().__init__(replicated)
         if vars(replicated)[TIMERS]:
             raise ConfigError(f"{self._name}.__init__ sets a timer; in a folder, only commands can set them")
@@ -67,8 +70,6 @@ class ObjectFolder(ObjectMachine):
         self._in_order = SortedList()
         """The names of the objects."""
         vars(self._folder).update(_journal=journal, objects=self._objects, in_order=self._in_order)
-        self._folder_machine._take(self._folder)
-        self._tell_journal()  # again, because the folder's machine has told it of its own class
         self._first = self._first_contents(self._all_shapes)
 
     def _first_contents(self, attributes: Iterable[str]) -> dict[str, Any]:
@@ -93,13 +94,21 @@ class ObjectFolder(ObjectMachine):
         for index, command in enumerate(commands, at.index):
             name, _, call = command.partition(b"\0")
             if not name:
-                answers.append(self._folder_machine.apply(call, Position(at.slot, index)))
+                answers += self._folder_calls.execute(self._folder, [call], [(at.slot, index)])
             elif call.startswith(b"_"):
-                answers.append(self._not_callable(call))  # before `_change`, which writes to the object
+                answers.append(self._calls.not_callable(call))  # before `_change`, which writes to the object
             else:
-                run = partial(self._execute, [call], [(at.slot, index)], self._for_clients)
-                answers += self._change(name.decode(errors="replace"), run)
+                answers += self._change(
+                    name.decode(errors="replace"), partial(self._run, call, (at.slot, index))
+                )
         return answers
+
+    def _run(self, call: bytes, position: tuple[int, int]) -> list[bytes]:
+        return self._calls.execute(self.object, [call], [position])
+
+    def title_of(self, call: bytes | Timeout) -> str:
+        """See ObjectMachine."""
+        return super().title_of(call.partition(b"\0")[2] if isinstance(call, bytes) else call)
 
     def _change(self, name: str, run: Callable[[], R]) -> R:
         """Executes a command of an object, which is :attr:`object` meanwhile."""
@@ -117,8 +126,12 @@ class ObjectFolder(ObjectMachine):
         unchanged = len(journal.changes)
         placed.content[TIMERS_MADE] = vars(first)[TIMERS_MADE]
         self.object = placed.object
-        answer = run()
-        self.object = first
+        try:
+            answer = run()
+        finally:
+            if journal.notes is not None:
+                self._caches.clear(self.object)
+            self.object = first
         placed.changed_at = journal.at
         vars(first)[TIMERS_MADE] = placed.content[TIMERS_MADE]
         if journal.deletes:
@@ -131,7 +144,7 @@ class ObjectFolder(ObjectMachine):
         """See ObjectMachine."""
         name, _, call = request.partition(b"\0")
         if not name:
-            return self._folder_machine.query(call)
+            return self._folder_calls.query(self._folder, call, self.executor.limit_query)
         placed: Placed | None = self._objects.get(name.decode(errors="replace"))
         first = self.object
         self.object = first if placed is None else placed.object
@@ -193,10 +206,14 @@ class ObjectFolder(ObjectMachine):
         """See ObjectMachine."""
         for timeout in timeouts:
             run = partial(super().time_out, [timeout], at)
-            if timeout.timer in self._timers:
+            if timeout.timer in self._timers and not self.has_effects:
                 self._change(self._timers[timeout.timer], run)
             else:
                 run()
+
+    def _fire(self, timer: int, at: Position, stopped: str = "") -> bytes:
+        fire = partial(super()._fire, timer, at, stopped)
+        return self._change(self._timers[timer], fire) if self.has_effects else fire()
 
     def _owner(self, timer: int) -> dict[str, Any]:
         name = self._timers.get(timer)
@@ -262,8 +279,8 @@ class ObjectFolder(ObjectMachine):
         return digest.digest()
 
 
-class _FolderMachine(ObjectMachine):
-    """Executes the methods of Folder."""
+class _FolderCalls(Calls):
+    """The methods of Folder."""
 
     def _unknown(self, name: bytes, _what: str) -> bytes:
         shown = name[:100].decode(errors="replace")

@@ -1,16 +1,12 @@
-"""A state machine that runs the methods of a replicated object."""
+"""The state machine of a replicated object."""
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
-from copy import copy
 from datetime import UTC, datetime, timedelta
 from decimal import getcontext
 from functools import partial
 from hashlib import blake2b
-from itertools import count, repeat
-from sys import getrecursionlimit
-from traceback import walk_tb
+from itertools import chain, count, repeat
 from typing import Any, TypeVar
 from zlib import crc32
 
@@ -23,130 +19,96 @@ from paxos_rsm.machines.base import (
     NO_VERSION,
     VERSION,
     BeginStrict,
+    Caller,
     NewForm,
     OneShot,
     Position,
     Timeout,
     Timer,
 )
-from paxos_rsm.objects.analysis.determinism import object_to_differences
-from paxos_rsm.objects.analysis.forms import Form, own_form
-from paxos_rsm.objects.analysis.unlike_python import object_to_unlike_python
-from paxos_rsm.objects.analysis.used_code import used_code
+from paxos_rsm.machines.effects import StateVersion
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.json_calls import ENCODE_CALL, encoded_call
 from paxos_rsm.objects.machine.caches import Caches
-from paxos_rsm.objects.machine.decimals import with_context
-from paxos_rsm.objects.methods import WANTS_DETAILS, CallRefused, Method, Outcome, refusal
+from paxos_rsm.objects.machine.calls import Calls, failure
+from paxos_rsm.objects.machine.executor import Job
+from paxos_rsm.objects.machine.forms import FIRST_VERSION, ClassForm, Form, class_form
+from paxos_rsm.objects.machine.rounds import EffectPart, RunsRounds
+from paxos_rsm.objects.methods import RETURNED, Outcome, refusal
 from paxos_rsm.objects.packing import LEFT_OUT, PackingFailed
 from paxos_rsm.objects.replicated import Replicated, Scheduled
-from paxos_rsm.objects.state.advice import advice_in
 from paxos_rsm.objects.state.constants import with_constants
 from paxos_rsm.objects.state.containers import ENCODE
-from paxos_rsm.objects.state.editions import NEWEST, RELEASED, Edition
-from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, PatchWriter, apply_patches
-from paxos_rsm.objects.state.journal import READ_ONLY, Journal, View
-from paxos_rsm.objects.state.loans import store_loans, with_loans
-from paxos_rsm.objects.state.nondeterministic_exceptions import (
-    CONCERNS_SERVER,
-    fatal_in,
-    is_plain,
-    may_be_accident,
-    noticing,
-)
+from paxos_rsm.objects.state.editions import NEWEST, Edition
+from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, Patch, PatchWriter, apply_patches
+from paxos_rsm.objects.state.journal import Journal, View
+from paxos_rsm.objects.state.loans import store_loans
+from paxos_rsm.objects.state.narrowing import NotYet
 from paxos_rsm.objects.state.shapes import encodable, encoded, with_variant
 from paxos_rsm.objects.state.sizes import estimated_bytes
-from paxos_rsm.objects.state.stack import CALLS_MAX, LARGE, USUAL, counted
 from paxos_rsm.objects.state.value_caches import without_filling
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 LENGTH_BYTES = 4
 LEASES, TIMERS = "_Replicated__leases", "_timers"
-WITHOUT_VALUES = int(Outcome.REFUSED)
-"""From this outcome on, answers are error messages, which depend on the versions of packages."""
 
-REMEDY = (
-    "Install the class that the other servers have. To change a command, keep its earlier form beside the new one; to "
-    "remove something, declare it as Retired first; to change a constant of a module, first make it a class constant "
-    "with the same value (docs/build/changing-a-class.md). If the new code only "
-    "looks different and does the same, delete the file `machine` in the data directory of this server"
-)
+MANUAL = "(docs/build/changing-a-class.md)"
 FORMED = 1 << 31
 """Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
 STRICT = 1 << 30
-"""Stands for a version in the notice that begins the strict rules."""
-FIRST_VERSION = 1
-"""The version of a class, and of each of its methods, unless ``since`` says otherwise."""
+"""Stands for a version in the notice that begins the strict rules (``replay/old_calls.py``)."""
 FIRST_BYTES_MAX = 64 * 1024
 """Largest first value of an attribute in the log. For a larger one, each server takes the value in its class."""
 DECODE_NEW_FORM = msgspec.msgpack.Decoder(tuple[int, Form, dict[str, list[bytes]]]).decode
 """The number of the form, the form, and the first values of its attributes."""
+DECODE_CONDITIONAL = msgspec.msgpack.Decoder(tuple[StateVersion, int, StateVersion, bytes]).decode
+"""An effect in the log: the version and the time from which it was computed, the version after it, and the Effect."""
 
 T = TypeVar("T")
 
 log = logging.getLogger(__name__)
 
 
-class ObjectMachine:
-    """Implements CheckedStateMachine, ClockStateMachine, FormedStateMachine and ObservableStateMachine.
+class ObjectMachine(RunsRounds):
+    """Implements the optional interfaces of a state machine for effects, digests, time, forms and waiting queries.
 
-    The log says which form of the class counts (``forms.py``). This machine does what all servers can do that have this
-    form: it refuses other commands, and its state has no other attributes and fields. base.py has an example.
-
-    No result depends on the process. A call first runs in place. If its outcome may be an accident
-    (``nondeterministic_exceptions.py``), its changes are undone, and it is repeated on another stack (``stack.py``).
-    The *strict rules* change results, so they begin through the log: fixed limits for the depth of calls and values
-    (``nesting.py``), and empty caches for each command (``caches.py``). Earlier commands have Python's limits, as in
-    the releases that executed them.
+    The log says which form of the class counts (``forms.py``). The state has no other attributes and fields than that.
+    The form also names an edition. Before ``Edition.EFFECTS``, every server runs every command (``replay/``).
 
     A snapshot is a sequence of parts, each after its length: the header, then for each attribute its elements
     in lists, and an empty part. The header is a map, so that later versions can add to it.
     """
 
     def __init__(self, replicated: Replicated) -> None:
+        super().__init__({"": self})
         self._definition = definition_of(type(replicated))
         self._name = self._definition.name
-        object_to_differences(self._definition)
-        object_to_unlike_python(self._definition)
         self.objections = self._definition.objections
-        code = used_code(self._definition)
-        self._catching, self._setting_limit = code.catching, code.setting_limit
-        self._caches = Caches(replicated, code)
-        self._decimal_context = getcontext().copy() if code.has_decimals else None
+        self._caches = Caches(replicated)
+        self._decimal_context = getcontext().copy()
         self._has_strict_notice = False
         self._queries_changed = 0
         """The last form that may have changed the results of queries, so that those that wait are repeated."""
         self.version = self._definition.version
         self.versions = {VERSION: self.version}
-        self._own = own_form(self._definition)
+        self._own = class_form(self._definition)
         self.accepts_changes = False
-        """Whether the operator says that changed commands do the same as before."""
-        self.changed = ""
-        """Why this class cannot continue a state of which the log does not say the form. Empty: it can."""
+        """Whether changed commands may replay a log of an earlier edition."""
+        self.may_drop_data = False
+        """Whether stored attributes and fields that the class lacks are dropped with a warning, as in development."""
+        self.changed: Callable[[], str] = str
+        """Returns why this class cannot continue a state of which the log does not say the form. Empty: it can."""
         self.withheld: Collection[str] = ()
         """New commands of this class. They are refused while the log does not say the form: others may lack them."""
+        self.state_version: StateVersion
+        self.changed_form_at = 0
+        """The last slot in which this server has replaced one form by another."""
         self._activate(NO_VERSION)
-        self._reported: set[tuple[str, str]] = set()
+        self._pending_reported: set[str] = set()
         self.packing_error = ""
         """Why the last snapshot does not have the form that the class declares."""
         self._take(replicated)
         self._journal.checksum = 0  # ignores initial values: a newer class may have more
         self.forms = {VERSION: self._own.number}
-
-    def _guarded(self, method: Method) -> Method:
-        """Returns a method as this server executes it."""
-        made = method.narrowed(self._narrowing) if self._narrowing and method.is_command else copy(method)
-        made.needs_own_stack = method.name in self._setting_limit
-        if self._definition.has_records:
-            made.run = with_loans(made.run, self._definition.shapes, is_command=method.is_command)
-        if method.is_command and method.name in self._catching:
-            made.run = noticing(made.run, has_caches=self._caches.exist)
-        if self._caches.exist:
-            made.run = (self._caches.command if method.is_command else self._caches.query)(made.run)
-        if self._decimal_context is not None:
-            made.run = with_context(made.run, self._decimal_context, is_command=method.is_command)
-        made.run = self._with_constants(made.run)
-        return made
 
     def _with_constants(self, function: Callable[..., T]) -> Callable[..., T]:
         return with_constants(self._definition.cls, self._constants, function)
@@ -168,14 +130,9 @@ class ObjectMachine:
         self._journal.narrowing = self._narrowing
         # Servers of the first release have no forms.
         self._journal.all_are_newest = self._form is not None or not self.exists
-        self._journal.is_strict = self._is_strict
+        self._journal.is_strict = self._has_strict_notice or self._edition >= Edition.EFFECTS
         self._journal.edition = self._edition
         self._journal.sizes = {} if self._form is None else self._form.sizes()
-
-    @property
-    def _is_strict(self) -> bool:
-        """Whether the strict rules hold. They also do for a machine without notices, which has no other servers."""
-        return self._has_strict_notice or not self.exists
 
     # ---- calls ---------------------------------------------------------------------------------------------
 
@@ -185,174 +142,15 @@ class ObjectMachine:
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[bytes]:
         """Executes several commands, which is cheaper."""
-        if len(commands) == 1:
-            return self._execute(commands, ((at.slot, at.index),), self._for_clients)
-        arguments = commands, zip(repeat(at.slot), count(at.index)), self._for_clients
-        if self._journal.is_strict and getrecursionlimit() > CALLS_MAX:
-            return LARGE.run(self._execute, *arguments)  # changes the thread once instead of for each command
-        return self._execute(*arguments)
+        return self._calls.execute(self.object, commands, zip(repeat(at.slot), count(at.index)))
 
     def encode_result(self, result: bytes) -> bytes:
         """Returns an answer, which is encoded already."""
         return result
 
-    def _execute(
-        self,
-        commands: Iterable[bytes],
-        positions: Iterable[tuple[int, ...]],
-        methods: Mapping[bytes, Method],
-    ) -> list[bytes]:
-        """Executes commands, each at its position in the log."""
-        journal, begin, replicated = self._journal, self._journal.begin_from_log, self.object
-        answers, error, uses, is_limit_low = [], None, -1, False
-        for command, position in zip(commands, positions):  # noqa: B905  # the keyword is slow
-            name, _, arguments = command.partition(b"\0")
-            method = methods.get(name)
-            if method is None:
-                answers.append(self._not_callable(name))
-                continue
-            journal.at = position
-            mark, checksum = begin(), journal.checksum
-            answer = b""
-            # Under a higher limit, a command could go deeper in place than on other servers.
-            if uses != LARGE.uses:
-                uses = LARGE.uses
-                is_limit_low = not uses % 2 and getrecursionlimit() <= CALLS_MAX
-            if is_limit_low and not method.needs_own_stack:
-                try:
-                    answer = method.run(replicated, arguments)
-                    if journal.unsettled and self._form is not None:
-                        journal.given.check()  # Without a form, some servers may have an earlier release.
-                except BaseException as caught:
-                    answer, error = b"", caught
-            if not answer or uses != LARGE.uses:
-                answer = self._conclude(method, arguments, mark, checksum, error, uses == LARGE.uses)
-                error = None  # its traceback refers to this frame
-            elif journal.unsettled:
-                journal.end(mark)
-            elif mark < 0:
-                journal.changes = READ_ONLY  # as `end` does, but faster
-            journal.checksum = crc32(answer if answer[0] < WITHOUT_VALUES else answer[:1], journal.checksum)
-            answers.append(answer)
-        return answers
-
-    def _conclude(
-        self,
-        method: Method,
-        arguments: bytes,
-        mark: int,
-        checksum: int,
-        error: BaseException | None,
-        is_sure: bool,
-    ) -> bytes:
-        """Undoes a command that has no valid answer in place. Returns the answer that every server gives.
-
-        ``is_sure``: whether Python's limit has stayed the same meanwhile.
-        """
-        journal = self._journal
-        is_own = error is not None and is_plain(error, method.written)
-        if error is not None and not is_own:
-            if fatal := fatal_in(error):
-                with suppress(Exception):  # a change may be half done; the server stops anyway
-                    journal.end(mark, undo=True)
-                raise fatal
-            is_own = not may_be_accident(error)
-        journal.end(mark, undo=True)
-        journal.checksum = checksum
-        if error is not None and is_own and is_sure:
-            return self._answer(method, arguments, error)
-        journal.rewind_random()
-        stack = LARGE if journal.is_strict else USUAL
-        return self._repeated(method, arguments, error, stack.run(self._repeat, method, arguments))
-
-    def _repeat(self, method: Method, arguments: bytes) -> bytes | BaseException:
-        """Executes a command on another stack. Returns its answer, or its exception."""
-        journal = self._journal
-        mark, checksum = journal.begin_from_log(), journal.checksum
-        try:
-            if journal.is_strict:
-                answer = counted(method.run, self.object, arguments)
-            else:
-                answer = method.run(self.object, arguments)
-            if self._form is not None:
-                journal.given.check()
-        except BaseException as error:
-            journal.end(mark, undo=True)
-            journal.checksum = checksum
-            return error
-        journal.end(mark)
-        return answer
-
-    def _repeated(
-        self, method: Method, arguments: bytes, first: BaseException | None, outcome: bytes | BaseException
-    ) -> bytes:
-        """Returns the answer for the outcome of a repetition. ``first`` is the exception of the call in place."""
-        if isinstance(outcome, CONCERNS_SERVER):
-            raise outcome
-        if not isinstance(first, Exception | None) and type(outcome) is not type(first):
-            raise first  # of a signal handler, for example SystemExit
-        return outcome if isinstance(outcome, bytes) else self._answer(method, arguments, outcome)
-
-    def _not_callable(self, name: bytes) -> bytes:
-        if name.startswith(b"_"):
-            return refusal(f"{self._name}: clients cannot call commands whose names begin with an underscore")
-        if self._form is not None and name.decode(errors="replace") in self._form.retired:
-            return refusal(f"{self._name}.{name.decode()} is retired")
-        # A server that has a newer class refuses the command, too, so that all servers give the same answer.
-        return self._unknown(name, "not all servers have the command")
-
     def query(self, request: bytes) -> bytes:
         """Executes a query of the object. If it begins with "?", the answer stays empty until the result is true."""
-        waits = request.startswith(b"?")
-        name, _, arguments = (request[1:] if waits else request).partition(b"\0")
-        method = self._queries.get(name)
-        if method is None:
-            if request.startswith(ENCODE_CALL):
-                return encoded_call(self._definition, request[1:])
-            return self._unknown(name, "this server does not have the query")
-        try:
-            if not waits:
-                return method.run(self.object, arguments)  # faster without the keyword
-            return method.run(self.object, arguments, waits=True)
-        except BaseException as caught:
-            if is_plain(caught, method.written):
-                return self._answer(method, arguments, caught)
-            error = caught
-        if fatal := fatal_in(error):
-            raise fatal
-        if not may_be_accident(error):
-            return self._answer(method, arguments, error)
-        run = partial(method.run, self.object, arguments, waits=waits)
-        return self._repeated(method, arguments, error, LARGE.run(_outcome_of, run))
-
-    def _unknown(self, name: bytes, what: str) -> bytes:
-        shown = name[:100].decode(errors="replace")
-        return refusal(f"{what} {shown!r} of {self._name}; install the class of the caller")
-
-    def _answer(self, method: Method, arguments: bytes, error: BaseException) -> bytes:
-        if isinstance(error, CallRefused):
-            return refusal(f"{method.title}: {error}")
-        if not method.declares(error):
-            # Not the message, which may contain values.
-            frames = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
-            files = {each.written.__code__.co_filename for each in self._definition.methods.values()}
-            own = [each for each in frames if each[0] in files] or frames
-            where = f"{own[-1][0]}:{own[-1][1]}"
-            if (where, type(error).__name__) not in self._reported:
-                self._reported.add((where, type(error).__name__))
-                # The place is also in the text, because tests and simulations show no fields.
-                told = advice_in(error)
-                log.error(
-                    f"a method raised {type(error).__name__} at {where} without declaring it; its changes were undone"
-                    f"{'. ' * bool(told)}{told}",
-                    extra={
-                        "method": f"{self._name}.{method.name}",
-                        "error": type(error).__name__,
-                        "at": where,
-                    },
-                )
-        in_detail = self._edition >= Edition.PLAIN_PYTHON and arguments.startswith(WANTS_DETAILS)
-        return method.raised(error, self._journal.is_strict, in_detail)
+        return self._calls.query(self.object, request, self.executor.limit_query)
 
     @property
     def has_form(self) -> bool:
@@ -361,7 +159,13 @@ class ObjectMachine:
 
     def is_own_form(self, number: int) -> bool:
         """Whether a hash of a form is that of this class, in any edition."""
-        return any(own_form(self._definition, edition).number == number for edition in RELEASED)
+        return number == self._own.number or any(each.number == number for each in self._earlier_forms())
+
+    def _earlier_forms(self) -> list[ClassForm]:
+        from paxos_rsm.objects.replay.old_calls import earlier_form
+
+        editions = () if self._definition.has_records else (Edition.FIRST, Edition.PLAIN_PYTHON)
+        return [earlier_form(self._definition, each) for each in editions]
 
     @property
     def exists(self) -> bool:
@@ -403,28 +207,101 @@ class ObjectMachine:
 
     # ---- effects -------------------------------------------------------------------------------------------
 
-    def run_round(self, calls: Iterable[bytes | Timeout], seed: int) -> list[Effect]:
-        """Returns the effects of calls and timeouts, each on the state after the previous one. Changes nothing.
+    def needs_effect(self, work: bytes | Timeout) -> bool:
+        """See EffectStateMachine. The edition may change before a command is applied, so all of them pass the gate."""
+        return isinstance(work, bytes) or (work.timer > 0 and self._edition >= Edition.EFFECTS)
 
-        This is the work of the executor. ``seed`` decides the numbers of ``self.random``.
-        """
+    def _job_of(self, work: bytes | Timeout, _caller: Caller | None) -> Job | None:
+        return Job([("", work)]) if self.has_effects else None
+
+    def apply_effects(
+        self, _caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
+    ) -> list[bytes]:
+        """See EffectStateMachine."""
+        if self._edition < Edition.EFFECTS:
+            return self.apply_batch(commands, at)
+        answers = []
+        for index, effect in enumerate(effects[: len(commands)], at.index):
+            if (answer := self.apply_if_fresh(self._whole(effect), Position(at.slot, index))) is None:
+                break
+            answers.append(answer)
+        return answers
+
+    def apply_timeouts(self, _timeouts: Sequence[Timeout], effects: Sequence[bytes], at: Position) -> bool:
+        """See EffectStateMachine."""
+        return None not in [self.apply_if_fresh(self._whole(each), at) for each in effects]
+
+    def apply_if_fresh(self, conditional: bytes, at: Position) -> bytes | None:
+        """Applies an effect from the log, and returns its answer. None: it is stale or missing."""
+        if not (conditional and self.has_effects):
+            return None
+        base, time_ms, version, effect = DECODE_CONDITIONAL(conditional)
+        if base != self.state_version or time_ms != self._journal.time_ms:
+            return None
+        mark = self.begin()
+        answer = self.apply_effect(effect, at)
+        self._set_version(version)
+        self._journal.end(mark)
+        return answer
+
+    def _set_version(self, version: StateVersion) -> None:
+        self._journal.record(setattr, self, "state_version", self.state_version)
+        self.state_version = version
+
+    def compute(
+        self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
+    ) -> tuple[bytes, int]:
+        """Does what :meth:`record` does, at a given time. Returns the effect for the log, if any, and the Outcome."""
+        journal, base = self._journal, self.state_version
+        journal.record(setattr, journal, "time_ms", journal.time_ms)
+        journal.time_ms = time_ms
+        if not isinstance(call, bytes) and not self._is_due(call):
+            return b"", Outcome.RETURNED
         mark = self.begin()
         try:
-            return [self.record(call, Position(seed, index)) for index, call in enumerate(calls)]
-        finally:
+            effect = self.record(call, seed, stopped)
+            if unknown := self._not_in_form and self._not_in_form.intersection(
+                _attributes_in(effect.patches)
+            ):
+                raise NotYet(
+                    f"{self._name}.{min(unknown).decode()} is retired, or not all servers have it yet"
+                )
+        except NotYet as error:
             self.end(mark, undo=True)
+            if not isinstance(call, bytes):
+                if str(error) not in self._pending_reported:
+                    self._pending_reported.add(str(error))
+                    log.error("a timer cannot run, and stays pending: %s", error)
+                return b"", Outcome.REFUSED
+            effect = Effect(refusal(f"{self.title_of(call)}: {error}"), [], [])
+        self._set_version(version)
+        return ENCODE((base, time_ms, version, effect.encoded())), effect.answer[0]
 
-    def record(self, call: bytes | Timeout, seed: Position) -> Effect:
-        """Executes a call or the timeout of a timer, and returns its effect. Needs :meth:`begin` and :meth:`end`."""
+    def record(self, call: bytes | Timeout, seed: Position, stopped: str = "") -> Effect:
+        """Executes a call or the timeout of a timer, and returns its effect. Needs :meth:`begin` and :meth:`end`.
+
+        ``seed`` decides the numbers of ``self.random``. With ``stopped``, the call fails for that reason instead.
+        Raises NotYet if the servers cannot execute it in their present form.
+        """
+        if stopped:
+            log.error(
+                "%s%s %s", "" if isinstance(call, bytes) else "a timer failed: ", self.title_of(call), stopped
+            )
         self._journal.begin_notes()
         try:
-            if isinstance(call, bytes):
-                return self._effect(self.apply(call, seed))
-            if self.is_armed(call.timer):  # the clock and forms are no effects
-                self.time_out([call], seed)
-            return self._effect(b"")
+            if not isinstance(call, bytes):
+                return self._effect(self._fire(call.timer, seed, stopped) if self._is_due(call) else RETURNED)
+            return self._effect(
+                failure(f"{self.title_of(call)} {stopped}") if stopped else self.apply(call, seed)
+            )
         finally:
             self._journal.notes = None
+            self._caches.clear(self.object)
+
+    def title_of(self, call: bytes | Timeout) -> str:
+        """Returns ``Class.method`` for a call or the timeout of a running timer."""
+        data = call if isinstance(call, bytes) else self._owner(call.timer)[TIMERS][call.timer].call
+        return f"{self._name}.{_name_in(data)[:100].decode(errors='replace')}"
 
     def _effect(self, answer: bytes) -> Effect:
         patches = PatchWriter(vars(self.object), self._definition.shapes).patches()
@@ -434,6 +311,8 @@ class ObjectMachine:
         """Applies an encoded effect to the state in which it was recorded, and returns its answer. Runs no command."""
         journal, effect = self._journal, DECODE_EFFECT(data)
         journal.at, journal.checksum = (at.slot, at.index), crc32(data, journal.checksum)
+        if self._lacking:
+            effect.patches = _without(self._lacking, effect.patches)
         mark = journal.begin_from_log()
         self._patch(effect)
         journal.end(mark)
@@ -490,7 +369,7 @@ class ObjectMachine:
             if timer == CLOCK:
                 self._journal.time_ms = max(self._journal.time_ms, armed)
             elif isinstance(timeout, NewForm):
-                self._begin_form(timeout.form)
+                self._begin_form(timeout.form, at.slot)
             elif timeout == (VERSION, STRICT):
                 self._begin_strict()
             elif timer == VERSION:
@@ -500,20 +379,33 @@ class ObjectMachine:
                     self._tell_journal()
                     if is_new:
                         self._downgrade(self._shapes)
-            elif self.is_armed(timer) and armed == self._arming(timer) and not self._is_early(timer):
-                call = self._end_timer(timer)
-                self._check_timers([call])
-                self._execute([call], [(at.slot, at.index, timer)], self._commands)
+            elif not self.has_effects and self._is_due(timeout):
+                self._fire(timer, at)
+
+    def _is_due(self, timeout: Timeout) -> bool:
+        timer = timeout.timer
+        return self.is_armed(timer) and timeout.armed == self._arming(timer) and not self._is_early(timer)
+
+    def _fire(self, timer: int, at: Position, stopped: str = "") -> bytes:
+        """Removes a timer and executes its call. Returns the Outcome."""
+        name = _name_in(self._owner(timer)[TIMERS][timer].call)
+        if self.has_effects and name not in self._calls.commands:
+            raise NotYet(f"the class of this server has no command {self._name}.{name.decode()}")
+        call = self._end_timer(timer)
+        if stopped:
+            return bytes([Outcome.FAILED])
+        self._check_timers([call])
+        return self._calls.execute(self.object, [call], [(at.slot, at.index, timer)], by_timer=True)[0][:1]
 
     def _begin_strict(self) -> None:
-        if self.exists and not self._has_strict_notice:  # only an object that exists is in snapshots
+        if self.exists and not self._journal.is_strict:  # only an object that exists is in snapshots
             self._has_strict_notice = True
             self._tell_journal()
             self._caches.clear(self.object)
 
     def strict_notices(self, timer: int = VERSION) -> Sequence[BeginStrict]:
         """See StrictStateMachine."""
-        return () if self._has_strict_notice else (BeginStrict(timer, STRICT),)
+        return () if self._has_strict_notice or self.has_effects else (BeginStrict(timer, STRICT),)
 
     def _is_early(self, timer: int) -> bool:
         """Whether the cluster's time is before that of a timer, because the entry with the time was lost."""
@@ -530,9 +422,9 @@ class ObjectMachine:
         return scheduled.call
 
     def _check_timers(self, calls: Iterable[bytes]) -> None:
-        """Reports timers that call a command which the class does not have, or raises MachineFailed."""
-        names = {call.partition(b"\0")[0] for call in calls}
-        for name in sorted(names - self._commands.keys()):
+        """Reports timers of an earlier edition that call a missing command, or raises MachineFailed."""
+        names = set() if self.has_effects else set(map(_name_in, calls))
+        for name in sorted(names - self._calls.commands.keys()):
             told = f"a timer calls {self._name}.{name.decode()}, which this class does not have"
             if not self.accepts_changes and (self._form is None or name.decode() in self._form.commands):
                 raise MachineFailed(
@@ -543,63 +435,68 @@ class ObjectMachine:
 
     def _activate(self, version: int, form: Form | None = None, forms_begun: int = 0) -> None:
         """Begins to do what all servers with a form can do. Without one, they have at least this version."""
-        definition = self._definition
-        if form is None:
-            edition = NEWEST if version == NO_VERSION else Edition.FIRST
-            if version > self.version:
-                raise MachineFailed(
-                    f"the cluster uses version {version} of {self._name}, and this server has version {self.version}; "
-                    "install the newer code on it"
-                )
-            is_in_log = version != NO_VERSION
-            if is_in_log and self.changed:
-                raise MachineFailed(self.changed)
-            attributes: Collection[str] = definition.shapes
-            names = {
-                name
-                for name, method in definition.calls.items()
-                if method.since <= (version if is_in_log else self.version)
-                and not (is_in_log and method.since == FIRST_VERSION and name.decode() in self.withheld)
-            }
-            self._narrowing = None
-        else:
-            if form.edition > NEWEST:
-                raise MachineFailed(
-                    f"the cluster runs {self._name} with a newer paxos_rsm; upgrade this server"
-                )
-            edition = Edition(form.edition)
-            if not self.accepts_changes and (wrong := self._own.problems(form)):
-                raise MachineFailed(f"{wrong}, compared with the class that the cluster uses. {REMEDY}")
-            attributes = form.attributes
-            names = {name.encode() for name in form.commands}
-            self._narrowing = own_form(definition, edition).narrowing(form)
+        definition, own = self._definition, self._own
+        if form is not None and form.edition > NEWEST:
+            raise MachineFailed(f"the cluster runs {self._name} with a newer paxos_rsm; upgrade this server")
+        if form is None and version > self.version:
+            raise MachineFailed(
+                f"the cluster uses version {version} of {self._name}, and this server has version {self.version}; "
+                "install the newer code on it"
+            )
+        if form is None and version != NO_VERSION and (changed := self.changed()):
+            raise MachineFailed(changed)
+        edition = Edition(form.edition) if form else NEWEST if version == NO_VERSION else Edition.FIRST
+        if edition < Edition.EFFECTS:
+            from paxos_rsm.objects.replay.old_calls import OldCalls, checked_form
+
+            own = checked_form(definition, form, accepts_changes=self.accepts_changes)
+        elif form is not None and (wrong := "; ".join(own.changed_types(form))):
+            raise MachineFailed(
+                f"{wrong}, compared with the stored data. Dump the object and load it again {MANUAL}"
+            )
+        self._lacking = self._check_lacking(own.lacking(form) if form else ())
+        """The attributes and fields of the form that the class lacks. This server drops them."""
         self._form = form
         self._edition = edition
-        self._constants = {} if form is None else self._own.other_constants(form)
+        self.has_effects = form is not None and edition >= Edition.EFFECTS
+        """Whether the log has the effects of this object's commands."""
+        self.state_version = 0, 0, 0
+        self.parts: list[EffectPart] = []
+        """The first parts of a large effect."""
+        self._narrowing = None if form is None else own.narrowing(form)
+        self._constants = {} if form is None else own.other_constants(form)
         """The values that the log has for constants, where the class has others."""
-        self._queries = {
-            name: self._guarded(method) for name, method in definition.calls.items() if not method.is_command
-        }
         self._forms_begun = forms_begun
         """Number of forms that the log has begun. A NewForm counts only if it has the next number."""
         self._is_current = form == self._own.content
         self.accepts_changes &= not self._is_current
         self._log_version = version
         """The version that all servers had when the last command was sent. NO_VERSION before the first notice."""
-        self._shapes = {name: shape for name, shape in definition.shapes.items() if name in attributes}
+        self._shapes = {
+            name: shape for name, shape in definition.shapes.items() if not form or name in form.attributes
+        }
         """The attributes that all servers have."""
-        commands = {
-            name: each for name, each in definition.calls.items() if each.is_command and name in names
-        }
-        self._commands = {name: self._guarded(each.in_edition(edition)) for name, each in commands.items()}
-        retired = () if form is None else form.retired
-        self._for_clients = {
-            name: method
-            for name, method in self._commands.items()
-            if not name.startswith(b"_") and name.decode() not in retired
-        }
+        self._not_in_form = {name.encode() for name in definition.shapes.keys() - self._shapes.keys()}
+        arguments = definition, self._caches, self._decimal_context, self._constants
+        if edition < Edition.EFFECTS:
+            self._calls: Calls = OldCalls(*arguments, form, version, self.withheld)
+        else:
+            self._caches.watch(self._caches.near_class)
+            self._calls = Calls(*arguments)
 
-    def _begin_form(self, data: bytes) -> None:
+    def _check_lacking(self, names: Collection[str]) -> set[bytes]:
+        """Raises MachineFailed if stored attributes or fields that the class lacks would be lost unintentionally."""
+        if lost := sorted(set(names) - self._definition.retired):
+            told = f"the stored {self._name} has {', '.join(lost)}, which this class lacks"
+            if not self.may_drop_data:
+                raise MachineFailed(
+                    f"{told}. To drop the data, declare Retired({', '.join(map(repr, lost))}) in the class. To rename "
+                    f"it, start the earlier class, dump the object, and load it again {MANUAL}"
+                )
+            log.warning("%s. The data is dropped", told)
+        return {name.encode() for name in names}
+
+    def _begin_form(self, data: bytes, slot: int) -> None:
         """Begins to execute another form of the class, unless another server was faster."""
         number, form, first = DECODE_NEW_FORM(data)
         if number != self._forms_begun + 1:
@@ -607,7 +504,10 @@ class ObjectMachine:
         known = self._shapes if self.exists else {}
         edition, constants = self._edition, self._constants
         variants = {} if self._form is None else self._form.variants
+        if self.exists and form.edition >= Edition.EFFECTS:
+            self.changed_form_at = slot
         self._activate(form.version, form, number)
+        self.state_version = 0, slot, number  # no ballot has the round 0
         self._tell_journal()
         shapes, journal = self._definition.shapes, self._journal
         new = self._shapes.keys() - known.keys()
@@ -677,9 +577,12 @@ class ObjectMachine:
         hashes = set(others()[timer])
         is_first = not self.exists and NO_FORM not in hashes
         offered = self._own
-        if not self.exists and (earlier := own_form(self._definition, Edition.FIRST)).number in hashes:
-            offered = earlier  # A new object need not wait for the end of a rolling upgrade.
-        if hashes <= {self._own.number, offered.number} or (is_first and is_alone):
+        agreeing = {offered.number}
+        if not self.exists and hashes - {offered.number, NO_FORM, None}:
+            # A new object need not wait for the end of a rolling upgrade.
+            earlier = [each for each in self._earlier_forms() if each.number in hashes]
+            offered, agreeing = [*earlier, offered][0], {*agreeing, *(each.number for each in earlier)}
+        if hashes <= agreeing or (is_first and is_alone):
             own = offered.content
             new = own.attributes.keys() - (self._shapes.keys() if self.exists else ())
             first = {
@@ -713,9 +616,19 @@ class ObjectMachine:
 
     def _header(self) -> dict[str, Any]:
         journal = self._journal
-        header = {"version": self._log_version, "time_ms": journal.time_ms, "checksum": journal.checksum}
+        header: dict[str, Any] = {
+            "version": self._log_version,
+            "time_ms": journal.time_ms,
+            "checksum": journal.checksum,
+        }
         if self._has_strict_notice:
             header["strict"] = True
+        if self.has_effects:
+            header |= {
+                "state_version": self.state_version,
+                "parts": [*self.parts],
+                "lacking": sorted(self._lacking),
+            }
         if self._form is None:
             return header
         return header | {
@@ -789,6 +702,16 @@ class ObjectMachine:
         else:
             self._activate(int(header["version"]))
         self._has_strict_notice = "strict" in header
+        if self._form is None:
+            self._check_lacking(set(header["attributes"]) - self._shapes.keys())
+        elif self.has_effects:
+            self.state_version = msgspec.convert(header["state_version"], StateVersion)
+            self.parts = msgspec.convert(header["parts"], list[EffectPart])
+            if dropped := set(header["lacking"]) - self._lacking:
+                raise MachineFailed(
+                    f"the snapshot is of a server that has retired {min(dropped).decode()} of {self._name} and dropped "
+                    f"its data. Finish that deployment on all servers {MANUAL}"
+                )
         journal.narrowing, journal.edition, shapes = self._narrowing, self._edition, self._shapes
         left_out: dict[str, bytes] = dict(header.get("left_out", {}))
         for name in shapes.keys() - header["attributes"] if self._edition == Edition.FIRST else ():
@@ -828,11 +751,20 @@ class ObjectMachine:
         return checksum.to_bytes(4, "big")
 
 
-def _outcome_of(query: Callable[[], bytes]) -> bytes | BaseException:
-    try:
-        return counted(query)
-    except BaseException as error:
-        return error
+def _name_in(call: bytes) -> bytes:
+    return call.partition(b"\0")[0]
+
+
+def _attributes_in(patches: Iterable[Patch]) -> Iterable[Any]:
+    return chain.from_iterable(patch.path[:1] or [key for _, key, _ in patch.steps] for patch in patches)
+
+
+def _without(attributes: Collection[bytes], patches: Iterable[Patch]) -> list[Patch]:
+    return [
+        patch if patch.path else Patch([], [step for step in patch.steps if step[1] not in attributes])
+        for patch in patches
+        if not patch.path or patch.path[0] not in attributes
+    ]
 
 
 def _size(parts: Iterable[bytes]) -> int:

@@ -44,24 +44,29 @@ from paxos_rsm.machines.base import (
 )
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.machines.kv.machine import CommandCodec, KeyValueMachine
+from paxos_rsm.machines.kv.permission_checks import refusal as denial
 from paxos_rsm.machines.kv.store_snapshot import MAGIC_OBJECTS
 from paxos_rsm.machines.kv.txn import conditions_hold
 from paxos_rsm.machines.kv.types import KvTxnResult, Put, Range, Txn
 from paxos_rsm.machines.kv.validation import check
 from paxos_rsm.machines.slices import SliceReader, Slices
+from paxos_rsm.objects.machine.executor import Job
 from paxos_rsm.objects.machine.object_machine import LENGTH_BYTES, ObjectMachine, framed
+from paxos_rsm.objects.machine.rounds import RunsRounds
 from paxos_rsm.objects.methods import Outcome, refusal
 
 TIMER_BITS = 31
 """The range of an object has 2 ** TIMER_BITS timers."""
+DECODE_EFFECTS = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
-class StoreWithObjects(KeyValueMachine):
+class StoreWithObjects(KeyValueMachine, RunsRounds):
     """A KeyValueMachine with objects, by name."""
 
     def __init__(self, codec: CommandCodec, objects: Mapping[str, ObjectMachine]) -> None:
         super().__init__(codec)
-        self.objects = dict(sorted(objects.items()))
+        RunsRounds.__init__(self, dict(sorted(objects.items())))
+        self._names = {machine: name for name, machine in objects.items()}
         self._by_timer = {_timers_of(name): machine for name, machine in self.objects.items()}
         if len(self._by_timer) != len(objects):
             raise ConfigError(
@@ -78,33 +83,50 @@ class StoreWithObjects(KeyValueMachine):
     # ---- commands ------------------------------------------------------------------------------------------
 
     def apply_batch(self, commands: Sequence[bytes], at: Position) -> list[Any]:
-        return self._each(commands, at, None, super().apply_batch)
+        return self.apply_effects(None, commands, None, at)
 
     def apply_as(self, caller: Caller | None, commands: Sequence[bytes], at: Position) -> list[Any]:
-        return self._each(commands, at, caller, partial(super().apply_as, caller))
+        if caller is None:  # only the store itself calls this, while it has alarms
+            return super().apply_as(caller, commands, at)
+        return self.apply_effects(caller, commands, None, at)
 
-    def _each(
-        self, commands: Sequence[bytes], at: Position, caller: Caller | None, to_store: Any
+    def apply_effects(
+        self, caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes] | None, at: Position
     ) -> list[Any]:
+        """See EffectStateMachine. If ``effects`` is None, the objects run the commands."""
+        to_store = super().apply_batch if caller is None else partial(super().apply_as, caller)
         if not any(command.startswith(b"\0") for command in commands):
             results: list[Any] = to_store(commands, at)
             return results
         results = []
-        for index, command in enumerate(commands, at.index):
-            here = Position(at.slot, index)
+        for offset, command in enumerate(commands):
+            here = Position(at.slot, at.index + offset)
+            effect = (
+                None if effects is None else self._whole(effects[offset]) if offset < len(effects) else b""
+            )
             if not command.startswith(b"\0"):
-                results += to_store([command], here)
+                result = to_store([command], here)[0]
             elif command.startswith(b"\0\0"):
-                results.append(self._transact(command[2:], here, caller, to_store))
+                result = self._transact(command[2:], effect, here, caller, to_store)
             else:
-                results.append(self._call(command, here, caller))
+                result = self._call(command, effect, here, caller)
+            if result is None:
+                break
+            results.append(result)
         return results
 
-    def _call(self, command: bytes, at: Position, caller: Caller | None) -> bytes:
+    def _call(
+        self, command: bytes, effect: bytes | None, at: Position, caller: Caller | None
+    ) -> bytes | None:
+        """Returns the answer to a call. None: its effect is stale."""
         name, machine, call = self._called(command)
         if isinstance(machine, bytes):
             return machine
-        return self._refused(name, caller, at.slot) or machine.apply(call, at)
+        if refused := self._refused(name, caller, at.slot):
+            return refused
+        if effect is None or not machine.has_effects:
+            return machine.apply(call, at)
+        return machine.apply_if_fresh(effect, at)
 
     def _called(
         self, request: bytes, *, is_command: bool = True
@@ -141,11 +163,8 @@ class StoreWithObjects(KeyValueMachine):
         error = self.refusal(caller, needed, slot, is_repeated=is_repeated)
         return b"" if error is None else refusal(error.message)
 
-    def _transact(self, data: bytes, at: Position, caller: Caller | None, to_store: Any) -> bytes:
-        """Executes calls and a transaction. The answer has the result of the store, and those of the calls.
-
-        If a call fails, its answer is the last one, and the store has executed nothing.
-        """
+    def _transaction(self, data: bytes) -> tuple[bytes, Txn, list[bytes]] | bytes:
+        """Returns the encoded and the decoded transaction of the store, and the calls. Or returns a refusal."""
         try:
             txn, calls = msgspec.msgpack.decode(data, type=tuple[bytes, list[bytes]])
         except msgspec.DecodeError as error:
@@ -153,6 +172,18 @@ class StoreWithObjects(KeyValueMachine):
         command = self._codec.decode(txn, self._ops_max)
         if not calls or not isinstance(command, Txn):
             return refusal("calls of objects can only be part of a transaction")
+        return txn, command, calls
+
+    def _transact(
+        self, data: bytes, effect: bytes | None, at: Position, caller: Caller | None, to_store: Any
+    ) -> bytes | None:
+        """Executes calls and a transaction. The answer has the result of the store, and those of the calls.
+
+        If a call fails, its answer is the last one, and the store has executed nothing. None: an effect is stale.
+        """
+        if isinstance(parsed := self._transaction(data), bytes):
+            return parsed
+        txn, command, calls = parsed
         machines: list[ObjectMachine] = []
         for call in calls:
             name, machine, _ = self._called(call)
@@ -169,21 +200,74 @@ class StoreWithObjects(KeyValueMachine):
         ):
             calls, machines = [], []
         begun = [(machine, machine.begin()) for machine in dict.fromkeys(machines)]
-        answers: list[bytes] = []
-        for call in calls:
-            answers.append(self._call(call, at, caller))
-            if answers[-1][0] != Outcome.RETURNED:
+        effects = iter(DECODE_EFFECTS(effect) if effect else ())
+        answers: list[bytes | None] = []
+        failed = False
+        for call, machine in zip(calls, machines, strict=True):
+            own = next(effects, b"") if effect is not None and machine.has_effects else None
+            answers.append(answer := self._call(call, own, at, caller))
+            if failed := answer is None or answer[0] != Outcome.RETURNED:
                 break
-        failed = bool(answers) and answers[-1][0] != Outcome.RETURNED
         result = None if failed else to_store([txn], at)[0]
         has_succeeded = isinstance(result, KvTxnResult) and result.succeeded
         for machine, mark in begun:
             machine.end(mark, undo=not has_succeeded)
+        if None in answers:
+            return None
         stored = b"" if failed else self.encode_result(result)
         return bytes([Outcome.RETURNED]) + msgspec.msgpack.encode((stored, answers))
 
     def encode_result(self, result: Any) -> bytes:
         return result if type(result) is bytes else super().encode_result(result)
+
+    # ---- rounds --------------------------------------------------------------------------------------------
+
+    def needs_effect(self, work: bytes | Timeout) -> bool:
+        """See EffectStateMachine."""
+        if isinstance(work, bytes):
+            return work.startswith(b"\0")
+        found = self._own_timeout(work)
+        return found is not None and found[0].needs_effect(found[1])
+
+    def _own_timeout(self, timeout: Timeout) -> tuple[ObjectMachine, Timeout] | None:
+        """Returns the object that has a timer, and the timeout as it knows it. None: it is for a lease of the store."""
+        if not self._is_reserved(timeout.timer) and super().is_armed(timeout.timer):
+            return None
+        found = None if timeout.armed & FOR_TWIN else self._owner_of(timeout.timer)
+        return found and (found[0], Timeout(found[1], timeout.armed & ~NOT_FOR_TWIN))
+
+    def _job_of(self, work: bytes | Timeout, caller: Caller | None) -> Job | None:
+        """Predicts permissions and conditions from the present state. They are judged when the work is applied."""
+        if isinstance(work, Timeout):
+            found = self._own_timeout(work)
+            return Job([(self._names[found[0]], found[1])]) if found and found[0].has_effects else None
+        job, requests = Job([], work.startswith(b"\0\0")), [work] if work.startswith(b"\0") else []
+        if job.is_transaction:
+            parsed = self._transaction(work[2:])
+            if isinstance(parsed, bytes) or check(parsed[1], self._ops_max) is not None:
+                return None
+            if not (self._allows(caller, parsed[1]) and conditions_hold(self._store, parsed[1])):
+                return None
+            requests = parsed[2]
+        for name, machine, call in map(self._called, requests):
+            if isinstance(machine, bytes) or (
+                caller and not self._allows(caller, Put(b"objects/" + name, b""))
+            ):
+                break
+            if machine.has_effects:
+                job.calls.append((self._names[machine], call))
+        return job if job.calls else None
+
+    def _allows(self, caller: Caller | None, command: Put | Txn) -> bool:
+        """Checks a permission without an entry in the audit log."""
+        access = self.access
+        return caller is None or not access.is_enabled or not denial(access, self._store, caller, command)
+
+    def apply_timeouts(self, timeouts: Sequence[Timeout], effects: Sequence[bytes], at: Position) -> bool:
+        """See EffectStateMachine."""
+        owners = [self._owner_of(each.timer) for each in timeouts]
+        pairs = zip(owners, map(self._whole, effects), strict=False)
+        return None not in [owner and owner[0].apply_if_fresh(effect, at) for owner, effect in pairs]
 
     # ---- queries -------------------------------------------------------------------------------------------
 

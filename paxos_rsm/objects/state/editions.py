@@ -15,9 +15,8 @@ class Edition(IntEnum):
     PLAIN_PYTHON = 1
     """Decorators, exceptions and values behave as in plain Python. The form has the values of class constants."""
     EFFECTS = 2
-    """The log has the effects of commands, and the state may contain mutable records. Only tests select it."""
+    """The log has the effects of commands, and the state may contain mutable records."""
 
 
-NEWEST = Edition.PLAIN_PYTHON
-"""The newest edition that servers begin."""
-RELEASED = [each for each in Edition if each <= NEWEST]
+NEWEST = Edition.EFFECTS
+"""The edition that servers begin."""

@@ -1,51 +1,9 @@
-"""Finds the syntax of functions in their source."""
+"""Lists the functions in a class, and the compiled code in a function."""
 
-import ast
-import linecache
-from functools import lru_cache
+from collections.abc import Iterator
+from functools import cached_property
 from types import CodeType, FunctionType
-
-IGNORE = "# paxos_rsm: ignore"
-"""A comment for lines that are right, although a check objects to them."""
-ANNOTATING = ("__annotate__", "__annotate_func__")
-"""Names of the functions into which Python compiles annotations since 3.14. They have no source."""
-
-
-def node_of(function: FunctionType) -> ast.FunctionDef | ast.Lambda | None:
-    """Returns the syntax of a function, with the lines of its file. None: there is no source of it."""
-    code = function.__code__
-    linecache.checkcache(code.co_filename)
-    source = "".join(linecache.getlines(code.co_filename, function.__globals__))
-    node, compiled = _functions_in(source).get((code.co_firstlineno, code.co_name), (None, None))
-    # Otherwise the file has changed since the import, or another program has changed the code.
-    return node if compiled == code else None
-
-
-def is_ignored(function: FunctionType, node: ast.expr | ast.stmt) -> bool:
-    """Whether the author says that the lines of a node are right."""
-    lines = linecache.getlines(function.__code__.co_filename, function.__globals__)
-    return any(IGNORE in line for line in lines[node.lineno - 1 : node.end_lineno])
-
-
-@lru_cache(8)
-def _functions_in(source: str) -> dict[tuple[int, str], tuple[ast.FunctionDef | ast.Lambda, CodeType]]:
-    """Returns the syntax and the code of all functions in a module, by first line and name."""
-    try:
-        tree = ast.parse(source)
-        module = compile(source, "", "exec", dont_inherit=True)
-    except (SyntaxError, ValueError):
-        return {}
-    codes: dict[tuple[int, str], list[CodeType]] = {}
-    for code in with_inner(module):
-        codes.setdefault((code.co_firstlineno, code.co_name), []).append(code)
-    found: dict[tuple[int, str], tuple[ast.FunctionDef | ast.Lambda, CodeType]] = {}
-    for node in ast.walk(tree):
-        if isinstance(node, ast.FunctionDef | ast.Lambda):
-            first = min([node.lineno, *(each.lineno for each in getattr(node, "decorator_list", ()))])
-            key = first, getattr(node, "name", "<lambda>")
-            if len(codes.get(key, ())) == 1:  # not two functions in a line
-                found[key] = node, codes[key][0]
-    return found
+from typing import Any
 
 
 def with_inner(code: CodeType) -> list[CodeType]:
@@ -54,3 +12,14 @@ def with_inner(code: CodeType) -> list[CodeType]:
     for each in found:
         found += [inner for inner in each.co_consts if isinstance(inner, CodeType)]
     return found
+
+
+def functions_in(cls: type) -> Iterator[tuple[str, Any]]:
+    """Yields the methods of a class and its bases by name, also those behind a property or another descriptor."""
+    for name, member in [pair for base in cls.__mro__ for pair in vars(base).items()]:
+        if isinstance(member, property):
+            yield from ((name, each) for each in (member.fget, member.fset) if each)
+        elif isinstance(member, cached_property | staticmethod | classmethod):
+            yield name, member.func if isinstance(member, cached_property) else member.__func__
+        elif isinstance(member, FunctionType) or hasattr(type(member), "cache_clear"):
+            yield name, member

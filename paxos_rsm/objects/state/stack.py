@@ -3,9 +3,6 @@
 Python's recursion limit counts the caller's frames, too, and each version counts C code in another way. So a
 RecursionError says nothing about a command. Calls first run where they are, which costs nothing. A call that runs out
 of stack there is repeated on a thread of this module, while the caller waits. No signal handler runs on that thread.
-
-:func:`counted` sets the limit that holds on every server. A call that succeeds in place is within it, provided that
-Python's own limit is not higher.
 """
 
 import gc
@@ -15,28 +12,19 @@ from _thread import allocate_lock, get_ident, get_native_id, stack_size, start_n
 from collections.abc import Callable
 from contextvars import copy_context
 from queue import SimpleQueue
-from types import FrameType
-from typing import Any, TypeVar, TypeVarTuple
-
-from paxos_rsm.objects.state.advice import advice
+from typing import Any, ClassVar, TypeVar, TypeVarTuple
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 CALLS_MAX = 10_000
-"""Maximum depth of the calls in a command. A constant of the replicated state."""
+"""Depth of calls that every command can reach."""
 ROOM = 10 * CALLS_MAX
-"""Levels of recursion on the large stack. Most are for frames and C code that :func:`counted` does not count."""
+"""Levels of recursion on the large stack. Most are for the frames of libraries, and for C code."""
 LARGE_STACK_BYTES = (255 if sys.platform == "win32" else 512) << 20
 """Address space for ROOM levels. Only the pages that a call reaches take memory. Windows allows less than 256 MiB."""
-USUAL_STACK_BYTES = 16 << 20
 INTERRUPTED_WAIT_S = 10
 """Seconds that an exception of a signal handler waits for the running call."""
-
-NOT_COUNTED = frozenset([*sys.stdlib_module_names, "paxos_rsm"])
-"""Packages whose frames differ between versions."""
-INLINED = frozenset(["<listcomp>", "<setcomp>", "<dictcomp>", "<genexpr>"])
-"""Expressions that have a frame only in some versions of Python."""
 
 
 class Stack:
@@ -44,6 +32,7 @@ class Stack:
 
     _one_at_a_time = allocate_lock()
     """Held during a call on any stack, because the recursion limit belongs to the whole process."""
+    threads: ClassVar[set[int]] = set()
 
     def __init__(self, size_bytes: int, room: int) -> None:
         """``room``: levels of recursion in addition to Python's limit."""
@@ -60,6 +49,7 @@ class Stack:
     def _forget_thread(self) -> None:
         Stack._one_at_a_time = allocate_lock()
         self._jobs: SimpleQueue[Callable[[], None]] | None = None
+        Stack.threads.discard(getattr(self, "thread", 0))
         self.thread = 0
         self.uses += self.uses % 2
 
@@ -103,6 +93,7 @@ class Stack:
                 try:
                     # Not `threading`, which simulated worlds replace.
                     self.thread = start_new_thread(self._serve, (jobs, get_native_id()))
+                    Stack.threads.add(self.thread)
                 except RecursionError:
                     raise
                 except RuntimeError as error:
@@ -144,13 +135,11 @@ def _add_levels(count: int) -> None:
 
 
 LARGE = Stack(LARGE_STACK_BYTES, ROOM)
-USUAL = Stack(USUAL_STACK_BYTES, 0)
-"""Has Python's own limits, under which earlier releases executed commands, and slightly more room than they had."""
 
 
 def is_on_own_stack() -> bool:
     """Whether the caller runs on a stack of this module, so that more room is not to be had."""
-    return get_ident() in (LARGE.thread, USUAL.thread)
+    return get_ident() in Stack.threads
 
 
 def with_room(function: Callable[[*Ts], T], *arguments: *Ts) -> T:
@@ -166,41 +155,3 @@ def with_room(function: Callable[[*Ts], T], *arguments: *Ts) -> T:
 def roomy(function: Callable[[Any], T]) -> Callable[[Any], T]:
     """Returns a function that calls this one :func:`with_room`."""
     return lambda value: with_room(function, value)
-
-
-def counted(function: Callable[[*Ts], T], *arguments: *Ts) -> T:
-    """Calls a function on the large stack. Raises RecursionError if its calls go deeper than CALLS_MAX.
-
-    It raises this error and a MemoryError even if the function has caught them.
-    """
-    depth = 0
-    fatal: list[BaseException] = []
-
-    def on_call(frame: FrameType, _event: str, _argument: Any) -> Any:
-        nonlocal depth
-        package = str(frame.f_globals.get("__name__")).partition(".")[0]
-        if package in NOT_COUNTED or frame.f_code.co_name in INLINED:
-            return None
-        depth += 1
-        if depth > CALLS_MAX:
-            fatal.append(advice(RecursionError(f"calls may be nested {CALLS_MAX} deep at most; use a loop")))
-            raise fatal[-1]  # also ends the tracing
-        frame.f_trace_lines = False
-        return in_call
-
-    def in_call(_frame: FrameType, event: str, argument: Any) -> Any:
-        nonlocal depth
-        if event == "return":
-            depth -= 1
-        elif event == "exception" and isinstance(argument[1], MemoryError):
-            fatal.append(argument[1])
-        return in_call
-
-    before = sys.gettrace()
-    sys.settrace(on_call)
-    try:
-        return function(*arguments)
-    finally:
-        sys.settrace(before)
-        if fatal:
-            raise fatal[0]

@@ -19,6 +19,7 @@ import platform
 import sys
 from collections.abc import Collection, Iterator, Mapping
 from dis import get_instructions
+from functools import partial
 from hashlib import blake2b
 from itertools import pairwise
 from types import CodeType
@@ -80,6 +81,8 @@ class MachineCode:
             # The operator has deleted it, or has restored a backup.
             identity = self._directory.identity
             self._accept_changes(identity.boot_count > 1 or bool(identity.restored_from))
+            for machine in self._objects.values():
+                machine.may_drop_data = identity.boot_count > 1
             return False
         before = json.loads(payload or b"{}")
         self._accept_changes(before.get("accepts_changes", False) and before["classes"] == self._code)
@@ -88,14 +91,8 @@ class MachineCode:
         for title, machine in self._objects.items():
             machine.withheld = self._code[title].keys() - self._earlier.get(title, self._code[title])
         changed = _changed(before.get("classes", {}), self._code)
-        for title, number in before.get("forms", {}).items():
-            if (
-                not before["stopped"]
-                and title in self._objects
-                and not self._objects[title].is_own_form(number)
-            ):
-                changed[title] = changed[title] or [title]  # such as a new field
-        is_same = not any(changed.values())
+        forms = before.get("forms", {})
+        is_same = not any(changed.values()) and self._forms().items() >= forms.items()
         if before.get("python") != _python():
             changed = {}
         if before.get("release") != platform.python_version() and "sources" in before:
@@ -103,15 +100,21 @@ class MachineCode:
             for title, found in _changed(before["sources"], self._sources).items():
                 known = {f"{title}.{name}" for name in before["sources"].get(title, ())}
                 changed[title] = found + [each for each in changed.get(title, ()) if each not in known]
+        for title, machine in self._objects.items():
+            machine.changed = partial(self._objection, title, changed.get(title, []), before)
         if names := [name for each in changed.values() for name in each]:
-            for title, machine in self._objects.items():
-                if changed.get(title):
-                    machine.changed = self._refusal(changed[title], machine, stopped=before["stopped"])
             others = [name for title, each in changed.items() if title not in self._objects for name in each]
             if others and not before["stopped"]:
                 raise ConfigError(self._refusal(others, None, stopped=False))
             log.info("the code of the state machine has changed", extra={"changed": ",".join(names)})
         return is_same and not names
+
+    def _objection(self, title: str, changed: list[str], before: Mapping[str, Any]) -> str:
+        """Returns why a class cannot continue a state of which the log does not say the form. Empty: it can."""
+        machine, number = self._objects[title], before.get("forms", {}).get(title)
+        if not changed and number is not None and not before["stopped"] and not machine.is_own_form(number):
+            changed = [title]  # such as a new field
+        return self._refusal(changed, machine, stopped=before["stopped"]) if changed else ""
 
     def refuse_new(self, *, joins: bool) -> None:
         """Raises ConfigError for the objections to a class that the cluster does not use yet. Call :meth:`check` first.
@@ -139,17 +142,15 @@ class MachineCode:
             return (
                 f"{', '.join(changed)} changed since this server was killed. It must execute the last commands "
                 "of its log again, and the new code could give other results. Start the server once with the "
-                f"earlier code, and stop it. If the results are the same, delete {self._path}/{NAME} instead"
-            )
+                "earlier code, and stop it"
+            ) + ("" if machine else f". If the results are the same, delete {self._path}/{NAME} instead")
         cls = type(machine.object)
         commands = {f"{_title(cls)}.{each.sent_as}" for each in _methods_of(cls).values() if each.is_command}
         if not (wrong := [each for each in changed if each in commands]):
             return ""
         return (
-            f"{', '.join(wrong)} changed without a new version, or calls a changed method. Other "
-            "servers may have the earlier code. Declare the new form with @command(since=...), and keep "
-            "the earlier one (docs/build/changing-a-class.md). If the results are the same, "
-            f"delete {self._path}/{NAME} instead"
+            f"{', '.join(wrong)} changed without a new version, or calls a changed method. First upgrade all servers "
+            "with the class that they had, and change the class afterwards (docs/operate/upgrades.md)"
         )
 
     def write(self, *, stopped: bool) -> None:

@@ -8,7 +8,7 @@ import importlib
 import inspect
 import logging
 import sys
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.errors import ConfigError
@@ -114,29 +114,6 @@ def check_machine(machine: Any, name: str) -> StateMachine:
         raise ConfigError(f"{name} is not a state machine: its methods must not be `async def`")
     assured: StateMachine = machine
     return assured
-
-
-def check_source(classes: Iterable[type], *, is_alone: bool) -> None:
-    """Logs what may be wrong in the commands of users' classes. Raises ConfigError for what surely is.
-
-    ``is_alone``: the cluster has one server, which cannot differ from others.
-    """
-    for cls in filter(is_replicated, classes):
-        from paxos_rsm.objects.analysis.determinism import differences
-        from paxos_rsm.objects.analysis.lost_changes import lost_changes
-        from paxos_rsm.objects.state.source_code import IGNORE
-
-        remedy = f"If a line is right, write `{IGNORE}` at its end"
-        try:
-            found = [(told, is_certain and not is_alone) for told, is_certain in differences(cls)]
-            found += lost_changes(cls)
-        except Exception as error:  # of the check, which must not keep a server from starting
-            log.warning("the source of %s could not be checked: %r", cls.__qualname__, error)
-            continue
-        if wrong := "; ".join(told for told, is_certain in found if is_certain):
-            raise ConfigError(f"{wrong}. {remedy}")
-        if possible := "; ".join(told for told, _ in found):
-            log.warning("%s. %s", possible, remedy)
 
 
 def import_named(option: str, module_name: str) -> Any:

@@ -35,7 +35,7 @@ FORMS = (
     ),
     Mutant(
         name="changed-commands-are-accepted",
-        at="objects.analysis.forms:OwnForm._differences",
+        at="objects.replay.forms:OwnForm._differences",
         old="name in own.commands and _differ(own.commands[name], code)",
         new="False",
         rule="a server whose class cannot do what the form does refuses to start",

@@ -15,7 +15,7 @@ THROUGH_LOG = "the strict rules begin through the log, when all members know the
 PROCESSES = (
     Mutant(
         name="a-short-stack-fails-a-command",
-        at="objects.state.nondeterministic_exceptions:may_be_accident",
+        at="objects.replay.nondeterministic_exceptions:may_be_accident",
         old="isinstance(each, RecursionError)",
         new="False",
         rule=ANY_PLACE,
@@ -69,7 +69,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-signal-handler-fails-a-command",
-        at="objects.state.nondeterministic_exceptions:fatal_in",
+        at="objects.replay.nondeterministic_exceptions:fatal_in",
         old="_is_signal_handler(frame)",
         new="False",
         rule=ANY_PLACE,

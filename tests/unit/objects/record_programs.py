@@ -10,7 +10,6 @@ import attrs
 import pydantic
 
 from paxos_rsm.objects import Replicated, command, query
-from paxos_rsm.objects.definition import in_coming_edition
 
 
 @attrs.define
@@ -171,7 +170,6 @@ class PlainJobs:
         return shown(self.attributes())
 
 
-@in_coming_edition
 class Jobs(PlainJobs, Replicated):
     run = command(PlainJobs.run)
     state = query(lambda self: PlainJobs.state(self))

@@ -17,8 +17,8 @@ from paxos_rsm import ClientError, UnreadableResult
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import Timeout
 from paxos_rsm.objects import Replicated, command, query
-from paxos_rsm.objects.analysis.determinism import differences
-from paxos_rsm.objects.analysis.forms import own_form
+from paxos_rsm.objects.replay.determinism import differences
+from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.remote import AsyncObject

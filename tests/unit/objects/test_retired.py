@@ -3,7 +3,7 @@
 import pytest
 
 from paxos_rsm.objects import Replicated, Retired, command
-from paxos_rsm.objects.analysis.forms import own_form
+from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.definition import definition_of
 
 

@@ -18,7 +18,7 @@ import paxos_rsm.objects
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.objects import Events, Folder, Leased, Replicated, command, query
-from paxos_rsm.objects.definition import definition_of, in_coming_edition
+from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.state import places
@@ -222,7 +222,6 @@ def test_simulate_checks_the_effect_of_every_command(monkeypatch):
 
 @pytest.mark.slow
 def test_simulate_runs_a_class_with_mutable_records():
-    @in_coming_edition
     class Board(Replicated):
         jobs: dict[int, Job]
 
@@ -452,7 +451,6 @@ def test_effects_create_and_delete_the_objects_of_a_folder():
 # ---- cost ----------------------------------------------------------------------------------------------------
 
 
-@in_coming_edition
 class Workshop(Replicated):
     def __init__(self):
         self.waiting: deque[Job] = deque(map(Job, range(60)))

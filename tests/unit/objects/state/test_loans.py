@@ -21,7 +21,7 @@ import pytest
 
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.objects import Events, Replicated, command, query
-from paxos_rsm.objects.definition import definition_of, in_coming_edition
+from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.state.editions import Edition
@@ -65,7 +65,6 @@ MISTAKES = {
 }
 
 
-@in_coming_edition
 class Ledger(Replicated):
     accounts: dict[str, Account]
     fees: Account = Account()
@@ -167,7 +166,6 @@ class Basket:
     )
 
 
-@in_coming_edition
 class Bank(Replicated):
     def __init__(self):
         self.accounts: list[Account] = [Account() for _ in range(40)]
@@ -322,7 +320,6 @@ def test_the_application_reads_the_records_that_an_effect_has_stored():
 
 
 def test_a_constructor_cannot_store_a_record_twice():
-    @in_coming_edition
     class Seats(Replicated):
         def __init__(self):
             self.seats: list[Account] = [Account()] * 2

@@ -15,7 +15,7 @@ from pydantic import BaseModel, Field, field_validator
 
 from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
 from paxos_rsm.objects import Events, Leased, Replicated, command, query
-from paxos_rsm.objects.analysis.determinism import differences
+from paxos_rsm.objects.replay.determinism import differences
 from paxos_rsm.objects.leasing import END
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome

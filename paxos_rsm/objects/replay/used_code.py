@@ -7,23 +7,22 @@ unknown object stands for all members with this name.
 import decimal
 import inspect
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import cache, partial, partialmethod, singledispatchmethod
+from inspect import signature
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, TypeGuard
 
-from msgspec.inspect import DecimalType
-
-from paxos_rsm.objects.analysis.forms import own_form
-from paxos_rsm.objects.analysis.function_text import PLAIN
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.leasing import END
+from paxos_rsm.objects.machine.caches import EXACT, classes_in, is_memoized
+from paxos_rsm.objects.methods import Method
+from paxos_rsm.objects.replay.forms import own_form
+from paxos_rsm.objects.replay.function_text import PLAIN
+from paxos_rsm.objects.replay.nondeterministic_exceptions import catches_accidents, sets_recursion_limit
 from paxos_rsm.objects.replicated import Replicated
-from paxos_rsm.objects.state.annotations import signature_of
-from paxos_rsm.objects.state.encodings import Encoding, fields_in, known
-from paxos_rsm.objects.state.nondeterministic_exceptions import catches_accidents, sets_recursion_limit
-from paxos_rsm.objects.state.shapes import EventsShape
+from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.source_code import with_inner
 
 INNER = ("__wrapped__", "__func__", "fget", "func")
@@ -38,6 +37,8 @@ WRAPPERS = (
     staticmethod,
     classmethod,
 )
+BY_HAND = frozenset(["vars", "__dict__", "__setattr__"])
+"""Names by which code can set an attribute that is not part of the state."""
 
 
 class UsedCode:
@@ -48,7 +49,7 @@ class UsedCode:
         self._is_in_package = own_form(definition).is_own
         self.constants = own_form(definition).content.constants.keys()
         """The class constants whose values the log says."""
-        self.values = list(dict.fromkeys(_classes_in(definition)))
+        self.values = list(dict.fromkeys(classes_in(definition)))
         """The classes in the types of the state and of arguments, with their bases."""
         classes = [*filter(self._is_own, definition.cls.__mro__), *self.values]
         self.of_all = self.of(*(member for cls in classes for _, member in _members(cls)))
@@ -66,7 +67,7 @@ class UsedCode:
         names = {
             name
             for name, method in self._definition.methods.items()
-            if wanted and not wanted.isdisjoint(map(id, self.of(method.function, method.decorated)))
+            if wanted and not wanted.isdisjoint(map(id, self.of(method.function, _decorated(method))))
         }
         return names and names | {END}  # which calls any command
 
@@ -133,22 +134,43 @@ def used_code(definition: Definition) -> UsedCode:
     return UsedCode(definition)
 
 
+def _decorated(method: Method) -> Any:
+    return (method.in_edition(Edition.PLAIN_PYTHON) if method.is_command else method).decorated
+
+
 def _members(cls: type) -> list[tuple[str, Any]]:
     """Returns the members of a class, without the function for its annotations, which refers to all others."""
     return [pair for pair in vars(cls).items() if not pair[0].startswith("__annotat")]
 
 
-def _classes_in(definition: Definition) -> Iterator[type]:
-    annotations = [
-        shape.event if isinstance(shape, EventsShape) else definition.annotations[name]
-        for name, shape in definition.shapes.items()
-    ]
-    for method in definition.methods.values():
-        parameters, returned = signature_of(method.function, definition.cls)
-        annotations += [returned, *(each.annotation for each in parameters)]
-    for annotation in annotations:
-        for kind, _ in fields_in(known(annotation)):
-            cls: Any = decimal.Decimal if isinstance(kind, DecimalType) else getattr(kind, "cls", None)
-            if isinstance(cls, type) and issubclass(cls, Encoding):
-                cls = cls.cls
-            yield from getattr(getattr(cls, "__origin__", cls), "__mro__", ())
+@cache
+def sets_attributes(used: UsedCode) -> bool:
+    codes = [code for each in filter(used.is_written, used.of_all) for code in with_inner(each.__code__)]
+    return any(BY_HAND.intersection(code.co_names) for code in codes if not code.co_name.startswith("__"))
+
+
+@cache
+def memoized_in(used: UsedCode) -> list[Any]:
+    """Returns the functions whose caches may change a result."""
+    return [each for each in used.of_all if is_memoized(each) and not _is_pure(each, used)]
+
+
+def _is_pure(memoized: Any, used: UsedCode) -> bool:
+    """Whether the cache of a function cannot change a result, as that of ``compiled(pattern: str)``.
+
+    Its arguments cannot lead to the state, it reads no constant that the log may change, it does not shorten its own
+    recursion, and it cannot cache a result of an accident.
+    """
+    function = getattr(memoized, "__wrapped__", None)
+    if not isinstance(function, FunctionType) or function.__closure__:
+        return False
+    called = list(filter(used.is_written, used.of(function)))
+    names = {name for each in called for code in with_inner(each.__code__) for name in code.co_names}
+    if any(map(catches_accidents, called)) or not names.isdisjoint(used.constants):
+        return False
+    try:
+        parameters = signature(function).parameters.values()
+    except NameError:  # in an annotation
+        return False
+    is_recursive = any(function.__name__ in each.co_names for each in with_inner(function.__code__))
+    return not is_recursive and all(each.annotation in EXACT for each in parameters)

@@ -11,7 +11,8 @@ from types import FrameType, FunctionType
 from typing import Any
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.objects.state.source_code import node_of, with_inner
+from paxos_rsm.objects.replay.syntax import node_of
+from paxos_rsm.objects.state.source_code import with_inner
 from paxos_rsm.objects.state.stack import is_on_own_stack
 
 CONCERNS_SERVER = (MemoryError, KeyboardInterrupt)
@@ -19,7 +20,7 @@ CONCERNS_SERVER = (MemoryError, KeyboardInterrupt)
 ACCIDENTS = (*CONCERNS_SERVER, RecursionError, SystemExit, TimeoutError)
 """Exceptions that come from the stack, the memory, or the usual signal handlers."""
 OURS = frozenset(
-    ["paxos_rsm.machines", *(f"paxos_rsm.objects{part}" for part in ("", ".analysis", ".machine", ".state"))]
+    ["paxos_rsm.machines", *(f"paxos_rsm.objects{part}" for part in ("", ".replay", ".machine", ".state"))]
 )
 """Packages without signal handlers."""
 

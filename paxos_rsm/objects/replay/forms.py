@@ -1,38 +1,25 @@
-"""The form of a class: what servers must have in common to execute its commands and to write its state.
+"""The form of a class in the editions that ran commands on every server. It also has hashes of the code."""
 
-A form has the commands by their names in calls, with a hash of their code; the attributes of the state with their
-types; and the classes in those types with their fields. The log says which form counts. A server whose class has more
-than that does without it until all servers have it (``narrowing.py``).
-"""
-
-import re
 import typing
-from collections.abc import Iterator
-from contextlib import suppress
 from dataclasses import MISSING, is_dataclass
 from dataclasses import fields as fields_of
 from enum import Enum
 from functools import cache, cached_property
-from hashlib import blake2b
 from types import FunctionType, UnionType
 from typing import Annotated, Any
 
 import msgspec
 
-from paxos_rsm.objects.analysis.dialects import EARLIER, STANDARD, Dialect
-from paxos_rsm.objects.analysis.function_text import FunctionTexts, hashed
 from paxos_rsm.objects.definition import Definition
-from paxos_rsm.objects.replicated import Replicated
+from paxos_rsm.objects.machine.forms import NEWER_RELEASE, SIZE, ClassForm, Form, TypeForm
+from paxos_rsm.objects.replay.dialects import EARLIER, STANDARD, Dialect
+from paxos_rsm.objects.replay.function_text import FunctionTexts, hashed
+from paxos_rsm.objects.replay.syntax import ANNOTATING
 from paxos_rsm.objects.state.annotations import hints_as_far_as_known, signature_of
-from paxos_rsm.objects.state.constants import static_attribute, with_constants
-from paxos_rsm.objects.state.containers import ENCODE, Tracked
-from paxos_rsm.objects.state.editions import NEWEST, RELEASED, Edition
+from paxos_rsm.objects.state.constants import with_constants
+from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.models import constraints_of, pydantic_fields
-from paxos_rsm.objects.state.narrowing import Narrowing
 from paxos_rsm.objects.state.shapes import EventsShape
-from paxos_rsm.objects.state.source_code import ANNOTATING
-from paxos_rsm.objects.state.variants import Variant
-from paxos_rsm.objects.tagged import tagged, untagged
 
 GENERATED = frozenset(
     [
@@ -58,59 +45,13 @@ OF_RECORDS = ("__dataclass_fields__", "__attrs_attrs__", "_field_defaults")
 
 ALL = "the list of all fields and members"
 """What a command uses if it calls ``asdict`` or loops over an enum. Messages show this name."""
-SIZE = re.compile(r"(Events\[.*\]) (\d+)", re.DOTALL)
-"""The text of an attribute with a declared size: its type and the size."""
-NEWER_RELEASE = "<a newer release of paxos_rsm>"
-"""Listed as a command in forms of later editions. Releases without editions report it as missing, and stop."""
-CONSTANT_BYTES_MAX = 64 * 1024
-"""Largest value of a constant in a form. A larger one cannot be changed."""
 
 
-class TypeForm(msgspec.Struct, frozen=True):
-    """A class in the types of the state or of arguments."""
-
-    fields: list[tuple[str, str]]
-    """Names of fields or members, with their types and first values."""
-    code: dict[str, str]
-    """Hashes of its methods and constants."""
-    is_complete: bool = False
-    """Whether its fields are final: servers refuse arguments with a new one."""
-
-
-class Form(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What servers must have in common."""
-
-    version: int
-    commands: dict[str, str]
-    """Hashes of their code, by names in calls."""
-    retired: list[str]
-    """Those of ``commands`` that only timers call."""
-    attributes: dict[str, str]
-    """Their types."""
-    types: dict[str, TypeForm]
-    parts: dict[str, str]
-    """Hashes of functions and constants, to name the one that has changed."""
-    uses: dict[str, list[str]]
-    """Those that each command uses."""
-    computed: list[str] | None
-    """The attributes that snapshots leave out. None: snapshots are automatic."""
-    edition: int = Edition.FIRST.value  # `omit_defaults` compares by identity
-    constants: dict[str, bytes] = {}
-    """The values of the class constants that commands use (``tagged.py``). They count until the next form begins."""
-    variants: dict[str, Variant] = {}
-    """Those of the first values of attributes. If one changes, such as ``maxlen``, the attribute gets the new one."""
-
-    def sizes(self) -> dict[str, int]:
-        """Returns how many elements the attributes with a declared size keep. This, too, may change with a form."""
-        found = {name: SIZE.fullmatch(text) for name, text in self.attributes.items()}
-        return {name: int(match[2]) for name, match in found.items() if match}
-
-
-class OwnForm:
-    """The form of a class of this process."""
+class OwnForm(ClassForm):
+    """The form of a class of this process, in an earlier edition."""
 
     def __init__(
-        self, definition: Definition, edition: Edition = NEWEST, dialect: Dialect = STANDARD
+        self, definition: Definition, edition: Edition = Edition.PLAIN_PYTHON, dialect: Dialect = STANDARD
     ) -> None:
         cls = definition.cls
         self._definition = definition
@@ -165,8 +106,6 @@ class OwnForm:
             uses[name].append(ALL)
         if edition > Edition.FIRST:
             commands[NEWER_RELEASE] = ""
-        has_variants = edition and any(shape.inner for shape in definition.shapes.values())
-        first = vars(cls()) if has_variants else {}
         self.content = Form(
             version=definition.version,
             commands=commands
@@ -178,37 +117,11 @@ class OwnForm:
             uses=uses,
             computed=None if definition.packing.only_read else sorted(definition.packing.computed),
             edition=int(edition),
-            constants=dict(self._constants()) if edition > Edition.FIRST else {},
-            variants={
-                name: value.variant
-                for name, value in first.items()
-                if name in definition.shapes and isinstance(value, Tracked) and value.variant
-            },
+            constants=dict(self._constants(texts.names - self._when_loading))
+            if edition > Edition.FIRST
+            else {},
+            variants=self._variants() if edition else {},
         )
-        self.number = int(blake2b(ENCODE(self.content), digest_size=8).hexdigest(), 16) or 1
-        """A hash of the form. It is never 0."""
-
-    def _constants(self) -> Iterator[tuple[str, bytes]]:
-        """Yields the constants that commands may use, if a server can read their values back from a form."""
-        cls = self._definition.cls
-        for name in sorted(self._texts.names.intersection(dir(cls)) - self._definition.shapes.keys()):
-            if name.startswith("__") or name in vars(Replicated) or name in self._when_loading:
-                continue
-            value = static_attribute(cls, name)
-            with suppress(TypeError, ValueError, OverflowError):
-                data = ENCODE(tagged(value))
-                read = untagged(msgspec.msgpack.decode(data), cls.__mro__)
-                if len(data) <= CONSTANT_BYTES_MAX and type(read) is type(value) and read == value:
-                    yield name, data
-
-    def other_constants(self, form: Form) -> dict[str, Any]:
-        """Returns the values of a form's constants that differ in this class."""
-        own = self.content.constants
-        return {
-            name: untagged(msgspec.msgpack.decode(data), self._definition.cls.__mro__)
-            for name, data in form.constants.items()
-            if own.get(name, data) != data
-        }
 
     def problems(self, form: Form) -> str:
         """Returns why this class cannot do what a form needs. Empty: it can."""
@@ -256,21 +169,6 @@ class OwnForm:
             if name in own.types:
                 found += _type_problems(name, own.types[name], then)
         return "; ".join(found)
-
-    def narrowing(self, form: Form) -> Narrowing | None:
-        """Returns what removes new fields from values for servers with this form. None: there are no new fields."""
-        more_fields: dict[type, list[str]] = {}
-        members: dict[type, set[str]] = {}
-        for cls, name in self._classes.items():
-            then = form.types.get(name)
-            now = self._types[name]
-            if then is None or len(then.fields) >= len(now.fields):
-                continue
-            if issubclass(cls, Enum):
-                members[cls] = {member for member, _ in then.fields}
-            else:
-                more_fields[cls] = [field for field, _ in now.fields[len(then.fields) :]]
-        return Narrowing(more_fields, members) if more_fields or members else None
 
     # ---- types ---------------------------------------------------------------------------------------------
 
@@ -372,7 +270,7 @@ class OwnForm:
         return self._texts.value(value) or getattr(value, "__qualname__", type(value).__qualname__)
 
 
-def own_form(definition: Definition, edition: Edition = NEWEST) -> OwnForm:
+def own_form(definition: Definition, edition: Edition = Edition.PLAIN_PYTHON) -> OwnForm:
     """Returns the form of a class. Reads the source, so only servers need it."""
     return _own_forms(definition)[edition]
 
@@ -380,7 +278,7 @@ def own_form(definition: Definition, edition: Edition = NEWEST) -> OwnForm:
 @cache
 def _own_forms(definition: Definition) -> dict[Edition, OwnForm]:
     # All at once, because a deployment may replace the source while this server runs.
-    return {edition: OwnForm(definition, edition) for edition in RELEASED}
+    return {edition: OwnForm(definition, edition) for edition in (Edition.FIRST, Edition.PLAIN_PYTHON)}
 
 
 def _of_attrs(default: Any) -> Any:

@@ -24,13 +24,14 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, TypeAlias
 from uuid import UUID
 
-from paxos_rsm.objects.analysis.dialects import STANDARD, Dialect
 from paxos_rsm.objects.methods import METHOD, wrappers_in
+from paxos_rsm.objects.replay.dialects import STANDARD, Dialect
+from paxos_rsm.objects.replay.syntax import ANNOTATING, node_of
 from paxos_rsm.objects.state.annotations import parameters_of
 from paxos_rsm.objects.state.constants import static_attribute
-from paxos_rsm.objects.state.editions import NEWEST, Edition
+from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.encodings import fields_of
-from paxos_rsm.objects.state.source_code import ANNOTATING, node_of, with_inner
+from paxos_rsm.objects.state.source_code import with_inner
 
 Syntax: TypeAlias = list[ast.AST]
 Told: TypeAlias = Callable[[str, Any], str]
@@ -57,7 +58,7 @@ class FunctionTexts:
         state: Collection[str],
         on_class: Callable[[type], str],
         dialect: Dialect = STANDARD,
-        edition: Edition = NEWEST,
+        edition: Edition = Edition.PLAIN_PYTHON,
     ) -> None:
         """``state``: the attributes of the state. ``on_class`` gets each class that is used, and returns its text."""
         self._cls = cls

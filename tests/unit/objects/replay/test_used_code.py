@@ -7,7 +7,7 @@ from types import ModuleType
 
 import paxos_rsm.recipes
 from paxos_rsm.objects import Leased, Replicated, command
-from paxos_rsm.objects.analysis.used_code import used_code
+from paxos_rsm.objects.replay.used_code import used_code
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import END
 from paxos_rsm.objects.machine.object_machine import ObjectMachine

@@ -15,7 +15,7 @@ import secrets
 import time
 import uuid
 from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass, replace
 from functools import cache, reduce
@@ -23,12 +23,12 @@ from importlib import import_module
 from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
 from typing import Any, TypeAlias
 
-from paxos_rsm.objects.analysis.function_text import FunctionTexts
-from paxos_rsm.objects.analysis.outer_variables import outer_variables
-from paxos_rsm.objects.definition import Definition, definition_of
+from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.methods import wrappers_in
+from paxos_rsm.objects.replay.function_text import FunctionTexts
+from paxos_rsm.objects.replay.syntax import is_ignored, node_of
+from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.models import is_model, pydantic_fields
-from paxos_rsm.objects.state.source_code import is_ignored, node_of
 from paxos_rsm.util.structs import frozen
 
 NOW = "use self.now"
@@ -116,48 +116,33 @@ THIS = Value(is_state=True, known=SELF)
 Names: TypeAlias = dict[str, Value]
 
 
-def differences(cls: type) -> Iterator[tuple[str, bool]]:
-    """Yields a sentence for each place that may make servers differ, and whether that is certain."""
-    reader = _CommandReader(cls)
-    for method in definition_of(cls).methods.values():
-        if method.is_command:
-            reader.store(reader.read(method.function, (THIS,)))
-    for source, is_stored in reader.used.items():
-        yield str(source), source.is_certain and is_stored and source not in reader.of_models
-    for told in outer_variables(cls):
-        yield told, False
-
-
 @cache
-def object_to_differences(definition: Definition) -> None:
-    """Objects to code that surely differs between servers, and that did not matter in the first edition.
+def leave_out_differences(definition: Definition) -> None:
+    """Keeps ``Edition.PLAIN_PYTHON`` from running code that surely differs between servers, as 0.2.0 did.
 
-    That is code in decorators above ``@command``, in setters, in the constructors of exceptions, and in the defaults of
-    models. If the cluster already uses the class, servers still do without the first three.
+    That is code in decorators above ``@command``, in setters, and in the constructors of exceptions.
     """
     is_written = FunctionTexts(definition.cls, (), repr).is_written
 
     def differs(functions: Iterable[Any], raised: Iterable[Source] = ()) -> bool:
         reader = _CommandReader(definition.cls)
         reader.store(Value(frozenset(raised)))
-        # An error of the check must not keep a server from starting. `check_source` reports it.
-        with suppress(Exception):
+        with suppress(Exception):  # an error of the check must not keep a server from starting
             for function in filter(is_written, functions):
                 reader.store(reader.read(function, (THIS,)))
-        definition.object_to(*reader.certain(reader.used))
         return bool(reader.certain(reader.used))
 
-    for name, each in list(definition.properties.items()):
-        if differs([each.fset, each.fdel]):
-            del definition.properties[name]
-    for method in [each for each in definition.methods.values() if each.is_command]:
-        if differs(wrappers_in(method.decorated)):
+    definition.unused_setters = {
+        name for name, each in definition.properties.items() if differs([each.fset, each.fdel])
+    }
+    for newest in [each for each in definition.methods.values() if each.is_command]:
+        method = newest.in_edition(Edition.PLAIN_PYTHON)
+        if newest.decorated is None or differs(wrappers_in(method.decorated)):
             method.decorated = None
         inside = _CommandReader(definition.cls)
         with suppress(Exception):
             for function in (method.function, *filter(is_written, wrappers_in(method.decorated))):
                 inside.store(inside.read(function, (THIS,)))
-        definition.object_to(*inside.certain(inside.of_models))
         made = [base for cls in inside.exceptions if issubclass(cls, method.raises) for base in cls.__mro__]
         constructors = [vars(cls).get(name) for cls in made for name in ("__init__", "__post_init__")]
         method.sends_details = not (method.raises and differs(constructors, inside.raised))

@@ -1,0 +1,69 @@
+"""The interface of a state machine whose commands run once, at the leader. Replicated objects implement it.
+
+The leader runs a *round* of commands on a copy of the state, and logs the *effect* of each one in the caller's frame.
+Servers apply effects and run no commands. An effect applies only to the state and the time from which it was computed.
+Otherwise it is *stale*. See docs/internals/protocol.md, "Effects", and ``core/replica/gate.py``.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, Protocol, TypeAlias, runtime_checkable
+
+from paxos_rsm.machines.base import Caller, Position, Timeout
+
+StateVersion: TypeAlias = tuple[int, int, int]
+"""Names one state of an object: the ballot of the leader that computed it, and a number that this leader used once.
+
+A counter would not do. A deposed leader's second effect could then fit the state after its successor's first one.
+"""
+
+Work: TypeAlias = tuple[bytes | Timeout, Caller | None]
+"""A command with its user, or a timeout."""
+
+
+class RoundStart(NamedTuple):
+    """What the leader decides for a round."""
+
+    version: StateVersion
+    """The version after the first effect. Later effects count up from it."""
+    time_ms: int
+    """The time that the log will have when the effects are applied."""
+    seed: int
+    """Decides the random numbers of the commands."""
+    bytes_max: int
+    """The round ends when its effects exceed this size. A larger effect is split into parts of this size."""
+
+
+RoundDone: TypeAlias = Callable[[Sequence[bytes], Sequence[bytes]], None]
+"""Called with the effects of the first commands of a round, at least one, and with the parts to log before them.
+
+An effect is empty if its command needs none.
+"""
+
+
+@runtime_checkable
+class EffectStateMachine(Protocol):
+    """A VersionedStateMachine with effects. Its ``time_out`` ignores the timeouts that need one."""
+
+    @property
+    def snapshot_wanted(self) -> int:
+        """The last slot before which the log needs a class that a deployment may change. Not part of the state."""
+
+    def needs_effect(self, work: bytes | Timeout) -> bool:
+        """Whether a command or timeout must pass the gate."""
+
+    def begin_round(self, work: Sequence[Work], start: RoundStart, done: RoundDone) -> None:
+        """Computes effects, each from the state after the previous one. Changes nothing. May call ``done`` at once."""
+
+    def end_rounds(self) -> None:
+        """Abandons the running round and frees the executor, because this server no longer leads."""
+
+    def apply_effects(
+        self, caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
+    ) -> list[Any]:
+        """Like ``apply_batch``, but stops before the first command whose effect is stale or missing."""
+
+    def apply_timeouts(self, timeouts: Sequence[Timeout], effects: Sequence[bytes], at: Position) -> bool:
+        """Applies the effects of timeouts. Returns False if one is stale."""
+
+    def add_parts(self, parts: Sequence[bytes]) -> None:
+        """Keeps parts of a large effect in the state, until the effect follows."""

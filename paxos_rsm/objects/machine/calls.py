@@ -1,0 +1,213 @@
+"""Runs the commands and queries of a class, and turns their exceptions into answers."""
+
+import logging
+from collections.abc import Callable, Iterable, Mapping
+from copy import copy
+from decimal import Context
+from functools import partial
+from traceback import walk_tb
+from typing import Any, TypeAlias
+from zlib import crc32
+
+from paxos_rsm.objects.definition import Definition
+from paxos_rsm.objects.json_calls import ENCODE_CALL, encoded_call
+from paxos_rsm.objects.machine.caches import Caches
+from paxos_rsm.objects.machine.decimals import with_context
+from paxos_rsm.objects.methods import WANTS_DETAILS, CallRefused, Method, Outcome, refusal
+from paxos_rsm.objects.state.advice import advice_in
+from paxos_rsm.objects.state.constants import with_constants
+from paxos_rsm.objects.state.editions import Edition
+from paxos_rsm.objects.state.journal import Journal
+from paxos_rsm.objects.state.loans import with_loans
+from paxos_rsm.objects.state.narrowing import NotYet
+from paxos_rsm.objects.state.stack import LARGE
+
+WITHOUT_VALUES = int(Outcome.REFUSED)
+"""From this outcome on, answers are error messages, which depend on the versions of packages."""
+
+QueryLimit: TypeAlias = Callable[[Callable[..., bytes], Any, bytes, bool], bytes]
+"""Calls ``Method.run`` with its three arguments. Raises OutOfTime if that takes too long."""
+
+log = logging.getLogger(__name__)
+
+
+class OutOfTime(BaseException):
+    """Interrupts a query. The message completes a sentence about it. ``except Exception`` does not catch it."""
+
+
+class Calls:
+    """The methods of a class, as one form lets them run."""
+
+    def __init__(
+        self, definition: Definition, caches: Caches, context: Context, constants: Mapping[str, Any]
+    ) -> None:
+        """``context`` is that of ``decimal``. ``constants`` has the values in the log that differ in the class."""
+        self._definition = definition
+        self._caches = caches
+        self._context = context
+        self._constants = constants
+        self._reported: set[tuple[str, str]] = set()
+        self._queries = {
+            name: self._guarded(copy(each)) for name, each in definition.calls.items() if not each.is_command
+        }
+        self.commands, retired = self._commands()
+        """The commands that timers can call, by their names in calls."""
+        self._retired = {name.encode() for name in retired}
+        self._for_clients = {
+            name: each
+            for name, each in self.commands.items()
+            if not name.startswith(b"_") and name not in self._retired
+        }
+
+    def _commands(self) -> tuple[dict[bytes, Method], Iterable[str]]:
+        """Returns the commands, and the names of the retired ones."""
+        calls = self._definition.calls
+        commands = {name: self._guarded(copy(each)) for name, each in calls.items() if each.is_command}
+        return commands, [each.sent_as for each in commands.values() if each.name in self._definition.retired]
+
+    def _guarded(self, method: Method, *, has_decimals: bool = True) -> Method:
+        """Changes the copy of a method, so that it runs as a server runs it."""
+        definition, caches, run = self._definition, self._caches, method.run
+        if definition.has_records:
+            run = with_loans(run, definition.shapes, is_command=method.is_command)
+        if caches.exist:
+            run = caches.command(run) if method.is_command else caches.query(run)
+        if has_decimals:
+            run = with_context(run, self._context, is_command=method.is_command)
+        method.run = with_constants(definition.cls, self._constants, run)
+        return method
+
+    def execute(
+        self,
+        replicated: Any,
+        calls: Iterable[bytes],
+        positions: Iterable[tuple[int, ...]],
+        *,
+        by_timer: bool = False,
+    ) -> list[bytes]:
+        """Executes commands, each at its position. Undoes those that raise. Passes on a MemoryError."""
+        journal: Journal = vars(replicated)["_journal"]
+        answers = []
+        for call, journal.at in zip(calls, positions, strict=False):
+            name, _, arguments = call.partition(b"\0")
+            method = (self.commands if by_timer else self._for_clients).get(name)
+            if method is None:
+                answers.append(self.not_callable(name))
+                continue
+            outcome = _with_room(partial(_attempt, journal, method, replicated, arguments))
+            answer = (
+                outcome
+                if isinstance(outcome, bytes)
+                else self._answer(replicated, method, arguments, outcome)
+            )
+            if by_timer and answer[0] != Outcome.RETURNED:
+                why = answer[1:].decode() if isinstance(outcome, bytes) else self._cause(outcome)
+                log.error("a timer failed, and is not repeated: %s: %s", method.title, why)
+            journal.checksum = crc32(answer if answer[0] < WITHOUT_VALUES else answer[:1], journal.checksum)
+            answers.append(answer)
+        return answers
+
+    def query(self, replicated: Any, request: bytes, limit: QueryLimit) -> bytes:
+        """See ``ObjectMachine.query``."""
+        waits = request.startswith(b"?")
+        name, _, arguments = (request[1:] if waits else request).partition(b"\0")
+        method = self._queries.get(name)
+        if method is None:
+            if request.startswith(ENCODE_CALL):
+                return encoded_call(self._definition, request[1:])
+            return self._unknown(name, "this server does not have the query")
+        try:
+            outcome = _with_room(partial(limit, method.run, replicated, arguments, waits))
+        except MemoryError as error:
+            outcome = error
+        return outcome if isinstance(outcome, bytes) else self._answer(replicated, method, arguments, outcome)
+
+    def not_callable(self, name: bytes) -> bytes:
+        """Returns the refusal of a command that clients cannot call."""
+        if name.startswith(b"_"):
+            return refusal(
+                f"{self._definition.name}: clients cannot call commands whose names begin with an underscore"
+            )
+        if name in self._retired:
+            return refusal(f"{self._definition.name}.{name.decode()} is retired")
+        return self._unknown(name, "not all servers have the command")
+
+    def _unknown(self, name: bytes, what: str) -> bytes:
+        shown = name[:100].decode(errors="replace")
+        return refusal(f"{what} {shown!r} of {self._definition.name}; install the class of the caller")
+
+    def _answer(self, replicated: Any, method: Method, arguments: bytes, error: BaseException) -> bytes:
+        journal: Journal = vars(replicated)["_journal"]
+        if isinstance(error, CallRefused) or (
+            isinstance(error, NotYet) and journal.edition >= Edition.EFFECTS
+        ):
+            return refusal(f"{method.title}: {error}")
+        if isinstance(error, OutOfTime):
+            log.error("%s %s, at %s", method.title, error, self._place_of(error))
+            return failure(f"{method.title} {error}")
+        key = (self._place_of(error), type(error).__name__) if not method.declares(error) else None
+        if key is not None and key not in self._reported:
+            self._reported.add(key)
+            # The place is also in the text, because tests and simulations show no fields.
+            told = advice_in(error)
+            log.error(
+                f"a method {self._cause(error)} without declaring it; its changes were undone{'. ' * bool(told)}{told}",
+                extra={"method": f"{self._definition.name}.{method.name}", "error": key[1], "at": key[0]},
+            )
+        in_detail = journal.edition >= Edition.PLAIN_PYTHON and arguments.startswith(WANTS_DETAILS)
+        return method.raised(error, journal.is_strict, in_detail)
+
+    def _cause(self, error: BaseException) -> str:
+        """Describes an exception without its message, which may contain values."""
+        return f"raised {type(error).__name__} at {self._place_of(error)}"
+
+    def _place_of(self, error: BaseException) -> str:
+        """Returns the last line of a traceback, preferably in a file of the class."""
+        places = [(frame.f_code.co_filename, line) for frame, line in walk_tb(error.__traceback__)]
+        files = {each.written.__code__.co_filename for each in self._definition.methods.values()}
+        file, line = ([each for each in places if each[0] in files] or places)[-1]
+        return f"{file}:{line}"
+
+
+def failure(sentence: str) -> bytes:
+    """Returns the answer to a call that was stopped."""
+    return bytes([Outcome.FAILED]) + f"{sentence}. The state has not changed".encode()
+
+
+def _attempt(journal: Journal, method: Method, replicated: Any, arguments: bytes) -> bytes:
+    mark, checksum = journal.begin_from_log(), journal.checksum
+    try:
+        answer = method.run(replicated, arguments)
+        if journal.unsettled:
+            journal.given.check()
+    except BaseException:
+        journal.end(mark, undo=True)
+        journal.checksum = checksum
+        journal.rewind_random()
+        raise
+    journal.end(mark)
+    return answer
+
+
+def _with_room(call: Callable[[], bytes]) -> bytes | BaseException:
+    """Returns the answer of a call, or its exception. Raises what concerns the process instead of the call.
+
+    If the stack runs out, the call runs again on the large one. So does a call that raises SystemExit or the like.
+    No signal handler runs there, so the exception is the call's own if it comes again.
+    """
+    first = _outcome_of(call)
+    if isinstance(first, bytes | Exception | OutOfTime) and not isinstance(first, RecursionError):
+        return first
+    again = LARGE.run(_outcome_of, call)
+    if isinstance(first, Exception) or type(again) is type(first):
+        return again
+    raise first
+
+
+def _outcome_of(call: Callable[[], bytes]) -> bytes | BaseException:
+    try:
+        return call()
+    except MemoryError:
+        raise
+    except BaseException as error:
+        return error

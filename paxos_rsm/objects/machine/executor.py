@@ -1,0 +1,125 @@
+"""The executor: runs the calls of a round, and records their effects. Its changes can always be undone."""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+import msgspec
+
+from paxos_rsm.machines.base import Position, Timeout
+from paxos_rsm.machines.effects import RoundStart, StateVersion
+from paxos_rsm.objects.methods import Outcome
+from paxos_rsm.objects.state.containers import ENCODE
+
+if TYPE_CHECKING:
+    from paxos_rsm.objects.machine.object_machine import ObjectMachine
+
+Objects: TypeAlias = "Mapping[str, ObjectMachine]"
+
+
+class Job(msgspec.Struct, array_like=True):
+    """A call or a timeout, or the calls of a transaction."""
+
+    calls: list[tuple[str, bytes | Timeout]]
+    """Each with the name of its object."""
+    is_transaction: bool = False
+    stopped: str = ""
+    """Why an earlier attempt was stopped. If it is set, the first call fails without running."""
+
+
+class Ran(msgspec.Struct, array_like=True):
+    """The outcome of a job."""
+
+    effect: bytes
+    """Empty if the job is a timeout that has no effect now. For a transaction, a list of effects."""
+    outcome: int
+    """The :class:`Outcome` of its last call."""
+    seconds: float
+
+
+class Speculation:
+    """Changes objects ahead of the log. The log then decides how many of the changes stay."""
+
+    def __init__(self, objects: Objects, on_job: Callable[[int], None]) -> None:
+        """``on_job`` gets the index of each job before it runs."""
+        self._objects = objects
+        self._on_job = on_job
+        self._marks: dict[str, dict[StateVersion, int]] = {}
+        """By object: the mark to which its journal must return for each earlier version."""
+
+    def run(self, jobs: Sequence[Job], start: RoundStart, seconds_max: float = float("inf")) -> list[Ran]:
+        """Runs jobs until their effects or their time exceed the limit. Passes on a MemoryError."""
+        ran, size_bytes, calls = [], 0, 0
+        began = now = time.perf_counter()
+        for index, job in enumerate(jobs):
+            self._on_job(index)
+            version = start.version[0], start.version[1], start.version[2] + index
+            effects, outcome = [], Outcome.RETURNED.value
+            marks: dict[ObjectMachine, int] = {}
+            for name, call in job.calls:
+                machine, calls = self._objects[name], calls + 1
+                mark = machine.begin()
+                marks.setdefault(machine, mark if mark >= 0 else 0)
+                self._marks.setdefault(name, {}).setdefault(machine.state_version, mark)
+                effect, outcome = machine.compute(
+                    call, version, start.time_ms, Position(start.seed, calls), job.stopped
+                )
+                effects.append(effect)
+                if outcome != Outcome.RETURNED:
+                    break
+            if job.is_transaction and outcome != Outcome.RETURNED:
+                for machine, mark in marks.items():
+                    machine.end(mark, undo=True)
+            before, now = now, time.perf_counter()
+            ran.append(Ran(ENCODE(effects) if job.is_transaction else effects[0], outcome, now - before))
+            size_bytes += len(ran[-1].effect)
+            if size_bytes > start.bytes_max or now - began > seconds_max:
+                break
+        return ran
+
+    def settle(self, versions: Mapping[str, StateVersion]) -> bool:
+        """Undoes the changes after these versions, and keeps the others. Returns whether the objects have them now."""
+        for name, marks in self._marks.items():
+            machine = self._objects[name]
+            if machine.state_version != versions[name] and versions[name] in marks:
+                machine.end(max(marks[versions[name]], 0), undo=True)
+            machine.end(-1, undo=False)
+        self._marks = {}
+        return versions_of(self._objects) == versions
+
+
+def versions_of(objects: Objects) -> dict[str, StateVersion]:
+    """Returns the versions of the objects that have effects."""
+    return {name: machine.state_version for name, machine in objects.items() if machine.has_effects}
+
+
+class Executor:
+    """Runs rounds in this process, on the live state. ``server/objects/`` has an executor with limits."""
+
+    restarts = 0
+    """Number of times that a process of the executor has ended unexpectedly."""
+
+    def run(
+        self, objects: Objects, jobs: list[Job], start: RoundStart, done: Callable[[list[Ran]], None]
+    ) -> None:
+        """Calls ``done`` with the outcomes of the first jobs, at least one. The objects stay as they are."""
+        begun: list[int] = []
+        speculation, versions = Speculation(objects, begun.append), versions_of(objects)
+        while True:
+            try:
+                ran = speculation.run(jobs, start)
+                break
+            except MemoryError:
+                if jobs[begun[-1]].stopped:
+                    raise
+                jobs[begun[-1]].stopped = "ran out of memory"
+            finally:
+                speculation.settle(versions)
+        done(ran)
+
+    def stop(self) -> None:
+        """Abandons the running round, and frees what rounds need."""
+
+    def limit_query(self, run: Callable[..., bytes], replicated: Any, arguments: bytes, waits: bool) -> bytes:
+        """See ``QueryLimit``."""
+        return run(replicated, arguments, waits=waits)

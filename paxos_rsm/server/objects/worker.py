@@ -1,0 +1,199 @@
+"""The processes that run commands for a server. ``contained.py`` is the server's side.
+
+::
+
+    server ---- forks at its start ----> supervisor ---- forks on request ----> worker
+
+The supervisor has the code that the server imported, but none of its state, threads or descriptors. It kills the worker
+on request, and when the server has ended. The worker loads a copy of the objects, and then runs rounds.
+"""
+
+import gc
+import logging
+import mmap
+import os
+import resource
+import select
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from struct import Struct
+from threading import Lock
+from typing import NamedTuple
+
+import msgspec
+
+from paxos_rsm.machines.effects import RoundStart, StateVersion
+from paxos_rsm.objects.machine.executor import Job, Objects, Speculation
+from paxos_rsm.objects.state.stack import LARGE
+from paxos_rsm.util.system import descriptors
+
+LENGTH = Struct(">Q")
+"""Precedes each message between server and worker."""
+LOG_RECORD, OUTCOMES = b"l", b"o"
+"""The first byte of the worker's messages."""
+ROUND_S = 0.05
+"""Seconds after which a round takes no further call, so that its first callers get their answers."""
+NO_JOB = -1
+DECODE_ROUND = msgspec.msgpack.Decoder(tuple[dict[str, StateVersion], list[Job], RoundStart]).decode
+
+log = logging.getLogger(__name__)
+
+
+class WorkerState(NamedTuple):
+    """What the worker does, or did when it ended."""
+
+    job: int
+    """The index of the running job, or NO_JOB."""
+    since: float
+    """When that began, by ``time.monotonic``."""
+    lacks_memory: bool
+    exit_code: int
+    """Negative for a signal."""
+
+
+class Progress:
+    """A WorkerState in shared memory. The server can read it while the worker hangs, and after a crash."""
+
+    _LAYOUT, _JOB = Struct("=qd?q"), Struct("=qd")
+
+    def __init__(self) -> None:
+        self._memory = mmap.mmap(-1, self._LAYOUT.size)
+        self.write(WorkerState(NO_JOB, 0.0, False, 0))
+
+    def read(self) -> WorkerState:
+        return WorkerState(*self._LAYOUT.unpack(self._memory))
+
+    def write(self, state: WorkerState) -> None:
+        self._memory[:] = self._LAYOUT.pack(*state)
+
+    def begin(self, job: int) -> None:
+        self._memory[: self._JOB.size] = self._JOB.pack(job, time.monotonic())
+
+
+def message(data: bytes) -> bytes:
+    """Returns the bytes to send for a message."""
+    return LENGTH.pack(len(data)) + data
+
+
+def fork(work: Callable[[], None]) -> int:
+    """Starts a child that does nothing but ``work``. Returns its process id."""
+    if process := os.fork():
+        return process
+    try:
+        work()
+        os._exit(0)
+    finally:
+        os._exit(1)
+
+
+def supervise(
+    control: socket.socket, objects: Objects, progress: Progress, memory_bytes: int, kept: Collection[int]
+) -> None:
+    """Runs the supervisor. Each request ends the worker. A request with a socket also starts the next one."""
+    _leave_server({*kept, control.fileno()})
+    while (request := socket.recv_fds(control, 1, 1))[0]:
+        for connection in request[1]:
+            progress.write(WorkerState(NO_JOB, 0.0, False, 0))
+            ended, alive = os.pipe()
+            worker = fork(partial(_work, control, connection, objects, progress, memory_bytes))
+            os.close(alive)
+            either = select.poll()
+            either.register(control, select.POLLIN)
+            either.register(ended, select.POLLIN)
+            either.poll()
+            os.kill(worker, signal.SIGKILL)
+            exit_code = os.waitstatus_to_exitcode(os.waitpid(worker, 0)[1])
+            progress.write(progress.read()._replace(exit_code=exit_code))
+            os.close(connection)  # only now, so that the server finds the exit code
+            os.close(ended)
+    os.killpg(0, signal.SIGKILL)  # also ends the processes that commands have started
+
+
+def _leave_server(kept: set[int]) -> None:
+    """Gives up what a fork has inherited from the server."""
+    os.setpgid(0, 0)
+    gc.freeze()  # finalizers of the server's objects must not run here
+    signal.set_wakeup_fd(-1)
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        # systemd signals all processes, but the server still needs this one while it stops.
+        signal.signal(number, lambda *_: None)
+    # The numbers stay in use, because objects of the server still have them.
+    nothing = os.open(os.devnull, os.O_RDWR)
+    for each in descriptors() - kept - {1, 2, nothing}:
+        os.dup2(nothing, each, inheritable=not each)
+    # The server's streams need its threads.
+    sys.stdout, sys.stderr = (open(each, "w", 1, errors="backslashreplace", closefd=False) for each in (1, 2))  # noqa: SIM115
+
+
+def _work(
+    control: socket.socket, descriptor: int, objects: Objects, progress: Progress, memory_bytes: int
+) -> None:
+    control.close()
+    os.set_inheritable(descriptor, False)
+    connection, sending = socket.socket(fileno=descriptor), Lock()
+    connection.setblocking(True)
+    stream = connection.makefile("rb")
+
+    def send(data: bytes) -> None:
+        with sending:  # a command may start threads that log
+            connection.sendall(message(data))
+
+    def receive() -> bytes:
+        if len(length := stream.read(LENGTH.size)) < LENGTH.size:
+            os._exit(0)
+        return stream.read(*LENGTH.unpack(length))
+
+    logging.getLogger().handlers[:] = [_Forwarding(send)]
+    try:
+        _limit_memory(memory_bytes)
+        for machine in objects.values():
+            if receive():
+                machine.restore(iter(receive, b""))
+            elif machine.exists:
+                machine.clear()
+        gc.freeze()
+        speculation = Speculation(objects, progress.begin)
+        while True:
+            versions, jobs, start = DECODE_ROUND(receive())
+            if not speculation.settle(versions):
+                return  # The log has other changes, such as a new form. The next worker loads them.
+            send(OUTCOMES + msgspec.msgpack.encode(speculation.run(jobs, start, ROUND_S)))
+            progress.begin(NO_JOB)
+    except MemoryError:
+        progress.write(progress.read()._replace(lacks_memory=True))
+    except Exception:
+        log.exception("the executor of the objects has failed")
+
+
+def _limit_memory(memory_bytes: int) -> None:
+    """Limits the growth of this process, and makes it the kernel's first choice if memory runs out. Needs Linux."""
+    with suppress(MemoryError):
+        LARGE.run(int)  # its stack is address space, not memory
+    with suppress(OSError):
+        Path("/proc/self/oom_score_adj").write_text("1000")
+    with suppress(OSError, ValueError):  # a lower limit stays
+        used_bytes = int(Path("/proc/self/statm").read_text().split()[0]) * mmap.PAGESIZE
+        resource.setrlimit(resource.RLIMIT_AS, (used_bytes + memory_bytes,) * 2)
+
+
+class _Forwarding(logging.Handler):
+    """Sends log records to the server, which knows their format and destination."""
+
+    def __init__(self, send: Callable[[bytes], None]) -> None:
+        super().__init__()
+        self._send = send
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            fields = vars(record) | {"msg": record.getMessage(), "args": None, "exc_info": None}
+            if record.exc_info:
+                fields["traceback"] = logging.Formatter().formatException(record.exc_info)
+            self._send(LOG_RECORD + msgspec.msgpack.encode(fields, enc_hook=str))
+        except (TypeError, ValueError, OverflowError):
+            self.handleError(record)
