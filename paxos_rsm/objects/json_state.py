@@ -86,9 +86,7 @@ def state_from_json(definition: Definition, document: Any) -> dict[str, Any]:
             if positions and positions != list(range(first := max(positions[0], 1), first + len(positions))):
                 raise WrongJson(f"{path}: the positions of events must be positive and consecutive")
     if reader.unused:
-        raise WrongJson(
-            f"hidden: there is no collection {min(reader.unused)}; rename or remove that entry, too"
-        )
+        raise WrongJson(f"hidden: there is no value {min(reader.unused)}; rename or remove that entry, too")
     if definition.shapes.keys() - values.keys():
         return state_from_json(definition, state_to_json(definition, definition.cls())) | values
     return values

@@ -14,7 +14,8 @@ from copy import deepcopy
 from dataclasses import MISSING
 from decimal import Decimal
 from enum import Enum
-from functools import cache, partial
+from functools import cache, partial, reduce
+from operator import or_
 from types import GenericAlias, NoneType, UnionType
 from typing import Annotated, Any
 
@@ -24,7 +25,7 @@ from paxos_rsm.objects.state.annotations import field_types, unaliased
 from paxos_rsm.objects.state.encodings import UNSET_FIELDS, decoded, encoded, fields_of, is_record
 from paxos_rsm.objects.state.instances import _declared_default, instance_of
 from paxos_rsm.objects.state.models import ANNOTATED, check_constraints, is_model, pydantic_fields
-from paxos_rsm.objects.state.record_codecs import DICT_CLASSES
+from paxos_rsm.objects.state.record_codecs import ANY_OF, CONCRETE, DICT_CLASSES
 
 UNIONS = (typing.Union, UnionType)
 WRAPPERS = (Annotated, typing.Final, typing.Required, typing.NotRequired)
@@ -32,6 +33,8 @@ NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 """JSON has no such numbers, so they are strings."""
 SINGLE = (str, bytes, bytearray, memoryview, Enum)
 """Classes that have a length or elements, but are no collections in JSON."""
+CLASSES: Mapping[str, Any] = {cls.__name__: cls for cls in (*ANY_OF, frozenset)} | {**DICT_CLASSES}
+ANY_KEY: Any = reduce(or_, [cls for cls in ANY_OF if cls.__hash__ is not None])
 Unread = Annotated[Any, "unread"]
 """The type of JSON that is read later, when its real type is known."""
 
@@ -44,7 +47,10 @@ class Hidden(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
     """The properties of a stored value that its JSON does not show."""
 
     maxlen: int | None = None
-    kind: typing.Literal["dict", "defaultdict", "Counter", "OrderedDict"] | None = None
+    kind: str | None = None
+    """The name of the class, if the declared type does not determine it."""
+    has_any_keys: bool = False
+    """Whether a dict without a declared key type has keys that are not strings."""
     default: Unread = msgspec.UNSET
     """The result of a defaultdict's factory."""
     unset: list[str] | None = None
@@ -85,7 +91,11 @@ def to_json(
         ):
             return content
         return [_name_of(member), content]
+    if hidden is not None and (cls is Any or cls in CONCRETE) and not _is_native(value):
+        hidden[path] = Hidden(kind=value.__class__.__name__)
     if types is not None:
+        if isinstance(value, dict):  # a TypedDict keeps its order
+            types = {name: types[name] for name in value if name in types}
         if is_model(cls) and hidden is not None:
             unset = [name for name in types if name not in value.model_fields_set]
             if unset != _at_default(cls, vars(value)):
@@ -100,10 +110,16 @@ def to_json(
     if isinstance(value, Mapping):
         key, item = (*parts, int)[:2] if parts else (Any, Any)  # a Counter only names its keys
         kind = next((name for name, each in DICT_CLASSES.items() if isinstance(value, each)), "dict")
-        if hidden is not None and (DICT_CLASSES[kind] is not cls or cls is defaultdict):
-            hidden[path] = Hidden(kind=typing.cast(Any, kind))
+        if (
+            hidden is not None
+            and (kind != "dict" or cls in DICT_CLASSES.values())
+            and (kind != _name_of(cls) or cls is defaultdict)
+        ):
+            hidden[path] = Hidden(kind=kind)
             if factory := getattr(value, "default_factory", None):
                 hidden[path].default = to_json(factory(), item, f"{path}()", hidden)
+        if hidden is not None and key is Any and not all(isinstance(at, str) for at in value):
+            key, hidden.setdefault(path, Hidden()).has_any_keys = ANY_KEY, True
         texts = ((_key_text(at, key), each) for at, each in value.items())
         return {text: to_json(each, item, _entry(path, text), hidden) for text, each in texts}
     if isinstance(value, Collection) and not isinstance(value, SINGLE):
@@ -130,7 +146,7 @@ class JsonReader:
     def __init__(self, hidden: Mapping[str, Hidden] | None = None) -> None:
         self._hidden = hidden
         self.unused = {path for path, each in (hidden or {}).items() if each.unset is None}
-        """The paths in ``hidden`` at which no collection was read."""
+        """The paths in ``hidden`` at which no such value was read."""
 
     def read(self, content: Any, annotation: Any, path: str, *, is_tracked: bool = False) -> Any:
         """Returns a value, or raises WrongJson. With ``is_tracked``, sets keep their order, as in the state."""
@@ -138,6 +154,11 @@ class JsonReader:
             return content
         cls, parts, types, limits = _described(annotation)
         try:
+            if self._hidden and (cls is Any or cls in CONCRETE):
+                self.unused.discard(path)
+                if (kind := self._hidden_at(path).kind) or (cls is Any and isinstance(content, list | dict)):
+                    annotation = cls = CLASSES[kind] if kind else type(content)
+                    parts = (*parts, ...) if parts and cls is tuple else parts
             if cls in UNIONS:
                 return self._member(content, parts, path)
             if types is not None:
@@ -208,6 +229,7 @@ class JsonReader:
     def _mapping(self, content: Any, cls: Any, parts: Any, path: str, is_tracked: bool) -> Any:
         key, item = (*parts, int)[:2] if parts else (Any, Any)
         hidden = self._hidden_at(path)
+        key = ANY_KEY if hidden.has_any_keys else key
         made = DICT_CLASSES.get(hidden.kind or cls.__name__, dict)()
         if hidden.default is not msgspec.UNSET:
             made.default_factory = partial(deepcopy, self.read(hidden.default, item, f"{path}()"))
@@ -325,6 +347,15 @@ def _fields(annotation: Any) -> dict[str, Any] | None:
     if isinstance(cls, type) and hasattr(cls, "__required_keys__"):
         return field_types(annotation, cls.__annotations__)
     return field_types(annotation, fields_of(cls)) if is_record(cls) or _tag_of(cls) else None
+
+
+def _is_native(value: Any) -> bool:
+    """Whether JSON has the class of a value."""
+    return (
+        math.isfinite(value)
+        if isinstance(value, float)
+        else isinstance(value, str | int | list | dict | None)
+    )
 
 
 def _item_types(cls: Any, parts: tuple[Any, ...], count: int) -> list[Any]:

@@ -4,10 +4,12 @@ import json
 import math
 import re
 from collections import Counter, defaultdict, deque
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from random import Random
+from typing import Any
 
 import pytest
 from pydantic import BaseModel, Field
@@ -23,6 +25,8 @@ from paxos_rsm.objects.state.loans import store_loans
 @dataclass
 class Order:
     price: Decimal
+    extra: Any = None
+    sizes: Sequence[int] = ()
     notes: deque[str] = field(default_factory=lambda: deque(maxlen=2))
 
     def __post_init__(self):
@@ -67,7 +71,7 @@ class Market(Replicated):
     def change(self, seed: int) -> None:
         rng = Random(seed)
         word, number = rng.choice(["a", "1", "null", "", "é.x", '"']), rng.randrange(3)
-        match rng.randrange(9):
+        match rng.randrange(10):
             case 0:
                 self.orders.setdefault((word, number), Order(Decimal("1.10"))).notes.append(word)
             case 1:
@@ -89,6 +93,12 @@ class Market(Replicated):
             case 7:
                 self.after(1, self.bill, Order(Decimal(1)))
             case 8:
+                extra = {
+                    "1": [1.5, math.inf, {2, 1}],
+                    "b": {1: b"x", "1": (Decimal(1), None), date.min: {}, ("a", 1): 0},
+                }
+                self.orders[word, number] = Order(Decimal(1), rng.choice([extra, date.min]), [number])
+            case 9:
                 self.cancel(number)
                 self.hold()
 
