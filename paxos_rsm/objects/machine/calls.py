@@ -19,7 +19,7 @@ from paxos_rsm.objects.state.constants import with_constants
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.loans import with_loans
-from paxos_rsm.objects.state.narrowing import NotYet
+from paxos_rsm.objects.state.narrowing import NotAgreed
 from paxos_rsm.objects.state.stack import LARGE
 
 WITHOUT_VALUES = int(Outcome.REFUSED)
@@ -85,7 +85,7 @@ class Calls:
         *,
         by_timer: bool = False,
     ) -> list[bytes]:
-        """Executes commands, each at its position. Undoes those that raise. Passes on a MemoryError."""
+        """Executes commands, each at its position. Undoes those that raise. Passes on MemoryError and NotAgreed."""
         journal: Journal = vars(replicated)["_journal"]
         answers = []
         for call, journal.at in zip(calls, positions, strict=False):
@@ -138,9 +138,7 @@ class Calls:
 
     def _answer(self, replicated: Any, method: Method, arguments: bytes, error: BaseException) -> bytes:
         journal: Journal = vars(replicated)["_journal"]
-        if isinstance(error, CallRefused) or (
-            isinstance(error, NotYet) and journal.edition >= Edition.EFFECTS
-        ):
+        if isinstance(error, CallRefused):
             return refusal(f"{method.title}: {error}")
         if isinstance(error, OutOfTime):
             log.error("%s %s, at %s", method.title, error, self._place_of(error))
@@ -207,7 +205,7 @@ def _with_room(call: Callable[[], bytes]) -> bytes | BaseException:
 def _outcome_of(call: Callable[[], bytes]) -> bytes | BaseException:
     try:
         return call()
-    except MemoryError:
+    except (MemoryError, NotAgreed):
         raise
     except BaseException as error:
         return error

@@ -24,6 +24,7 @@ from paxos_rsm.objects.state.constants import static_attribute
 from paxos_rsm.objects.state.containers import ENCODE, Tracked
 from paxos_rsm.objects.state.editions import NEWEST, Edition
 from paxos_rsm.objects.state.encodings import fields_of, is_frozen, is_record
+from paxos_rsm.objects.state.instances import default_of
 from paxos_rsm.objects.state.narrowing import Narrowing
 from paxos_rsm.objects.state.shapes import EventsShape
 from paxos_rsm.objects.state.source_code import functions_in, with_inner
@@ -170,17 +171,27 @@ class ClassForm:
                 yield f"{name} has other fields, and only dataclasses and models can get or lose fields"
             if then.code != now.code:
                 yield f"{name} is {'no longer' if now.code else 'now'} frozen"
+        for cls, name in self._classes.items():
+            for field in self._new_fields(name, form) if is_record(cls) else ():
+                try:
+                    default_of(cls, field)
+                except TypeError as error:
+                    yield str(error)
+
+    def _new_fields(self, name: str, form: Form) -> list[str]:
+        """Returns the fields or members of a class that a form lacks."""
+        before = dict(form.types.get(name, self._types[name]).fields)
+        return [field for field, _ in self._types[name].fields if field not in before]
 
     def narrowing(self, form: Form) -> Narrowing | None:
         """Returns what removes new fields from values for servers with this form. None: there are no new fields."""
         more_fields: dict[type, list[str]] = {}
         members: dict[type, set[str]] = {}
         for cls, name in self._classes.items():
-            before = {field for field, _ in form.types.get(name, self._types[name]).fields}
-            if not (new := [field for field, _ in self._types[name].fields if field not in before]):
+            if not (new := self._new_fields(name, form)):
                 continue
             if issubclass(cls, Enum):
-                members[cls] = before
+                members[cls] = {member for member, _ in form.types[name].fields}
             else:
                 more_fields[cls] = new
         return Narrowing(more_fields, members) if more_fields or members else None

@@ -42,7 +42,7 @@ from paxos_rsm.objects.state.editions import NEWEST, Edition
 from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, Patch, PatchWriter, apply_patches
 from paxos_rsm.objects.state.journal import Journal, View
 from paxos_rsm.objects.state.loans import store_loans
-from paxos_rsm.objects.state.narrowing import NotYet
+from paxos_rsm.objects.state.narrowing import Narrowing, NotAgreed
 from paxos_rsm.objects.state.shapes import encodable, encoded, with_variant
 from paxos_rsm.objects.state.sizes import estimated_bytes
 from paxos_rsm.objects.state.value_caches import without_filling
@@ -255,6 +255,9 @@ class ObjectMachine(RunsRounds):
         journal, base = self._journal, self.state_version
         journal.record(setattr, journal, "time_ms", journal.time_ms)
         journal.time_ms = time_ms
+        if self._narrowing is not None:
+            journal.record(setattr, journal, "narrowing", journal.narrowing)
+            journal.narrowing = self._narrowing.refusing
         if not isinstance(call, bytes) and not self._is_due(call):
             return b"", Outcome.RETURNED
         mark = self.begin()
@@ -263,10 +266,10 @@ class ObjectMachine(RunsRounds):
             if unknown := self._not_in_form and self._not_in_form.intersection(
                 _attributes_in(effect.patches)
             ):
-                raise NotYet(
+                raise NotAgreed(
                     f"{self._name}.{min(unknown).decode()} is retired, or not all servers have it yet"
                 )
-        except NotYet as error:
+        except NotAgreed as error:
             self.end(mark, undo=True)
             if not isinstance(call, bytes):
                 if str(error) not in self._pending_reported:
@@ -281,7 +284,7 @@ class ObjectMachine(RunsRounds):
         """Executes a call or the timeout of a timer, and returns its effect. Needs :meth:`begin` and :meth:`end`.
 
         ``seed`` decides the numbers of ``self.random``. With ``stopped``, the call fails for that reason instead.
-        Raises NotYet if the servers cannot execute it in their present form.
+        Raises NotAgreed if the servers cannot execute it in their present form.
         """
         if stopped:
             log.error(
@@ -390,7 +393,7 @@ class ObjectMachine(RunsRounds):
         """Removes a timer and executes its call. Returns the Outcome."""
         name = _name_in(self._owner(timer)[TIMERS][timer].call)
         if self.has_effects and name not in self._calls.commands:
-            raise NotYet(f"the class of this server has no command {self._name}.{name.decode()}")
+            raise NotAgreed(f"the class of this server has no command {self._name}.{name.decode()}")
         call = self._end_timer(timer)
         if stopped:
             return bytes([Outcome.FAILED])
@@ -452,7 +455,8 @@ class ObjectMachine(RunsRounds):
             own = checked_form(definition, form, accepts_changes=self.accepts_changes)
         elif form is not None and (wrong := "; ".join(own.changed_types(form))):
             raise MachineFailed(
-                f"{wrong}, compared with the stored data. Dump the object and load it again {MANUAL}"
+                f"this class does not fit the stored data: {wrong}. To change a type, start the earlier class, dump "
+                f"the object, and load it again {MANUAL}"
             )
         self._lacking = self._check_lacking(own.lacking(form) if form else ())
         """The attributes and fields of the form that the class lacks. This server drops them."""
@@ -503,7 +507,7 @@ class ObjectMachine(RunsRounds):
             return
         known = self._shapes if self.exists else {}
         edition, constants = self._edition, self._constants
-        variants = {} if self._form is None else self._form.variants
+        variants, types = ({}, {}) if self._form is None else (self._form.variants, self._form.types)
         if self.exists and form.edition >= Edition.EFFECTS:
             self.changed_form_at = slot
         self._activate(form.version, form, number)
@@ -531,6 +535,16 @@ class ObjectMachine(RunsRounds):
             [name for name in self._shapes if form.variants.get(name) != variants.get(name)],
             lambda name, value: with_variant(form.variants.get(name), shapes[name], value, journal),
         )
+        # 4. Values lose retired fields, which a later class could declare again.
+        if self.has_effects and any(
+            dict(each.fields).keys() - dict(form.types.get(name, each).fields).keys()
+            for name, each in types.items()
+        ):
+            narrowing = self._narrowing or Narrowing({}, {})
+            self._convert(
+                self._shapes.keys() - {TIMERS, LEASES, "_timers_made"},
+                lambda name, value: shapes[name].read(shapes[name].parts(value, narrowing), journal),
+            )
         self._caches.end_queries()
         if (edition, constants, variants) != (self._edition, self._constants, form.variants):
             self._seen, self._queries_changed = None, number

@@ -108,7 +108,8 @@ class PatchWriter:
     def _changes(self, target: Any, notes: list[Note]) -> list[PatchStep] | None:
         """Returns the steps for some notes. None: the patch needs the whole content."""
         if type(target) is Cell:
-            return [(SET, 0, bytes(target.content))]
+            narrowing = self._journal.narrowing
+            return [(SET, 0, bytes(target.in_view(View(0, {}, narrowing)) if narrowing else target.content))]
         for note in notes:
             if note.mutation is REPLACE:
                 return None

@@ -33,9 +33,10 @@ CONSTANT_FACTORIES = (
 def instance_of(
     cls: Any, names: Collection[str], content: dict[str, Any], build: Callable[[str], Any]
 ) -> Any:
-    """Returns the record with the fields ``names``. ``build`` decodes one of them from ``content``."""
-    if lost := content.keys() - {UNSET_FIELDS, *names}:
-        raise advice(TypeError(f"{cls.__name__}.{min(lost)} is stored, but the class has no such field"))
+    """Returns the record with the fields ``names``. ``build`` decodes one of them from ``content``.
+
+    Other fields in ``content`` are retired, or the server would have refused the class (``machine/forms.py``).
+    """
     values = {name: build(name) if name in content else default_of(cls, name) for name in names}
     if issubclass(cls, tuple):
         return tuple.__new__(cls, values.values())
@@ -47,7 +48,7 @@ def instance_of(
     if is_model(cls):  # as `pickle` does, because `model_construct` would call `model_post_init`
         if cls.model_config.get("use_enum_values"):
             values |= {name: each.value for name, each in values.items() if isinstance(each, Enum)}
-        given = content.keys() - {UNSET_FIELDS, *content[UNSET_FIELDS]}
+        given = (content.keys() & values.keys()) - {*content[UNSET_FIELDS]}
         others = dict.fromkeys(["__pydantic_extra__", "__pydantic_private__"])
         made.__setstate__({"__dict__": values, "__pydantic_fields_set__": given, **others})
         return made

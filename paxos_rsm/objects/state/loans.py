@@ -75,7 +75,12 @@ class Cell(StateNode):
     def in_view(self, view: View) -> Any:
         """Returns the record as a snapshot has it."""
         content = view.content(self)
-        return self.encoded({}) if content is UNWRITTEN and self in self._journal.loans else content
+        if content is UNWRITTEN and self in self._journal.loans:
+            content = self.encoded({})
+        if view.narrowing is None:
+            return content
+        record = view.narrowing(self._codec.build(msgspec.msgpack.decode(content)))
+        return msgspec.Raw(ENCODE(self._codec.dump(record, {})))
 
     def write(self, content: msgspec.Raw) -> None:
         """Replaces the stored record."""

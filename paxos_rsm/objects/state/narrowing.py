@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 
 from paxos_rsm.objects.state.encodings import fields_of
+from paxos_rsm.objects.state.instances import default_of
 from paxos_rsm.objects.state.models import is_model
 
 
@@ -17,13 +18,26 @@ class NotYet(ValueError):
     """A value uses what some servers do not have."""
 
 
+class NotAgreed(BaseException):
+    """A call needs what some servers lack, so it must not take effect. ``except Exception`` does not catch it."""
+
+
 class Narrowing:
     """Makes values as servers with the earlier classes have them."""
 
-    def __init__(self, more_fields: Mapping[type, list[str]], members: Mapping[type, set[str]]) -> None:
+    def __init__(
+        self,
+        more_fields: Mapping[type, list[str]],
+        members: Mapping[type, set[str]],
+        *,
+        refuses: bool = False,
+    ) -> None:
         """``more_fields``: the new fields of classes. ``members``: the earlier members of enums."""
         self._more_fields = more_fields
         self._members = members
+        self._refuses = refuses
+        self.refusing = self if refuses else Narrowing(more_fields, members, refuses=True)
+        """Raises NotAgreed instead of losing anything. A new field that has its default is no loss."""
 
     def __call__(self, value: Any, prepared: Callable[[Any], Any] = lambda value: value) -> Any:
         """Returns a value to encode, without new fields. Raises NotYet if it has a new member of an enum.
@@ -44,11 +58,15 @@ class Narrowing:
             return made
         if isinstance(value, Enum):
             if value.name not in self._members.get(cls, (value.name,)):
-                raise NotYet(f"not all servers have {cls.__qualname__}.{value.name}")
+                refusal = NotAgreed if self._refuses else NotYet
+                raise refusal(f"not all servers have {cls.__qualname__}.{value.name}")
             return value
         names, left_out = vars(value) if is_model(cls) else fields_of(value), self._more_fields.get(cls, ())
         if not names:
             return value
+        for name in left_out if self._refuses else ():
+            if getattr(value, name) not in (default_of(cls, name), msgspec.UNSET):
+                raise NotAgreed(f"not all servers have {cls.__qualname__}.{name} yet")
         if isinstance(value, tuple):
             return tuple.__new__(cls, map(narrowed, value))
         put: Callable[[Any, str, Any], None] = object.__setattr__

@@ -154,9 +154,13 @@ class RecordCodecs:
                 _see(value, seen, title)
             if lost := getattr(value, "__dict__", {}).keys() - allowed:
                 raise advice(TypeError(f"{title}.{min(lost)} would be lost; declare it as a field"))
-            content = {name: codec.dump(getattr(value, name), seen) for name, codec in fields.items()}
+            content = {
+                name: codec.dump(field, seen)
+                for name, codec in fields.items()
+                if (field := getattr(value, name)) is not msgspec.UNSET  # see narrowing.py
+            }
             if has_model:
-                content[UNSET_FIELDS] = sorted(fields.keys() - value.model_fields_set)
+                content[UNSET_FIELDS] = sorted(content.keys() - value.model_fields_set)
             return content
 
         def build(content: dict[str, Any]) -> Any:

@@ -1,0 +1,208 @@
+"""Servers with different versions of a class apply the same effects, during a deployment and its rollback."""
+
+import itertools
+import sys
+import types
+
+import pytest
+
+from paxos_rsm.errors import InvalidArgument, MachineFailed
+from paxos_rsm.machines.base import CLOCK, VERSION, Position, Timeout
+from paxos_rsm.machines.effects import RoundStart
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.object_folder import ObjectFolder
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+
+SHOP = """
+import attrs, enum, pydantic, uuid
+from dataclasses import dataclass, field
+from paxos_rsm.objects import Replicated, Retired, command, query
+
+class Size(enum.Enum):
+    SMALL = 1
+    {member}
+
+{record}
+    name: str
+    size: Size = Size.SMALL
+    {field}
+
+class Shop(Replicated):
+    items: dict[str, Item]
+    {attribute}
+
+    @command
+    def put(self, name: str) -> None:
+        self.items[name] = Item(name=name)
+
+    @command
+    def run(self, statement: str) -> None:
+        try:
+            exec(statement, globals(), dict(self=self))
+        except ValueError:
+            pass
+
+    @query
+    def get(self, expression: str) -> str:
+        return str(eval(expression))
+    {more}
+"""
+RECORDS = [
+    "@dataclass\nclass Item:",
+    "@dataclass(frozen=True)\nclass Item:",
+    "@attrs.define\nclass Item:",
+    "class Item(pydantic.BaseModel):",
+    "class Item(pydantic.BaseModel, frozen=True):",
+]
+REMIND = "@command\n    def remind(self) -> None:\n        self.put('reminded')"
+NUMBERS = itertools.count(1)
+
+
+class Servers:
+    """Machines that apply one log. The first one leads."""
+
+    def __init__(self, monkeypatch, record, is_folder):
+        self._monkeypatch, self._record, self._is_folder = monkeypatch, record, is_folder
+        self._prefix = b"a\0" if is_folder else b""
+        self.machines = [self.started(), self.started()]
+        self.notify()
+
+    def started(self, **changes):
+        module = types.ModuleType(f"shop_{next(NUMBERS)}")
+        self._monkeypatch.setitem(sys.modules, module.__name__, module)
+        parts = (
+            {"record": self._record} | dict.fromkeys(["member", "field", "attribute", "more"], "") | changes
+        )
+        exec(SHOP.format(**parts), vars(module))
+        return (ObjectFolder if self._is_folder else ObjectMachine)(module.Shop())
+
+    def restart(self, index, **changes):
+        machine = self.started(**changes)
+        machine.restore(self.machines[index].snapshot())
+        self.machines[index] = machine
+
+    def deploy(self, **changes):
+        for index in range(len(self.machines)):
+            self.restart(index, **changes)
+        self.notify()
+
+    def notify(self):
+        hashes = {each.forms[VERSION] for each in self.machines[1:]}
+        notice = [Timeout(CLOCK, 1), *self.machines[0].announcements({VERSION: 1}, lambda: {VERSION: hashes})]
+        at = Position(next(NUMBERS), 0)
+        for machine in self.machines:
+            machine.time_out(notice, at)
+
+    def effect_of(self, work):
+        effects = []
+        start = RoundStart((1, 1, next(NUMBERS)), 1, 1, 1 << 20)
+        self.machines[0].begin_round([(work, None)], start, lambda found, _parts: effects.extend(found))
+        return effects
+
+    def call(self, name, *arguments):
+        method = definition_of(type(self.machines[0].object)).methods[name]
+        call = self._prefix + method.call(arguments, {})
+        effects, at = self.effect_of(call), Position(next(NUMBERS), 0)
+        [[answer], *_] = [machine.apply_effects(None, [call], effects, at) for machine in self.machines]
+        assert len({machine.running_digest() for machine in self.machines}) == 1
+        return method.result(answer)
+
+    def time_out(self, timer):
+        timeout = Timeout(timer, timer)
+        effects, at = self.effect_of(timeout), Position(next(NUMBERS), 0)
+        return {each.apply_timeouts([timeout], effects, at) for each in self.machines} == {True}
+
+    def get(self, expression):
+        """Returns the answers of all servers."""
+        method = definition_of(type(self.machines[0].object)).methods["get"]
+        request = self._prefix + method.call([expression], {})
+        return [method.result(machine.query(request)) for machine in self.machines]
+
+
+@pytest.fixture(params=[*((each, False) for each in RECORDS), (RECORDS[0], True)], ids=str)
+def servers(request, monkeypatch):
+    made = Servers(monkeypatch, *request.param)
+    made.call("put", "bolt")
+    return made
+
+
+@pytest.mark.parametrize(
+    ("change", "statement", "lacked"),
+    [
+        ({"field": "colour: str = ''"}, "self.items['nut'] = Item(name='nut', colour='red')", "Item.colour"),
+        ({"member": "BIG = 2"}, "self.items['nut'] = Item(name='nut', size=Size.BIG)", "Size.BIG"),
+        ({"attribute": "sold: int = 0"}, "self.put('nut'); self.sold += 1", "Shop.sold"),
+        ({"attribute": "sold: list[int]"}, "self.put('nut'); self.sold.append(1)", "Shop.sold"),
+    ],
+)
+def test_a_call_that_stores_something_new_is_refused_until_all_servers_have_it(
+    servers, change, statement, lacked
+):
+    servers.restart(0, **change)
+    with pytest.raises(InvalidArgument, match=lacked):
+        servers.call("run", statement)
+    servers.call("put", "pin")
+    assert servers.get("list(self.items)") == ["['bolt', 'pin']"] * 2
+    assert len({machine.digest() for machine in servers.machines}) == 1
+
+    servers.deploy(**change)
+    servers.call("run", statement)
+    assert servers.get("list(self.items)") == ["['bolt', 'pin', 'nut']"] * 2
+
+
+def test_a_new_field_of_a_stored_record_cannot_be_set_until_all_servers_have_it(monkeypatch):
+    servers = Servers(monkeypatch, RECORDS[0], False)
+    servers.call("put", "bolt")
+    servers.restart(0, field="colour: str = ''")
+    with pytest.raises(InvalidArgument, match=r"Item\.colour"):
+        servers.call("run", "self.items['bolt'].colour = 'red'")
+    servers.call("run", "self.items['bolt'].name = 'screw'")
+    assert servers.get("self.items['bolt'].name") == ["screw"] * 2
+
+
+def test_a_rollback_needs_retired_and_drops_only_what_it_names(servers):
+    added = {"field": "colour: str = ''", "attribute": "sold: list[int]"}
+    servers.deploy(**added)
+    sell = "self.items['nut'] = Item(name='nut', colour='red'); self.sold.append(1)"
+    servers.call("run", sell)
+    with pytest.raises(MachineFailed, match=r"Retired\('Item.colour', 'sold'\)"):
+        servers.restart(1)
+
+    retired = "old = Retired('Item.colour', 'sold')"
+    servers.restart(1, attribute=retired)
+    servers.call("run", sell.replace("nut", "pin"))  # the leader still has the new class
+    assert servers.get("list(self.items)") == ["['bolt', 'nut', 'pin']"] * 2
+    with pytest.raises(MachineFailed, match="has retired"):
+        servers.restart(1, **added)
+
+    servers.deploy(attribute=retired)
+    servers.deploy()
+    servers.deploy(field="colour: int = 7")
+    assert servers.get("[each.colour for each in self.items.values()]") == ["[7, 7, 7]"] * 2
+
+
+@pytest.mark.parametrize(
+    ("change", "cause"),
+    [
+        ({"field": "id: uuid.UUID = field(default_factory=uuid.uuid4)"}, "Item.id is new"),
+        ({"field": "name: bytes"}, "Item.name changed"),
+        ({"attribute": "items: dict[int, Item]"}, "Shop.items has another type"),
+        ({"record": RECORDS[1]}, "Item is now frozen"),
+    ],
+)
+def test_a_class_that_cannot_read_the_stored_values_is_refused(monkeypatch, change, cause):
+    with pytest.raises(MachineFailed, match=cause):
+        Servers(monkeypatch, RECORDS[0], False).restart(0, **change)
+
+
+def test_a_timer_without_its_command_stays_pending(servers, caplog):
+    servers.deploy(more=REMIND)
+    servers.call("run", "self.after(0, self.remind)")
+    servers.deploy()
+    assert not servers.time_out(1)
+    assert "Shop.remind" in caplog.text
+    assert servers.machines[0].call_counts[""].timer_failures == 1
+
+    servers.restart(0, more=REMIND)
+    assert servers.time_out(1)
+    assert servers.get("'reminded' in self.items, len(self._timers)") == ["(True, 0)"] * 2
