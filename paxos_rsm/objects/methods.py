@@ -37,6 +37,7 @@ from paxos_rsm.objects.state.encodings import (
     kinds_in,
     known,
 )
+from paxos_rsm.objects.state.frozen_records import as_sent, has_hooks, has_instance, records_in
 from paxos_rsm.objects.state.models import check_dataclasses, validator_of
 from paxos_rsm.objects.state.narrowing import Narrowing, NotYet
 from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP, check_nesting, has_any_depth, is_too_deep
@@ -123,6 +124,9 @@ class Method:
         self._count = len(parameters)
         types = [each.annotation for each in parameters]
         self._validators = [validator_of(each, kinds_in(each)) if edition else None for each in types]
+        self._hooked = {at: each for at, each in enumerate(types) if any(map(has_hooks, records_in(each)))}
+        """The types of the arguments that decoding may change, by position."""
+        self._is_result_hooked = any(map(has_hooks, records_in(returned)))
         self._is_lossy = list(map(is_lossy, types))
         has_encodings = any(encoding_of(each, edition) for each in types)
         self._types = types if any((has_encodings, *self._validators, *self._is_lossy)) else None
@@ -193,6 +197,9 @@ class Method:
             sent = self._decode_all(data)
             if self._limits is not None:
                 self._limits(sent)
+            if self._hooked and not for_timer:  # runs the hooks of the records that dicts stand for
+                pairs = zip(values, sent, strict=True)
+                data = self._encoded(tuple(old if has_instance(old) else new for old, new in pairs), True)
         except RecursionError:
             if is_on_own_stack():
                 raise advice(InvalidArgument(f"{self.title}: {TOO_DEEP}")) from None
@@ -233,7 +240,10 @@ class Method:
         if answer[:1] == RETURNED:
             try:
                 try:  # `with_room` would cost each call
-                    return self._decode_result(content)
+                    found = self._decode_result(content)
+                    if self._is_result_hooked:
+                        return as_sent(self.returned, found, msgspec.msgpack.decode(content))
+                    return found
                 except RecursionError:
                     return LARGE.run(self._decode_result, content)
             except Exception as error:  # also of a validator
@@ -315,6 +325,11 @@ class Method:
                     if isinstance(error, RecursionError) and not is_on_own_stack():
                         raise
                     return refusal(f"{self.title}: {self._explained(error)}")
+            if self._hooked and vars(replicated)["_journal"].edition >= Edition.EFFECTS:
+                values = list(values)
+                for at, content in enumerate(msgspec.msgpack.decode(data)):
+                    if at in self._hooked:
+                        values[at] = as_sent(self._hooked[at], values[at], content)
             if limits is not None:
                 try:
                     values = limits(values)

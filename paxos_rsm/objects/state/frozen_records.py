@@ -6,6 +6,7 @@ stored fields. It then also has the attributes that a hook derives from them. Ot
 
 import typing
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import cached_property
 from types import UnionType
 from typing import Any
@@ -14,9 +15,18 @@ import msgspec
 
 from paxos_rsm.objects.state.advice import advice
 from paxos_rsm.objects.state.annotations import field_types, resolved
-from paxos_rsm.objects.state.encodings import ELEMENTS, decoded, encoding_of, fields_of, is_record, kinds_in
+from paxos_rsm.objects.state.encodings import (
+    ELEMENTS,
+    decoded,
+    encoded,
+    encoding_of,
+    fields_of,
+    is_record,
+    kinds_in,
+)
 from paxos_rsm.objects.state.instances import instance_of
 from paxos_rsm.objects.state.models import check_constraints, is_model, pydantic_fields
+from paxos_rsm.objects.state.portable import as_bytes, portable
 
 
 def records_in(annotation: Any) -> list[Any]:
@@ -49,6 +59,21 @@ def _if_unchanged(decode: Callable[[bytes], Any], encode: Callable[[Any], bytes]
         raise
     except Exception:  # of a hook; `_rebuilt` reports wrong data
         return []
+
+
+def as_sent(annotation: Any, found: Any, content: Any) -> Any:
+    """Returns an argument or result that was decoded from ``content``, without a second change by its hooks.
+
+    If hooks are idempotent, their result counts, because they may have converted a dict of an older client.
+    """
+    with suppress(TypeError, ValueError):  # for example, the sender has another class
+        once = portable(encoded(found, annotation))
+        with suppress(ValueError):
+            again = decoded(msgspec.msgpack.decode(as_bytes(once)), annotation)
+            if as_bytes(portable(encoded(again, annotation))) == as_bytes(once):
+                return found
+        return _rebuilt(content, annotation)
+    return found
 
 
 def _rebuilt(content: Any, annotation: Any, _edition: object = None) -> Any:
@@ -93,6 +118,12 @@ def _by_name(cls: Any, content: Any) -> dict[str, Any]:
     return {
         renamed.get(key, key): each for key, each in content.items() if not config or key != config.tag_field
     }
+
+
+def has_instance(value: Any) -> bool:
+    """Whether a value contains a record, rather than dicts that stand for records."""
+    parts = value.items() if isinstance(value, dict) else value if isinstance(value, ELEMENTS) else ()
+    return is_record(type(value)) or any(map(has_instance, parts))
 
 
 def parts_of(value: Any) -> Iterator[Any]:

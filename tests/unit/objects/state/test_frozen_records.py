@@ -12,6 +12,7 @@ import msgspec
 import pydantic
 import pytest
 
+from paxos_rsm.machines.base import Timeout
 from paxos_rsm.objects import Events, Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
@@ -20,7 +21,7 @@ from paxos_rsm.objects.state.instances import default_of
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import shape_of
 from tests.raised import raised
-from tests.unit.objects.places import AT
+from tests.unit.objects.places import AT, call
 
 put = object.__setattr__
 TICKS = count()
@@ -237,3 +238,26 @@ def test_an_effect_stores_the_fields_that_the_command_has_made():
         == [methods["pay"].result(answer)] * 4
     )
     assert till.counts[till.last] == [1]
+
+
+class Relay(Replicated):
+    kept: list[Tagged]
+
+    @command
+    def keep(self, values: list[Tagged]) -> list[Tagged]:
+        self.kept += values
+        return list(self.kept)
+
+    @command
+    def later(self) -> int:
+        return self.after(1, self.keep, [Tagged(30)])
+
+
+def test_the_hooks_of_arguments_and_results_count_once():
+    machine = ObjectMachine(Relay())
+    machine.object._own_journal().edition = Edition.EFFECTS
+    call(machine, "keep", [Tagged(10)])
+    call(machine, "keep", [{"type": "Tagged", "theNumber": 20}])
+    timer = call(machine, "later")
+    machine.time_out([Timeout(timer, timer)], AT)
+    assert call(machine, "keep", []) == [Tagged(10), Tagged(20), Tagged(30)]
