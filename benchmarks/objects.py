@@ -2,6 +2,7 @@
 
     pip install pysyncobj
     python -m benchmarks.objects [--seconds 3] [--rounds 5]
+    python -m benchmarks.objects --beside CHECKOUT    # only typed commands, beside the servers of another checkout
 
 The caller of PySyncObj is the leader itself, which is its fastest way. It ticks as fast as it can. Two rows have our
 leader as the caller, too.
@@ -16,6 +17,7 @@ import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
+from itertools import pairwise
 from multiprocessing.connection import Connection
 from typing import Any
 
@@ -25,7 +27,7 @@ from benchmarks.run import cpu_s
 from examples.counter import Counter
 from examples.inventory import Inventory
 from paxos_rsm import AsyncClient, Server, ServerConfig
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.lab.local.cluster import LocalCluster, server_command
 from paxos_rsm.lab.local.ports import PortHolder
 
 IN_FLIGHT = 512
@@ -69,6 +71,36 @@ def ours(is_typed: bool, seconds: float) -> tuple[float, float]:
 
     with LocalCluster(3, machine=f"{cls.__module__}:{cls.__name__}") as cluster:
         return asyncio.run(measure(cluster[cluster.wait_for_leader()]))
+
+
+def typed_beside(checkout: str, seconds: float, rounds: int) -> None:
+    """Prints the latency and throughput of our servers and of those in another checkout, taking turns."""
+
+    async def measure(endpoint: str) -> tuple[float, float, float]:
+        async with AsyncClient(endpoint, timeout_s=60) as client:
+            add = partial(client.object(Inventory).call, Inventory.add, "bolt", 1)
+            await load(add, 0.5)
+            began = time.monotonic()
+            rate = await load(add, seconds) / (time.monotonic() - began)
+            ends = [time.monotonic()]
+            while ends[-1] < ends[0] + seconds:
+                await add()
+                ends.append(time.monotonic())
+        percentiles = statistics.quantiles([(end - start) * 1000 for start, end in pairwise(ends)], n=100)
+        return percentiles[49], percentiles[98], rate
+
+    found: dict[str, list[tuple[float, float, float]]] = {os.getcwd(): [], checkout: []}
+    for folder in [*found] * rounds:
+        environment = {"PYTHONPATH": folder, "PYTHONSAFEPATH": "1"}
+        with LocalCluster(
+            3, machine="examples.inventory:Inventory", command=server_command(), environment=environment
+        ) as cluster:
+            found[folder].append(asyncio.run(measure(cluster[cluster.wait_for_leader()].endpoint)))
+    for folder, measured in found.items():
+        p50, p99, rate = map(statistics.median, zip(*measured, strict=True))
+        print(
+            f"{folder}: sequential p50 {p50:.2f} ms, p99 {p99:.2f} ms; {rate:,.0f}/s with {IN_FLIGHT} in flight"
+        )
 
 
 def configurations(folder: str, ports: list[int]) -> list[ServerConfig]:
@@ -188,8 +220,12 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=3.0)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--only", help="measure only the rows whose name contains this")
+    parser.add_argument("--beside", metavar="CHECKOUT", help="compare typed commands with another checkout")
     arguments = parser.parse_args()
     seconds = arguments.seconds
+    if arguments.beside:
+        typed_beside(arguments.beside, seconds, arguments.rounds)
+        return
     rows: Mapping[str, Callable[[], tuple[float, float]]] = {
         "raw commands": lambda: ours(False, seconds),
         "typed commands": lambda: ours(True, seconds),

@@ -104,12 +104,10 @@ class ContainedExecutor(Executor):
         if state.lacks_memory:
             return f"needed more than {self._memory_bytes >> 20} MiB (--object-memory-bytes)"
         if state.exit_code < 0:
-            return f"ended the executor with the signal {-state.exit_code} ({signal.strsignal(-state.exit_code)})"
-        return (
-            f"ended the executor with the exit code {state.exit_code}"
-            if state.exit_code
-            else "lost its executor"
-        )
+            # The kernel kills a process if memory runs out, and some libraries crash then.
+            name = signal.strsignal(-state.exit_code)
+            return f"crashed the executor ({name}), by a bug or for lack of memory (--object-memory-bytes)"
+        return f"ended the executor with the exit code {state.exit_code}"
 
     def _failed_here(self, jobs: list[Job], start: RoundStart, why: str) -> list[Ran]:
         """Fails the first job without a worker. A timer stays pending, because it has done nothing wrong."""

@@ -1,0 +1,99 @@
+"""An object whose calls misbehave on request, and the processes that run them."""
+
+import ctypes
+import logging
+import os
+import resource
+import time
+import uuid
+from pathlib import Path
+
+from paxos_rsm import Replicated, command, query
+
+
+class Risky(Replicated):
+    totals: dict[str, int]
+    texts: dict[int, str]
+
+    @command
+    def add(self, key: str) -> int:
+        self.totals[key] = self.totals.get(key, 0) + 1
+        self.texts[0] = str(uuid.uuid4())
+        return self.totals[key]
+
+    @command
+    def misbehave(self, how: str, marker: str = "") -> None:
+        self.totals["lost"] = 1
+        if marker:
+            Path(marker).touch()
+        BAD[how]()
+
+    @command
+    def misbehave_later(self, how: str) -> None:
+        self.after(0, self.misbehave, how)
+
+    @command
+    def fill(self, count: int, size: int) -> None:
+        self.texts.update({number: os.urandom(size // 2).hex() for number in range(count)})
+
+    @command
+    def report(self) -> int:
+        logging.getLogger("shop").warning("from a command", extra={"order": 7})
+        return os.getpid()
+
+    @query
+    def get(self, key: str) -> int:
+        return self.totals.get(key, 0)
+
+    @query
+    def sizes(self) -> tuple[int, int]:
+        return len(self.texts), len(self._timers)
+
+    @query
+    def spin(self) -> None:
+        _loop()
+
+
+def _loop():
+    while True:
+        try:
+            time.monotonic()
+        except Exception:
+            continue
+
+
+def _crash():
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    ctypes.string_at(0)
+
+
+BAD = {
+    "loop": _loop,
+    "loop in C": lambda: sum(range(10**15)),
+    "hog": lambda: [bytearray(1 << 20) for _ in range(10_000)],
+    "exit": lambda: os._exit(3),
+    "crash": _crash,
+}
+
+
+def descendants(pid):
+    """Returns the running processes below one, parents first."""
+    parents = {}
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        try:
+            state, parent = stat.read_text().rpartition(")")[2].split()[:2]
+        except OSError:
+            continue  # the process has ended
+        if state != "Z":
+            parents[int(stat.parent.name)] = int(parent)
+    found = [pid]
+    for each in found:
+        found += [child for child, parent in parents.items() if parent == each]
+    return found[1:]
+
+
+def is_running(pid):
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] != "Z"
+    except OSError:
+        return False

@@ -1,0 +1,219 @@
+"""One bad call of an object harms only itself."""
+
+import asyncio
+import itertools
+import os
+import random
+import signal
+import sys
+import threading
+import time
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from paxos_rsm import AsyncClient, Client
+from paxos_rsm.checker import Recorder, Verdict, check
+from paxos_rsm.checker.models import Counter
+from paxos_rsm.errors import ClientError, CommandFailed
+from paxos_rsm.lab import chaos
+from paxos_rsm.lab.chaos.workload import Rates
+from paxos_rsm.lab.local.cluster import LocalCluster
+from tests.forms import of_form
+from tests.integration.bad_calls import Risky, descendants, is_running
+from tests.integration.clients import DEADLINE_S
+from tests.integration.conftest import ROOT
+from tests.integration.waiting import eventually, same_state, status_now
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, and limits on memory")
+
+OBJECTS = {"risky": "tests.integration.bad_calls:Risky"}
+LIMITS = {"object-timeout": "2s", "object-memory-bytes": "400MiB"}
+
+
+@pytest.fixture(scope="module")
+def limited(new_shared_cluster):
+    cluster = new_shared_cluster(objects=OBJECTS, options=LIMITS)
+    cluster.start()
+    return cluster
+
+
+def files_of(pid):
+    """Returns what a process has open, except the standard streams."""
+    found = set()
+    for path in Path(f"/proc/{pid}/fd").iterdir():
+        with suppress(FileNotFoundError):  # it has just been closed
+            found |= {os.readlink(path)} if int(path.name) > 2 else set()
+    return found - {os.devnull}
+
+
+def risky_in(cluster):
+    return cluster.client(timeout_s=DEADLINE_S).object(Risky, "risky")
+
+
+@pytest.mark.parametrize(
+    ("how", "cause"),
+    [
+        ("loop", "--object-timeout"),
+        ("loop in C", "--object-timeout"),
+        ("hog", "--object-memory-bytes"),
+        ("exit", "exit code 3"),
+        ("crash", "Segmentation"),
+    ],
+)
+async def test_only_the_bad_call_of_a_round_fails(limited, how, cause):
+    async with AsyncClient(limited.endpoints, timeout_s=DEADLINE_S) as client:
+        risky = client.object(Risky, "risky")
+        calls = risky.add(how), risky.misbehave(how), risky.add(how)
+        first, bad, second = await asyncio.gather(*calls, return_exceptions=True)
+        assert (first, second, await risky.get("lost")) == (1, 2, 0)
+    assert isinstance(bad, CommandFailed)
+    assert "Risky.misbehave" in str(bad)
+    assert cause in str(bad)
+    eventually(lambda: same_state(limited), "equal states")
+
+
+def test_a_call_that_ran_out_of_time_is_not_run_again_at_once(limited, tmp_path):
+    risky, marker = risky_in(limited), tmp_path / "ran"
+    for has_run in (True, False):
+        marker.unlink(missing_ok=True)
+        with pytest.raises(CommandFailed, match="--object-timeout"):
+            risky.misbehave("loop", str(marker))
+        assert marker.exists() == has_run
+
+
+def test_a_timer_that_crashes_is_removed_and_logged(limited):
+    risky = risky_in(limited)
+    risky.misbehave_later("exit")
+    eventually(lambda: risky.sizes()[1] == 0, "end of the timer")
+    eventually(lambda: "a timer failed: Risky.misbehave" in "".join(limited.logs().values()), "message")
+    assert risky.get("lost") == 0
+
+
+def test_an_endless_query_is_interrupted(new_cluster):
+    cluster = new_cluster(1, objects=OBJECTS, options={"object-timeout": "300ms"})
+    cluster.start()
+    risky = risky_in(cluster)
+    with pytest.raises(CommandFailed, match=r"Risky\.spin.*--object-timeout"):
+        risky.spin()
+    assert risky.get("a") == 0
+    eventually(lambda: "bad_calls.py:" in cluster["n1"].log(), "place of the loop")
+
+
+def test_an_effect_of_many_entries_reaches_all_servers(limited):
+    risky = risky_in(limited)
+    risky.fill(20, 1 << 20)  # more than the largest message between servers
+    assert risky.sizes()[0] == 20
+    eventually(lambda: same_state(limited), "equal states")
+    risky.fill(20, 0)
+
+
+async def test_the_store_is_served_during_an_endless_command_whose_process_ends_with_the_server(
+    new_cluster, tmp_path
+):
+    cluster = new_cluster(1, objects=OBJECTS, options={"object-timeout": "1h"})
+    cluster.start()
+    server, marker = cluster["n1"], tmp_path / "running"
+    worker = risky_in(cluster).report()
+    eventually(lambda: 'logger=shop msg="from a command" order=7' in server.log(), "message of the command")
+    processes = descendants(server.pid)
+    assert worker in processes
+    assert not any(files_of(each) & files_of(server.pid) for each in processes)
+
+    ballot = status_now(server).ballot
+    async with AsyncClient(cluster.endpoints, timeout_s=DEADLINE_S) as caller:
+        endless = asyncio.ensure_future(caller.object(Risky, "risky").misbehave("loop in C", str(marker)))
+        await asyncio.to_thread(eventually, marker.exists, "start of the command")
+        async with AsyncClient(cluster.endpoints, timeout_s=DEADLINE_S) as other, other.lock("door"):
+            await other.put("a", "1")
+        assert not endless.done()
+        assert status_now(server).ballot == ballot
+        server.kill()
+        eventually(lambda: not any(map(is_running, processes)), "end of the executor")
+        endless.cancel()
+
+
+def test_commands_run_after_any_process_of_the_executor_was_killed(new_cluster):
+    cluster = new_cluster(1, objects=OBJECTS)
+    cluster.start()
+    risky, totals = risky_in(cluster), itertools.count(1)
+    for killed in (slice(1, 2), slice(0, 2), slice(0, 1), slice(None)):
+        assert risky.add("a") == next(totals)
+        processes = descendants(cluster["n1"].pid)[killed]
+        for pid in processes:
+            os.kill(pid, signal.SIGKILL)
+        eventually(lambda ended=processes: not any(map(is_running, ended)), "end of the processes")
+    assert risky.add("a") == next(totals)
+
+
+def count_until(stop, cluster, recorder, number):
+    """Adds to counters and reads them, and records the history."""
+    rnd = random.Random(number)
+    with Client(cluster.endpoints, timeout_s=10) as client:
+        risky = client.object(Risky, "risky")
+        while not stop.wait(0.02):
+            name, key = rnd.choice(["add", "add", "get"]), rnd.choice("abc")
+            operation = recorder.call(number, name, key)
+            try:
+                recorder.ok(operation, getattr(risky, name)(key))
+            except CommandFailed:
+                recorder.fail(operation)
+            except ClientError:
+                recorder.unknown(operation)
+
+
+def kill_until(stop, cluster, seed, killed):
+    """Kills a process of an executor now and then."""
+    rnd = random.Random(seed)
+    while not stop.wait(rnd.uniform(0.2, 1.5)):
+        below = [descendants(pid) for server in cluster if (pid := server.pid)]
+        if with_worker := [each for each in below if len(each) > 1]:
+            with suppress(ProcessLookupError):
+                os.kill(rnd.choices(rnd.choice(with_worker)[:2], [1, 4])[0], signal.SIGKILL)
+                killed.append(1)
+
+
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("seed", of_form([83], [83, 6301, 6302, 6303]))
+def test_chaos_with_killed_executors_is_linearizable(monkeypatch, tmp_path, tell, seed):
+    plan = chaos.draw_plan(seed, servers=3, minutes=2)
+    if seed == 83:  # its faults are short
+        plan = chaos.draw_plan(seed, servers=3, only=["leader-deaf", "leader-kill"], times=1)
+    recorder, stop, killed, threads = Recorder(time.monotonic), threading.Event(), [], []
+
+    class WithObjects(LocalCluster):
+        def start(self, **options):
+            super().start(**options)
+            if not threads:
+                work = [partial(count_until, stop, self, recorder, number) for number in range(4)]
+                threads.extend(
+                    threading.Thread(target=each)
+                    for each in (*work, partial(kill_until, stop, self, seed, killed))
+                )
+                for thread in threads:
+                    thread.start()
+
+    def progress(now):
+        if now.phase == "waiting for the last answers":
+            stop.set()
+
+    cluster = partial(WithObjects, objects=OBJECTS, environment={"PYTHONPATH": str(ROOT)})
+    monkeypatch.setattr("paxos_rsm.lab.chaos.run.LocalCluster", cluster)
+    rates = Rates(keys=12, transactions=2, counter=1, once=1, probes=5)
+    settings = chaos.ChaosSettings(
+        plan, tmp_path, "", rates, allow_missing=True, missing=chaos.missing_needs()
+    )
+    try:
+        result = chaos.run_chaos(settings, progress)
+    finally:
+        stop.set()
+        for thread in threads:
+            thread.join()
+    assert {each.outcome for each in result.checks} == {"ok"}, result.checks
+    assert check(recorder.operations, Counter()).verdict is Verdict.LINEARIZABLE
+    acknowledged = sum(each.status == "ok" for each in recorder.operations)
+    assert acknowledged
+    assert killed
+    tell(f"chaos, seed {seed}: {acknowledged:,} calls of an object, {len(killed)} killed executors")
