@@ -30,12 +30,19 @@ from tests.integration.waiting import eventually, same_state, status_now
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, and limits on memory")
 
 OBJECTS = {"risky": "tests.integration.bad_calls:Risky"}
-LIMITS = {"object-timeout": "2s", "object-memory-bytes": "400MiB"}
+LIMITS = {"object-timeout": "1h", "object-memory-bytes": "400MiB"}
 
 
 @pytest.fixture(scope="module")
 def limited(new_shared_cluster):
     cluster = new_shared_cluster(objects=OBJECTS, options=LIMITS)
+    cluster.start()
+    return cluster
+
+
+@pytest.fixture(scope="module")
+def hurried(new_shared_cluster):
+    cluster = new_shared_cluster(1, objects=OBJECTS, options={"object-timeout": "2s"})
     cluster.start()
     return cluster
 
@@ -63,8 +70,9 @@ def risky_in(cluster):
         ("crash", "Segmentation"),
     ],
 )
-async def test_only_the_bad_call_of_a_round_fails(limited, how, cause):
-    async with AsyncClient(limited.endpoints, timeout_s=DEADLINE_S) as client:
+async def test_only_the_bad_call_of_a_round_fails(limited, hurried, how, cause):
+    cluster = hurried if "loop" in how else limited
+    async with AsyncClient(cluster.endpoints, timeout_s=DEADLINE_S) as client:
         risky = client.object(Risky, "risky")
         calls = risky.add(how), risky.misbehave(how), risky.add(how)
         first, bad, second = await asyncio.gather(*calls, return_exceptions=True)
@@ -72,11 +80,11 @@ async def test_only_the_bad_call_of_a_round_fails(limited, how, cause):
     assert isinstance(bad, CommandFailed)
     assert "Risky.misbehave" in str(bad)
     assert cause in str(bad)
-    eventually(lambda: same_state(limited), "equal states")
+    eventually(lambda: same_state(cluster), "equal states")
 
 
-def test_a_call_that_ran_out_of_time_is_not_run_again_at_once(limited, tmp_path):
-    risky, marker = risky_in(limited), tmp_path / "ran"
+def test_a_call_that_ran_out_of_time_is_not_run_again_at_once(hurried, tmp_path):
+    risky, marker = risky_in(hurried), tmp_path / "ran"
     for has_run in (True, False):
         marker.unlink(missing_ok=True)
         with pytest.raises(CommandFailed, match="--object-timeout"):
@@ -92,14 +100,12 @@ def test_a_timer_that_crashes_is_removed_and_logged(limited):
     assert risky.get("lost") == 0
 
 
-def test_an_endless_query_is_interrupted(new_cluster):
-    cluster = new_cluster(1, objects=OBJECTS, options={"object-timeout": "300ms"})
-    cluster.start()
-    risky = risky_in(cluster)
+def test_an_endless_query_is_interrupted(hurried):
+    risky = risky_in(hurried)
     with pytest.raises(CommandFailed, match=r"Risky\.spin.*--object-timeout"):
         risky.spin()
     assert risky.get("a") == 0
-    eventually(lambda: "bad_calls.py:" in cluster["n1"].log(), "place of the loop")
+    eventually(lambda: "bad_calls.py:" in hurried["n1"].log(), "place of the loop")
 
 
 def test_an_effect_of_many_entries_reaches_all_servers(limited):

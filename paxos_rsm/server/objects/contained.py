@@ -123,25 +123,24 @@ class ContainedExecutor(Executor):
         versions = versions_of(self._objects)
         reader, writer = self._streams or await self._start_worker()
         writer.write(message(msgspec.msgpack.encode((versions, jobs, start))))
-        asked_at = time.monotonic()
-        answer = asyncio.create_task(self._answer(reader))
+        self._watch(reader, time.monotonic())
         try:
-            while not answer.done():
-                state = self._progress.read()
-                limit_s = max(self._timeout_s, IDLE_S) if state.job == NO_JOB else self._timeout_s
-                if (left_s := max(state.since, asked_at) + limit_s - time.monotonic()) <= 0:
-                    raise TimeoutError
-                await asyncio.wait([answer], timeout=min(left_s, self._timeout_s))
-            return answer.result()
+            while True:
+                data = await reader.readexactly(*LENGTH.unpack(await reader.readexactly(LENGTH.size)))
+                if not data.startswith(LOG_RECORD):
+                    return DECODE_OUTCOMES(memoryview(data)[1:])
+                logging.getLogger().handle(logging.makeLogRecord(msgspec.msgpack.decode(data[1:])))
         finally:
-            answer.cancel()
+            self._watching.cancel()
 
-    async def _answer(self, reader: asyncio.StreamReader) -> list[Ran]:
-        while True:
-            data = await reader.readexactly(*LENGTH.unpack(await reader.readexactly(LENGTH.size)))
-            if not data.startswith(LOG_RECORD):
-                return DECODE_OUTCOMES(data[1:])
-            logging.getLogger().handle(logging.makeLogRecord(msgspec.msgpack.decode(data[1:])))
+    def _watch(self, reader: asyncio.StreamReader, asked_at: float) -> None:
+        """Fails the reader once the worker has spent too long on one job, or outside of jobs."""
+        state = self._progress.read()
+        limit_s = max(self._timeout_s, IDLE_S) if state.job == NO_JOB else self._timeout_s
+        if (left_s := max(state.since, asked_at) + limit_s - time.monotonic()) <= 0:
+            reader.set_exception(TimeoutError())
+        loop = asyncio.get_running_loop()
+        self._watching = loop.call_later(min(left_s, self._timeout_s), self._watch, reader, asked_at)
 
     # ---- the processes -------------------------------------------------------------------------------------
 

@@ -142,7 +142,7 @@ def _work(
 
     def send(data: bytes) -> None:
         with sending:  # a command may start threads that log
-            connection.sendall(message(data))
+            connection.sendall(data)
 
     def receive() -> bytes:
         if len(length := stream.read(LENGTH.size)) < LENGTH.size:
@@ -163,8 +163,9 @@ def _work(
             versions, jobs, start = DECODE_ROUND(receive())
             if not speculation.settle(versions):
                 return  # The log has other changes, such as a new form. The next worker loads them.
-            send(OUTCOMES + msgspec.msgpack.encode(speculation.run(jobs, start, ROUND_S)))
-            progress.begin(NO_JOB)
+            outcomes = message(OUTCOMES + msgspec.msgpack.encode(speculation.run(jobs, start, ROUND_S)))
+            progress.begin(NO_JOB)  # a server that is slow to read must not blame the last call
+            send(outcomes)
     except MemoryError:
         progress.write(progress.read()._replace(lacks_memory=True))
     except Exception:
@@ -194,6 +195,6 @@ class _Forwarding(logging.Handler):
             fields = vars(record) | {"msg": record.getMessage(), "args": None, "exc_info": None}
             if record.exc_info:
                 fields["traceback"] = logging.Formatter().formatException(record.exc_info)
-            self._send(LOG_RECORD + msgspec.msgpack.encode(fields, enc_hook=str))
+            self._send(message(LOG_RECORD + msgspec.msgpack.encode(fields, enc_hook=str)))
         except (TypeError, ValueError, OverflowError):
             self.handleError(record)
