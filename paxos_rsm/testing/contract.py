@@ -5,8 +5,10 @@ Several machines get the same commands and must agree on every answer and digest
 - *alone*: a single machine. Queries must not change its state, and its snapshots must restore it.
 - *twin*: a new machine on another day (``another_day.py``). It gets whole frames if it takes them.
 - *restored*: a machine that is repeatedly replaced by one that restored its snapshot over an older state.
-- *effects*: for a replicated object, one machine runs the commands, and another one only applies their effects.
 - *bad input*: two machines that get random and damaged bytes, which must not raise.
+
+A replicated object need not be deterministic, so no two runs of a command are compared. It is checked *alone*, and for
+its *effects*: one machine runs the commands, and another one only applies their effects.
 """
 
 import inspect
@@ -21,6 +23,7 @@ from typing import Any, NamedTuple, TypeVar
 from paxos_rsm.lab.engine.another_day import another_day
 from paxos_rsm.lab.engine.faults import chance
 from paxos_rsm.machines.base import BatchStateMachine, Position, StateMachine, Timeout
+from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.testing.shared_state import changed_values, shared_values
 
 POINTS_MAX = 16
@@ -46,9 +49,9 @@ ADVICE = {
     "in apply stops every server, because no command is ever skipped",
     "a result is not bytes": "encode the results of apply, query, snapshot and digest: they are sent over the network",
     "not deterministic": "apply may only use its command, its position and the machine's own state: no clock, no "
-    "random numbers, no id() or default hash, no environment; replicated objects have self.now and self.random; "
-    "otherwise put varying values into the command, where the client draws them once for all servers",
-    "depends on the clock": "the second machine runs on another day: use self.now in replicated objects; otherwise let "
+    "random numbers, no id() or default hash, no environment; "
+    "put varying values into the command, where the client draws them once for all servers",
+    "depends on the clock": "the second machine runs on another day: let "
     "the client put the time into the command, so that it is the same for all servers",
     "depends on PYTHONHASHSEED": "the machine iterates over a set of strings or bytes, or uses hash(): sort the set, "
     "or use a dict, which keeps the order of insertion",
@@ -221,18 +224,18 @@ class EffectCheck:
         self.follower = follower
         self.timeouts = [Timeout(each.timer, each.armed) for each in follower.take_timers()]
         """Those of all timers that were set."""
+        executor.take_timers()
         self._digest = follower.digest()
 
-    def run(self, call: bytes | Timeout, at: Position, digest: bytes = b"", *, undoes: bool = True) -> bytes:
-        """Returns the answer to a call. Raises Breach.
-
-        ``digest`` is that of the state after the call, if it is known. With ``undoes``, undoing is checked, too.
-        """
+    def run(self, call: bytes | Timeout, at: Position, *, undoes: bool = True) -> bytes:
+        """Returns the answer to a call. With ``undoes``, undoing is checked, too. Raises Breach."""
         executor, follower = self.executor, self.follower
         try:
             # 1. The follower runs and undoes the call, as a leader does that executes on its own state.
             if undoes:
-                follower.run_round([call], at.slot)
+                mark = follower.begin()
+                follower.record(call, at)
+                follower.end(mark, undo=True)
             is_undone = not undoes or follower.digest() == self._digest
             # 2. The executor keeps the state that the call leaves.
             mark = executor.begin()
@@ -245,7 +248,7 @@ class EffectCheck:
             raise _incomplete(call, f"or its effect {raised(error)}", at) from error
         if not is_undone:
             raise _incomplete(call, "was undone, but left a change", at)
-        if timers != executor.take_timers() or (self._digest != digest and self._digest != executor.digest()):
+        if timers != executor.take_timers() or self._digest != executor.digest():
             raise _incomplete(call, "left another state or other timers than its effect", at)
         self.timeouts += [Timeout(each.timer, each.armed) for each in timers]
         return answer
@@ -270,6 +273,7 @@ class Contract:
 
     def __post_init__(self) -> None:
         first = Guarded(self.make())
+        self.has_effects = isinstance(first.machine, EffectStateMachine)
         self._shared = shared_values(first.machine)
         self.empty = first.digest()
         """Digest of a new machine."""
@@ -287,7 +291,8 @@ class Contract:
         everywhere = range(len(commands))
         points = set(everywhere if len(commands) <= POINTS_MAX else rnd.sample(everywhere, POINTS_MAX))
         run = _Trial(self, case, points, rnd)
-        for during in (run.alone, run.twin, run.restored, run.effects, run.bad_input):
+        comparisons = (run.effects,) if self.has_effects else (run.twin, run.restored, run.bad_input)
+        for during in (run.alone, *comparisons):
             try:
                 during()
             except Breach as broken:
@@ -359,7 +364,7 @@ class _Trial:
 
     def _new(self) -> Guarded:
         machine = Guarded(self._contract.make())
-        if machine.digest() != self._contract.empty:
+        if not self._contract.has_effects and machine.digest() != self._contract.empty:
             raise self._sharing("the digest of a new machine is not that of the first new machine", None)
         return machine
 
@@ -392,7 +397,7 @@ class _Trial:
         for request in queries if len(queries) <= 2 else self._random.sample(queries, 2):
             answer, again = machine.query(request, at), machine.query(request, at)
             self._counts["queries"] += 1
-            if answer != again:
+            if answer != again and not self._contract.has_effects:
                 told = f"the query {short(request)} was first answered {short(answer)}, then {short(again)}"
                 raise Breach("not deterministic", told, at)
             self._unmoved(machine, f"the query {short(request)}", at, digest)
@@ -528,11 +533,15 @@ class _Trial:
     # ---- effects ---------------------------------------------------------------------------------------------
 
     def effects(self) -> None:
-        if not self._commands or not hasattr(self._first.machine, "run_round"):
+        if not self._commands or not hasattr(self._first.machine, "record"):
             return
-        check = EffectCheck(self._new().machine, self._new().machine)
+        executor, follower = self._new(), self._new()
+        initial = list(_slices(executor.view(None), None))  # initial values may be random
+        for each in (executor, follower):
+            each.restore(initial, None)
+        check = EffectCheck(executor.machine, follower.machine)
         for number, (at, data) in enumerate(self._commands):
-            check.run(data, at, self.digests[number], undoes=number in self._points)
+            check.run(data, at, undoes=number in self._points)
             self._counts["effects checked"] += 1
         for timeout in check.timeouts.copy():
             check.run(timeout, self._commands[-1].at)

@@ -15,12 +15,12 @@ from msgspec.structs import replace
 from paxos_rsm.objects import Replicated
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.methods import Method, Outcome
-from paxos_rsm.objects.replicated import NotInFolder, NotOnAllServers
+from paxos_rsm.objects.replicated import NotInFolder
 from paxos_rsm.objects.state.encodings import ELEMENTS, MAPPINGS, Encoding, known
 from paxos_rsm.objects.state.models import constraints_of, is_model
 
-EXPECTED = (NotInFolder.__name__.encode(), NotOnAllServers.__name__.encode())
-"""Errors of correct classes: a simulation has only one object, and its servers are upgraded one after the other."""
+EXPECTED = NotInFolder.__name__.encode()
+"""An error of correct classes, because a simulation has only one object."""
 LIMITS = ("gt", "ge", "lt", "le")
 ITEMS_MAX = 3
 DEPTH_MAX = 4
@@ -50,7 +50,7 @@ class DrawnCalls:
 
     def answered(self, command: bytes, answer: bytes) -> None:
         """Raises AssertionError if a method has raised an exception that it does not declare, or has a wrong result."""
-        if answer[0] == Outcome.FAILED and not any(name in answer for name in EXPECTED):
+        if answer[0] == Outcome.FAILED and EXPECTED not in answer:
             raise AssertionError(answer[1:].decode())
         if answer[0] == Outcome.RETURNED:
             self._definition.calls[command.partition(b"\0")[0]].result(answer)

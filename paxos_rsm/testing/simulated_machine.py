@@ -13,12 +13,14 @@ from paxos_rsm.lab.engine.faults import chance
 from paxos_rsm.lab.sim.simulation import Simulation
 from paxos_rsm.machines.base import (
     BatchStateMachine,
+    Caller,
     FormedStateMachine,
     Position,
     StateMachine,
     TimedStateMachine,
     Timeout,
 )
+from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.server.bootstrap.machine_loading import is_replicated
 from paxos_rsm.testing.contract import Breach, Guarded, LoggedCommand, raised, short
 
@@ -110,8 +112,9 @@ class Subject:
     # ---- called by the simulator -----------------------------------------------------------------------------
 
     def machine(self) -> StateMachine:
-        name = self._booting()
-        return _ReportingMachine(self, name, self._make())
+        name, machine = self._booting(), self._make()
+        reporting = _ReportingObject if isinstance(machine, EffectStateMachine) else _ReportingMachine
+        return reporting(self, name, machine)
 
     def command(self, rnd: Random, client: int, number: int) -> bytes:
         command = self._drawn("command", rnd, client, number)
@@ -285,3 +288,29 @@ class _ReportingMachine:
         if self._subject.traced:
             ran_out = ", ".join(str(each.timer) for each in timeouts)
             self._subject.tell(f"{self._name} applies {at.slot}.{at.index}: timers expire: {ran_out}")
+
+
+class _ReportingObject(_ReportingMachine):
+    """Reports a command of a replicated object when its effect is applied, not when the leader runs it."""
+
+    snapshot_wanted = 0  # the class never changes
+
+    def __init__(self, subject: Subject, name: str, machine: Any) -> None:
+        super().__init__(subject, name, machine)
+        self._object = machine
+        self.needs_effect, self.add_parts = machine.needs_effect, machine.add_parts
+        self.begin_round, self.end_rounds = machine.begin_round, machine.end_rounds
+        self.apply_timeouts = machine.apply_timeouts
+
+    def apply_effects(
+        self, caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
+    ) -> list[bytes]:
+        results: list[bytes] = self._object.apply_effects(caller, commands, effects, at)
+        for nth, result in enumerate(results):
+            command = LoggedCommand(Position(at.slot, at.index + nth), commands[nth])
+            self._done(command, result, self._subject.executes(command))
+        return results
+
+    def digest(self) -> bytes:
+        """Initial values may be random. The servers share them only once the log has created the object."""
+        return super().digest() if getattr(self._object, "exists", True) else b""

@@ -9,16 +9,15 @@
 Each seed simulates a cluster that runs the machine under faults (``paxos_rsm.lab.sim``). Then single machines get the
 commands of its log (``contract.py``), which names an error precisely and finds the few commands that show it. At the
 end, other processes execute the commands of all seeds with other values of PYTHONHASHSEED and on other days
-(``hash_seeds.py``).
+(``hash_seeds.py``). Replicated objects skip that step, because their commands need not be deterministic.
 """
 
-import contextlib
 import math
 import os
 import platform
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest
 from pathlib import Path
@@ -35,7 +34,8 @@ from paxos_rsm.lab.engine.faults import MEMBER_FAULTS
 from paxos_rsm.lab.sim.scenario import TICK_UNITS
 from paxos_rsm.lab.sim.simulation import Simulation
 from paxos_rsm.machines.base import Position, StateMachine
-from paxos_rsm.server.bootstrap.machine_loading import as_machine, check_machine, is_replicated
+from paxos_rsm.machines.effects import EffectStateMachine
+from paxos_rsm.server.bootstrap.machine_loading import as_machine, check_machine
 from paxos_rsm.testing.contract import Breach, Case, Contract, LoggedCommand, fewest, short
 from paxos_rsm.testing.hash_seeds import (
     HASH_SEEDS,
@@ -154,6 +154,7 @@ def simulate(
     :param events: length of each simulation, counted in message deliveries, completed disk writes and client calls.
     :param changes: overrides for values that the seed would choose, as in ``paxos-rsm sim --set``: ``{"servers": 5}``.
     :param hash_seeds: values of PYTHONHASHSEED to compare. Machine and workload must then be importable.
+    Replicated objects ignore it.
     :param trace: file for the complete trace of a failed seed.
     :raises SimulationFailed: if the machine or the workload is wrong.
     :raises ConfigError: if the arguments are invalid.
@@ -185,11 +186,12 @@ class _Examination:
         if not isinstance(changes, Mapping):
             raise ConfigError(f"changes is {changes!r}; give names and values, as in {{'servers': 5}}")
         self.changes = changes
-        self.hash_seeds = _hash_seeds(hash_seeds)
+        self._given_hash_seeds = _hash_seeds(hash_seeds)
         self.trace = _trace_path(trace)
         self.name = _name(machine)
-        self.report = SimulationReport(self.name, hash_seeds=self.hash_seeds)
         self.new_workload = maker_of(self.workload)
+        self.hash_seeds = () if isinstance(self._first(), EffectStateMachine) else self._given_hash_seeds
+        self.report = SimulationReport(self.name, hash_seeds=self.hash_seeds)
         if self.hash_seeds:
             self.references = Reference.of(machine, "machine"), Reference.of(self.workload, "workload")
 
@@ -198,10 +200,6 @@ class _Examination:
         return made
 
     def run(self) -> SimulationReport:
-        with _strict():
-            return self._run()
-
-    def _run(self) -> SimulationReport:
         try:
             check_machine(self._first(), self.name)
             self.contract = Contract(self.make, counts=self.report.counts)
@@ -211,7 +209,7 @@ class _Examination:
         try:
             # An object's digest is generated from all its attributes. Its snapshots also hold the time and a checksum
             # of the results, so they differ even if no command changes an attribute.
-            if not is_replicated(type(self._made_by())):
+            if not self.contract.has_effects:
                 self.contract.check_digests()
         except Breach as broken:
             raise self._failed(None, broken) from None
@@ -302,7 +300,7 @@ class _Examination:
         shared = self.contract.shared()
         if shared:
             told += f"; meanwhile, {' and '.join(shared)} changed, which the replicas of this process share"
-        if failure.rule in ("7", "11"):
+        if failure.rule in ("7", "11") and not self.contract.has_effects:
             advice = (
                 "the replicas executed the same commands but do not agree: look for a clock, random numbers, id(), and "
                 "state that several machines share"
@@ -487,29 +485,13 @@ class _Examination:
             parts.append(f"events={self.events}")
         if self.changes:
             parts.append(f"changes={dict(self.changes)!r}")
-        if self.hash_seeds != (0, 1, 2):
-            parts.append(f"hash_seeds={self.hash_seeds!r}")
+        if self._given_hash_seeds != (0, 1, 2):
+            parts.append(f"hash_seeds={self._given_hash_seeds!r}")
         return f'simulate({", ".join(parts)}, trace="seed{seed}.txt")'
 
 
 def _is_number(value: Any, least: int, most: float = math.inf) -> bool:
     return isinstance(value, int) and not isinstance(value, bool) and least <= value <= most
-
-
-@contextlib.contextmanager
-def _strict() -> Iterator[None]:
-    """Turns mistakes that real servers only log into exceptions."""
-    module: Any = sys.modules.get(
-        "paxos_rsm.objects.state.given"
-    )  # Without it, the machine is no replicated object.
-    if module is None:
-        yield
-        return
-    module.Given.raises = True
-    try:
-        yield
-    finally:
-        module.Given.raises = False
 
 
 def _seeds(given: Any) -> list[int]:

@@ -1,7 +1,8 @@
 """Checks sessions and state machines: each command is executed once, in order, with the same result on all servers.
 
 :class:`_Sessions` is a second, naive implementation of the rules of sessions. A server must pass exactly the resulting
-commands and time-outs to its state machine (rules 7 and 11).
+commands and time-outs to its state machine (rules 7 and 11). The first server to apply a slot decides which effects are
+stale. The others must agree, and the workload judges the results.
 """
 
 import inspect
@@ -10,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from paxos_rsm.core.codec.frames import decode_frame
-from paxos_rsm.core.paxos.types import Batch, Entry, NodeId, Slot, split_frames
+from paxos_rsm.core.paxos.types import Batch, Entry, NodeId, Noop, Slot, split_frames
 from paxos_rsm.lab.checks.marks import Marks
 from paxos_rsm.lab.checks.workload import KvWorkload, Workload
 from paxos_rsm.lab.engine.failure import Broken
@@ -26,6 +27,7 @@ from paxos_rsm.machines.base import (
     TimedStateMachine,
     Timeout,
 )
+from paxos_rsm.machines.effects import EffectStateMachine
 from paxos_rsm.machines.frames import BadFrame
 
 
@@ -42,11 +44,12 @@ class _Batch(NamedTuple):
 class _Sessions:
     """The next sequence number of each session, which decides what is executed."""
 
-    def __init__(self) -> None:
-        self.next_seq: dict[int, int] = {}
-        self.ended: set[int] = set()
+    def __init__(self, earlier: "_Sessions | None" = None) -> None:
+        self.next_seq: dict[int, int] = dict(earlier.next_seq) if earlier else {}
+        self.ended: set[int] = set(earlier.ended) if earlier else set()
 
-    def runs(self, slot: Slot, entry: Entry) -> list[_Batch]:
+    def runs(self, slot: Slot, entry: Entry, results: Sequence[Sequence[Any]] = ()) -> list[_Batch]:
+        """``results`` has those of the first runs. A run with fewer results than commands ended at a stale effect."""
         runs: list[_Batch] = []
         index = 0
         frames = split_frames(entry.data) if type(entry) is Batch else ()
@@ -68,8 +71,9 @@ class _Sessions:
                 if expected is not None and frame.first_seq <= expected < frame.first_seq + count:
                     known = expected - frame.first_seq
                     commands = list(frame.commands[known:])
+                    executed = results[len(runs)] if len(runs) < len(results) else commands
                     runs.append(_Batch(frame.session, expected, index + known, commands, caller=frame.caller))
-                    self.next_seq[frame.session] = frame.first_seq + count
+                    self.next_seq[frame.session] = expected + len(executed)
                 index += count
         return runs
 
@@ -82,6 +86,10 @@ class Executions:
         self._timed_out: Callable[[Sequence[Timeout]], None] | None = getattr(workload, "timed_out", None)
         self._encoder: Watched | None = None
         self._sessions = _Sessions()
+        self._newest: tuple[_Sessions, Entry] = self._sessions, Noop()
+        """The newest entry, with the sessions before it."""
+        self.stale = 0
+        """Number of frames that ended at a stale or missing effect."""
         self._runs: list[list[_Batch]] = [[]]
         self._results: list[list[list[Any]]] = [[]]
         """Results of the runs of each slot on the first server that executed them."""
@@ -92,6 +100,7 @@ class Executions:
     def applies(self, slot: Slot, entry: Entry) -> list[_Batch]:
         """Returns what a server must execute in ``slot``."""
         if slot == len(self._runs):
+            self._newest = _Sessions(self._sessions), entry
             self._runs.append(self._sessions.runs(slot, entry))
             self._results.append([])
         return self._runs[slot]
@@ -124,6 +133,11 @@ class Executions:
             return
         known.append(list(results))
         run = runs[nth]
+        if len(results) < len(commands):
+            self.stale += 1
+            before, entry = self._newest
+            self._sessions = _Sessions(before)
+            self._runs[slot] = self._sessions.runs(slot, entry, known)
         for offset, result in enumerate(results):
             place = run.session, run.first_seq + offset
             self._answers[place] = run.commands[offset], result
@@ -218,6 +232,11 @@ class Watched:
                 machine.is_armed,
                 self._time_out,
             )
+        self.has_effects = isinstance(machine, EffectStateMachine)
+        if isinstance(machine, EffectStateMachine):
+            self._with_effects = machine
+            self.needs_effect, self.add_parts = machine.needs_effect, machine.add_parts
+            self.begin_round, self.end_rounds = machine.begin_round, machine.end_rounds
         self.versions: Mapping[int, int] = getattr(machine, "versions", {})
         self.formed = getattr(machine, "formed", machine if isinstance(machine, FormedStateMachine) else None)
         if self.formed is not None:
@@ -257,6 +276,24 @@ class Watched:
         self._timed.time_out(timeouts, at)
         self._executions.times_out(self._host, at, self.ran, timeouts)
         self.ran += 1
+
+    @property
+    def snapshot_wanted(self) -> int:
+        return self._with_effects.snapshot_wanted if self.has_effects else 0
+
+    def apply_effects(
+        self, caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
+    ) -> list[Any]:
+        results = self._with_effects.apply_effects(caller, commands, effects, at)
+        self._executions.executes(self._host, at, self.ran, commands, results, caller)
+        self.ran += 1
+        return results
+
+    def apply_timeouts(self, timeouts: Sequence[Timeout], effects: Sequence[bytes], at: Position) -> bool:
+        are_fresh = self._with_effects.apply_timeouts(timeouts, effects, at)
+        self._executions.times_out(self._host, at, self.ran, timeouts)
+        self.ran += 1
+        return are_fresh
 
     def encode_result(self, result: Any) -> bytes:
         if self._batch is not None and type(result) is not bytes:

@@ -352,15 +352,17 @@ class PlayedPeers:
         }
 
     def other_forms(self) -> Mapping[int, set[int | None]]:
-        return {
-            timer: {form if self._all_are_new else 0}
-            for timer, form in self._server.loop.watched.forms.items()
-        }
+        return {timer: {form} for timer, form in self._server.loop.watched.forms.items()}
 
     @property
     def _all_are_new(self) -> bool:
-        """Whether all servers have the newest version of the state machine."""
-        return self._network.stage.now > UPGRADED_AT or max(self._server.loop.watched.versions.values()) == 1
+        """Whether all servers have the newest version of the state machine. Replicated objects always do."""
+        watched = self._server.loop.watched
+        return (
+            watched.has_effects
+            or self._network.stage.now > UPGRADED_AT
+            or max(watched.versions.values()) == 1
+        )
 
 
 def _bytes_of(message: Message) -> int:

@@ -6,7 +6,7 @@
 import logging
 from collections import deque
 from collections.abc import Mapping
-from typing import Any, ClassVar
+from typing import Any
 
 from paxos_rsm.objects.state.advice import advice
 
@@ -18,8 +18,6 @@ log = logging.getLogger(__name__)
 class Given:
     """The collections that the running command has stored. The journal treats it as a container (see ``Kept``)."""
 
-    raises: ClassVar[bool] = False
-    """Whether changes stop a server. Simulations use this to report them."""
     seen = 0
     content: Any = None
 
@@ -60,8 +58,6 @@ class Given:
         try:
             self.check()
         except TypeError as error:
-            if self.raises:
-                raise
             log.error("%s", error)
 
 

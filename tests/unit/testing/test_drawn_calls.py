@@ -2,6 +2,7 @@
 
 import datetime
 import enum
+import time
 from collections import deque
 from dataclasses import dataclass
 from random import Random, random
@@ -9,7 +10,7 @@ from typing import Literal
 
 import pytest
 
-from paxos_rsm.objects import Replicated, command
+from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.testing import SimulationFailed, simulate
 from paxos_rsm.testing.drawn_calls import DrawnCalls
@@ -48,8 +49,6 @@ def test_arguments_are_drawn_for_all_types():
 
 
 class Agenda(Replicated):
-    """Its dates are encoded and decoded in processes with other clocks, too."""
-
     days: dict[str, datetime.datetime | None]
 
     @command
@@ -59,7 +58,7 @@ class Agenda(Replicated):
 
 
 def test_dates_can_be_simulated():
-    simulate(Agenda, seeds=1, events=300, hash_seeds=(0, 1))
+    simulate(Agenda, seeds=1, events=300)
 
 
 class Till(Replicated):
@@ -112,16 +111,31 @@ def test_a_class_whose_commands_change_nothing_passes(cls):
 
 
 class Dice(Replicated):
-    thrown: float = 0
+    """Only the leader runs its commands, so they may use the clock, randomness and the order of a set."""
+
+    thrown: dict[str, float]
+    first: float
+
+    def __init__(self) -> None:
+        self.first = random()
 
     @command
-    def throw(self) -> float:
-        self.thrown = random()
-        return self.thrown
+    def throw(self, name: str) -> float:
+        self.thrown[next(iter({name, "x"}))] = random() + time.time()
+        self.after(1, self._forget, name)
+        return sum(self.thrown.values())
+
+    @command
+    def _forget(self, name: str) -> None:
+        self.thrown.pop(name, None)
+
+    @query
+    def guess(self) -> float:
+        return random()
 
 
-def test_chance_that_differs_between_servers_is_found():
-    with pytest.raises(
-        SimulationFailed, match=r"not deterministic(.|\n)*objects have self.now and self.random"
-    ):
-        simulate(Dice, seeds=1, hash_seeds=())
+def test_an_object_need_not_be_deterministic():
+    report = simulate(Dice, seeds=2, events=600)
+    assert report.counts["commands"] > 0
+    assert report.counts["effects checked"] == report.counts["commands checked alone"]
+    assert report.hash_seeds == ()

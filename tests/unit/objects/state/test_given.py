@@ -82,5 +82,5 @@ def test_while_a_server_may_have_an_earlier_version_it_is_only_logged(caplog):
 
 
 def test_simulate_finds_it():
-    with pytest.raises(SimulationFailed, match=REASON):
+    with pytest.raises(SimulationFailed, match=r"Rows\.fill raised TypeError"):
         simulate(Rows, seeds=1, hash_seeds=())
