@@ -4,6 +4,7 @@ import ctypes
 import logging
 import os
 import resource
+import signal
 import time
 import uuid
 from pathlib import Path
@@ -31,6 +32,14 @@ class Risky(Replicated):
     @command
     def misbehave_later(self, how: str) -> None:
         self.after(0, self.misbehave, how)
+
+    @command
+    def die_once(self, marker: str) -> int:
+        total = self.add(marker)
+        if not Path(marker).exists():
+            Path(marker).touch()
+            os.kill(os.getpid(), signal.SIGKILL)
+        return total
 
     @command
     def fill(self, count: int, size: int) -> None:

@@ -154,6 +154,10 @@ def test_commands_run_after_any_process_of_the_executor_was_killed(new_cluster):
     assert risky.add("a") == next(totals)
 
 
+def test_a_call_whose_process_is_killed_once_runs_again(limited, tmp_path):
+    assert risky_in(limited).die_once(str(tmp_path / "died")) == 1
+
+
 def count_until(stop, cluster, recorder, number):
     """Adds to counters and reads them, and records the history."""
     rnd = random.Random(number)

@@ -82,22 +82,24 @@ class ContainedExecutor(Executor):
             self._on_failed(error)
 
     async def _outcomes(self, jobs: list[Job], start: RoundStart) -> list[Ran]:
-        starts = 0
+        starts, was_killed = 0, False
         while starts < STARTS_MAX:
             try:
                 return await self._ask_worker(jobs, start)
             except (OSError, EOFError) as error:
-                state = self._progress.read()
-                is_late = isinstance(error, TimeoutError)
-                self._stop_worker()
-                why = self._too_slow if is_late else self._cause(state)
+                state, is_late = self._progress.read(), isinstance(error, TimeoutError)
+            self._stop_worker()
+            why = self._too_slow if is_late else self._cause(state)
+            is_killed = not is_late and state.exit_code == -signal.SIGKILL
             self.restarts += is_late or state.job != NO_JOB or state.lacks_memory or state.exit_code != 0
-            if state.job == NO_JOB or state.job >= len(jobs) or jobs[state.job].stopped:
+            if not 0 <= state.job < len(jobs) or jobs[state.job].stopped:
                 starts += 1
-                continue
-            jobs[state.job].stopped = why
-            if is_late:
-                self._remember(tuple(jobs[state.job].calls))
+            elif is_killed and not was_killed:
+                was_killed = True  # perhaps by an operator, so the call gets another attempt
+            else:
+                jobs[state.job].stopped = why
+                if is_late:
+                    self._remember(tuple(jobs[state.job].calls))
         return self._failed_here(jobs, start, f"was not run, because loading the objects {why}")
 
     def _cause(self, state: worker.WorkerState) -> str:

@@ -54,7 +54,10 @@ class WorkerState(NamedTuple):
     """When that began, by ``time.monotonic``."""
     lacks_memory: bool
     exit_code: int
-    """Negative for a signal."""
+    """Negative for a signal. It stays at that of SIGKILL if the supervisor was killed, too."""
+
+
+STARTING = WorkerState(NO_JOB, 0.0, False, -signal.SIGKILL)
 
 
 class Progress:
@@ -64,7 +67,7 @@ class Progress:
 
     def __init__(self) -> None:
         self._memory = mmap.mmap(-1, self._LAYOUT.size)
-        self.write(WorkerState(NO_JOB, 0.0, False, 0))
+        self.write(STARTING)
 
     def read(self) -> WorkerState:
         return WorkerState(*self._LAYOUT.unpack(self._memory))
@@ -99,7 +102,7 @@ def supervise(
     _leave_server({*kept, control.fileno()})
     while (request := socket.recv_fds(control, 1, 1))[0]:
         for connection in request[1]:
-            progress.write(WorkerState(NO_JOB, 0.0, False, 0))
+            progress.write(STARTING)
             ended, alive = os.pipe()
             worker = fork(partial(_work, control, connection, objects, progress, memory_bytes))
             os.close(alive)
