@@ -14,7 +14,7 @@
     await counter.call(Counter.add, 5)
 
 Read ``replicated`` first: it has the public names. ``methods`` and ``definition`` read a class, and ``remote`` calls an
-object. ``state`` stores the attributes, ``analysis`` checks the source of a class, and ``machine`` runs it on a server.
+object. ``state`` stores the attributes, ``machine`` runs a class on a server, and ``replay`` runs older logs.
 """
 
 try:

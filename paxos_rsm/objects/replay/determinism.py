@@ -1,8 +1,7 @@
-"""Finds commands whose effect would differ between servers: clocks, random numbers, files, the order of sets.
+"""Finds code whose result differs between servers: clocks, random numbers, the order of sets.
 
-This follows values through the source of the commands, and of the functions of the same modules that they call. A value
-that surely differs must not decide what a command stores or returns. Other uses may be fine, such as a clock for a
-message in the log.
+This follows values through the source of a function, and of the functions of the same modules that it calls. The
+verdict decides which decorators and setters run for an old log, so it must not change, even where it is wrong.
 """
 
 import ast
@@ -20,7 +19,7 @@ from contextlib import suppress
 from dataclasses import MISSING, fields, is_dataclass, replace
 from functools import cache, reduce
 from importlib import import_module
-from types import BuiltinFunctionType, FunctionType, MethodType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, TypeAlias
 
 from paxos_rsm.objects.definition import Definition
@@ -31,27 +30,19 @@ from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.models import is_model, pydantic_fields
 from paxos_rsm.util.structs import frozen
 
-NOW = "use self.now"
-DRAWN = "use self.random"
-GIVEN = "let the caller pass it as an argument"
-SORTED = "sort the set"
-SOURCES: tuple[tuple[Any, Iterable[str], str, bool], ...] = (
-    (
-        time,
-        ("time", "time_ns", "monotonic", "monotonic_ns", "perf_counter", "perf_counter_ns", "process_time"),
-        NOW,
-        True,
-    ),
-    (datetime.datetime, ("now", "utcnow", "today"), NOW, True),
-    (datetime.date, ("today",), NOW, True),
-    (random, random.__all__, DRAWN, True),
-    (uuid, ("uuid1", "uuid4"), GIVEN, True),
-    (secrets, secrets.__all__, GIVEN, True),
-    (os, ("urandom",), GIVEN, True),
-    (os, ("environ", "getenv", "getpid", "listdir"), GIVEN, False),
-    (builtins, ("open",), GIVEN, False),
+SOURCES: tuple[tuple[Any, Iterable[str], bool], ...] = (
+    (time, ("time", "time_ns", "monotonic", "monotonic_ns"), True),
+    (time, ("perf_counter", "perf_counter_ns", "process_time"), True),
+    (datetime.datetime, ("now", "utcnow", "today"), True),
+    (datetime.date, ("today",), True),
+    (random, random.__all__, True),
+    (uuid, ("uuid1", "uuid4"), True),
+    (secrets, secrets.__all__, True),
+    (os, ("urandom",), True),
+    (os, ("environ", "getenv", "getpid", "listdir"), False),
+    (builtins, ("open",), False),
 )
-"""Functions that give other values on each server: their owner, names, what to use, and whether that is certain."""
+"""Functions that give other values on each server: their owner, their names, and whether that is certain."""
 
 WITHOUT_ORDER = (len, sum, min, max, any, all, sorted, bool, set, frozenset)
 """Functions whose results do not depend on the order of an argument."""
@@ -82,19 +73,12 @@ REMOVING = ("cancel", "clear", "discard", "pop", "popitem", "popleft", "remove")
 class Source:
     """A place where a value comes from that may differ between servers."""
 
-    file: str
+    function: CodeType
     line: int
-    method: str
-    what: str
-    remedy: str
-    is_certain: bool = False
-    is_order: bool = False
+    what: Any
+    is_certain: bool
+    is_order: bool
     """Whether only the order of elements differs."""
-
-    def __str__(self) -> str:
-        differs = "differs" if self.is_certain else "may differ"
-        where = f"{self.file}:{self.line}"
-        return f"{self.method} uses {self.what}, which {differs} between servers: {self.remedy} ({where})"
 
 
 @frozen
@@ -130,7 +114,7 @@ def leave_out_differences(definition: Definition) -> None:
         with suppress(Exception):  # an error of the check must not keep a server from starting
             for function in filter(is_written, functions):
                 reader.store(reader.read(function, (THIS,)))
-        return bool(reader.certain(reader.used))
+        return any(each.is_certain for each in reader.stored)
 
     definition.unused_setters = {
         name for name, each in definition.properties.items() if differs([each.fset, each.fdel])
@@ -153,34 +137,24 @@ class _CommandReader:
 
     def __init__(self, cls: type) -> None:
         self.cls = cls
-        self.used: dict[Source, bool] = {}
-        """Whether the value of a source is stored or returned."""
+        self.stored: set[Source] = set()
+        """The sources of values that are stored or returned."""
         self.raised: set[Source] = set()
         """The sources of values in exceptions."""
-        self.of_models: set[Source] = set()
-        """The sources in the defaults of models. Classes ran with them before, so they stop no server."""
         self.exceptions: set[type] = set()
         """The classes of the exceptions that are made."""
         self._modules = {each.__module__ for each in cls.__mro__[:-1]} - {"paxos_rsm.objects.replicated"}
         self._read: dict[Any, Value] = {}
         self.named = {
-            _identity(getattr(owner, name)): (
-                f"{owner.__name__}.{name}".removeprefix("builtins."),
-                remedy,
-                is_certain,
-            )
-            for owner, names, remedy, is_certain in SOURCES
+            _identity(getattr(owner, name)): is_certain
+            for owner, names, is_certain in SOURCES
             for name in names
             if name not in ("compare_digest", "Random")
         }
 
     def store(self, value: Value) -> None:
         """A value is stored or returned."""
-        self.used.update(dict.fromkeys(value.sources, True))
-
-    def certain(self, sources: Iterable[Source]) -> list[str]:
-        """Returns a sentence for each of some sources that surely makes servers differ."""
-        return sorted(str(source) for source in sources if source.is_certain and self.used.get(source))
+        self.stored |= value.sources
 
     def is_own(self, function: Any) -> bool:
         return isinstance(function, FunctionType) and function.__module__ in self._modules
@@ -379,7 +353,7 @@ class _Function:
     def _named(self, known: Any, node: ast.expr) -> Value:
         """Returns the value of an object that is known."""
         if known is os.environ:
-            return Value(self._source(node, *self._reader.named[_identity(known)]))
+            return Value(self._named_source(node, known))
         return Value(known=known)
 
     def _attribute(self, owner: Value, name: str, node: ast.expr) -> Value:
@@ -407,9 +381,9 @@ class _Function:
         if isinstance(known, type) and issubclass(known, Exception):
             self._reader.exceptions.add(known)
         if known is not None and _identity(known) in self._reader.named:
-            return Value(self._source(node, *self._reader.named[_identity(known)]))
+            return Value(self._named_source(node, known))
         if known is random.Random and not node.args:
-            return Value(self._source(node, "random.Random()", DRAWN, True))
+            return Value(self._source(node, known, True))
         if any(known is each for each in WITHOUT_ORDER):
             return Value(_without_order(given).sources, is_set=known is set or known is frozenset)
         if self._reader.is_own(known):
@@ -434,7 +408,7 @@ class _Function:
             texts = [self._element(each, node, is_certain=True) for each in given]
             return Value(reduce(_joined, texts, NOTHING).sources)
         if name in FILES:
-            return Value(self._source(node, name, GIVEN, False))
+            return Value(self._source(node, name, False))
         if owner.is_set:
             if name == "pop":
                 return self._element(owner, node)
@@ -454,11 +428,9 @@ class _Function:
             if factory in (MISSING, None) or name in named:
                 continue
             if _identity(factory) in self._reader.named:
-                found |= self._source(node, *self._reader.named[_identity(factory)])
+                found |= self._named_source(node, factory)
             elif isinstance(factory, FunctionType):
                 found |= self._reader.read(factory, ()).sources
-        if is_model(cls):
-            self._reader.of_models |= found
         return found
 
     # ---- sources -------------------------------------------------------------------------------------------
@@ -467,20 +439,16 @@ class _Function:
         """Returns an element of a value, in the order of the value."""
         if not value.is_set:
             return replace(value, known=None)
-        order = self._source(node, "the order of a set", SORTED, is_certain, is_order=True)
-        return Value(value.sources | order)
+        return Value(value.sources | self._source(node, set, is_certain, is_order=True))
+
+    def _named_source(self, node: ast.expr, known: Any) -> frozenset[Source]:
+        return self._source(node, _identity(known), self._reader.named[_identity(known)])
 
     def _source(
-        self, node: ast.expr, what: str, remedy: str, is_certain: bool, *, is_order: bool = False
+        self, node: ast.expr, what: Any, is_certain: bool, is_order: bool = False
     ) -> frozenset[Source]:
-        if is_ignored(self._function, node):
-            return frozenset()
-        file = self._function.__code__.co_filename
-        method = self._function.__qualname__
-        source = Source(file, node.lineno, method, what, remedy, is_certain, is_order)
-        if not is_order:
-            self._reader.used.setdefault(source, False)
-        return frozenset([source])
+        source = Source(self._function.__code__, node.lineno, what, is_certain, is_order)
+        return frozenset(() if is_ignored(self._function, node) else [source])
 
 
 def _joined(one: Value, other: Value) -> Value:

@@ -65,7 +65,7 @@ class OwnForm(ClassForm):
         self._texts = texts = FunctionTexts(cls, definition.shapes, self._described_class, dialect, edition)
         self.is_own = texts.is_own
         retired = definition.retired
-        commands, uses, used, only_timers, of_all = {}, {}, {}, [], []
+        commands, uses, only_timers, of_all = {}, {}, [], []
         for name, method in definition.methods.items():
             if not method.is_command:
                 continue
@@ -78,20 +78,8 @@ class OwnForm(ClassForm):
             uses[method.sent_as] = sorted(texts.named)
             if texts.uses_all:
                 of_all.append(method.sent_as)
-            used[name] = texts.used
             if name in retired:
                 only_timers.append(method.sent_as)
-            elif wrong := sorted(texts.used & retired):
-                raise TypeError(
-                    f"{self._name}.{name} uses {wrong[0]}, which {self._name} declares as Retired"
-                )
-        called = set[str]().union(*used.values())
-        for name in sorted(retired & called & used.keys()):
-            if wrong := sorted(used[name] & retired & definition.shapes.keys()):
-                raise TypeError(
-                    f"{self._name}.{name} uses {wrong[0]}, and timers may still call it. First remove {name}, and then "
-                    f"declare {wrong[0]} as Retired"
-                )
         self._attributes = {
             name: f"Events[{self._described(shape.event)}] {getattr(cls, name).keep}"
             if isinstance(shape, EventsShape)

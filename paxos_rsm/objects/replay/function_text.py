@@ -71,8 +71,6 @@ class FunctionTexts:
         """Hashes of the functions and constants that were described, by name."""
         self.named: set[str] = set()
         """Those that the last function uses."""
-        self.used: set[str] = set()
-        """The attributes of the state that the last function uses, and its commands."""
         self.uses_all = False
         """Whether it uses all fields of a class, or all members of an enum."""
         self.names: set[str] = set()
@@ -93,7 +91,7 @@ class FunctionTexts:
 
     def hash_of(self, function: Any, described: str = "", decorated: Any = None) -> str:
         """Returns a hash of a function, with everything that it calls. It begins with the kind of text."""
-        self.used, self.named, self.uses_all = set(), set(), False
+        self.named, self.uses_all = set(), False
         order = [function if isinstance(function, FunctionType) else inspect.unwrap(function)]
         texts, kinds = [described + self._decorators(decorated, order)], set()
         for each in order:  # also goes through those that it adds
@@ -131,7 +129,6 @@ class FunctionTexts:
             return "".join(reader.syntax(_bare(node), told))
 
         text = read(told)
-        self.used |= reader.used
         self.uses_all |= reader.uses_all
         self._keep(function.__qualname__, read(lambda _name, _found: "_"))
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
@@ -146,7 +143,6 @@ class FunctionTexts:
             called, found = self._decorators(found, order), marked.function
             if marked.is_command:
                 called += f"{marked.name or name}@{marked.since} "
-                self.used.add(name)
         if isinstance(found, staticmethod | classmethod):
             found = found.__func__
         elif isinstance(found, property):
@@ -287,8 +283,6 @@ class _TextReader:
         self._edition = edition
         self._dialect = dialect
         self._state = state
-        self.used: set[str] = set()
-        """The attributes of the state that were read."""
         self.uses_all = False
         """Whether a loop or a function uses all members of an enum."""
 
@@ -315,7 +309,6 @@ class _TextReader:
             and node.attr in self._state
             and scope.found(node.value) is scope.replicated
         ):
-            self.used.add(node.attr)
             yield f"self.{node.attr}"
         elif isinstance(node, ast.Name | ast.Attribute) and (found := scope.found(node)) is not MISSING:
             yield told(node.id if isinstance(node, ast.Name) else node.attr, found)
@@ -345,7 +338,6 @@ class _TextReader:
         scope, names = self._scope, []
         for name in code.co_names:
             if name in self._state:
-                self.used.add(name)
                 names.append(name)
                 continue
             # The bytecode does not say plainly whose attribute a name is.

@@ -8,7 +8,7 @@ from types import CodeType, FunctionType
 from paxos_rsm.objects.state.source_code import with_inner
 
 IGNORE = "# paxos_rsm: ignore"
-"""A comment for lines that are right, although a check objects to them."""
+"""Marks lines that ``determinism.py`` skips."""
 ANNOTATING = ("__annotate__", "__annotate_func__")
 """Names of the functions into which Python compiles annotations since 3.14. They have no source."""
 

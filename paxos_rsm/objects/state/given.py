@@ -1,7 +1,4 @@
-"""Notices changes of a collection after a command has stored it. The state has a copy, so they would be lost.
-
-``lost_changes.py`` finds the usual cases in the source.
-"""
+"""Notices changes of a collection after a command has stored it. The state has a copy, so they would be lost."""
 
 import logging
 from collections import deque

@@ -1,5 +1,9 @@
 """A class declares its version by its methods."""
 
+import itertools
+from collections import defaultdict
+
+import pydantic
 import pytest
 
 from paxos_rsm.objects import Replicated, command, query
@@ -52,3 +56,30 @@ def test_private_names_of_the_base_class_are_reported():
         Diary()
     named = [each.partition(":")[0] for each in ObjectMachine(Alarms()).objections]
     assert named == ["Alarms._is_lease", "Alarms._timers"]
+
+
+class Invoice: ...
+
+
+class Open(pydantic.BaseModel, extra="allow"): ...
+
+
+def test_declarations_that_cannot_work_are_named():
+    class Wrong(Replicated):
+        numbers: dict[str, int] = defaultdict(itertools.count().__next__)  # noqa: RUF012
+
+        @command(raises=ExceptionGroup)
+        def grouped(self) -> None: ...
+
+        @query
+        def invoices(self, wanted: Open) -> list[Invoice]: ...
+
+    told = dict(each.split(": ", 1) for each in definition_of(Wrong).objections)
+    expected = {
+        "Wrong.numbers": "constant",
+        "Wrong.grouped": "ExceptionGroup",
+        "Wrong.invoices": "Invoice",
+        "Open": "extra",
+    }
+    assert told.keys() == expected.keys()
+    assert all(word in told[name] for name, word in expected.items())

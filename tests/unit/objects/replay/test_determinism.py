@@ -1,4 +1,4 @@
-"""What would differ between servers is found in the source of commands, before a server starts."""
+"""For an old log, the verdicts of 0.2.0 decide which setters and decorators run."""
 
 import datetime as dt
 import logging
@@ -15,13 +15,9 @@ from time import time as seconds
 
 import pytest
 
-from examples.inventory import Inventory
-from examples.jobs import Jobs
-from paxos_rsm.errors import ConfigError
-from paxos_rsm.objects import Replicated, command, query
-from paxos_rsm.recipes import Barrier, Counter, RateLimiter, Schedule, Semaphore
-from paxos_rsm.server.bootstrap.machine_loading import check_source
-from tests.raised import raised
+from paxos_rsm.objects import Replicated, query
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.replay.determinism import leave_out_differences
 
 log = logging.getLogger(__name__)
 clock = time.time
@@ -57,8 +53,12 @@ class State(Replicated):
         return time.time() - self.at
 
 
-def with_command(function: Callable) -> type[State]:
-    return type("Shop", (State,), {"run": command(function), "__module__": __name__})
+def is_left_out(function: Callable) -> bool:
+    definition = definition_of(
+        type("Shop", (State,), {"run": property(fset=function), "__module__": __name__})
+    )
+    leave_out_differences(definition)
+    return "run" in definition.unused_setters
 
 
 # ---- surely wrong --------------------------------------------------------------------------------------------
@@ -120,30 +120,6 @@ def a_text_in_the_order_of_a_set(self, names: list[str]) -> str:
     return ",".join(set(names))
 
 
-@pytest.mark.parametrize(
-    ("function", "what"),
-    [
-        (a_clock, "time.time, which differs between servers: use self.now"),
-        (another_name_of_a_clock, "time.time"),
-        (the_date_of_a_server, "datetime.now"),
-        (a_clock_that_decides, "datetime.now"),
-        (a_clock_in_a_loop, "time.monotonic"),
-        (chance, "random.choice, which differs between servers: use self.random"),
-        (a_generator_without_seed, "random.Random()"),
-        (an_id_from_a_function, "uuid.uuid4, which differs between servers: let the caller pass it"),
-        (an_id_in_a_dataclass, "uuid.uuid4"),
-        (a_secret_in_an_alias, "secrets.token_hex"),
-        (a_secret_that_a_timer_gets, "os.urandom"),
-        (a_text_in_the_order_of_a_set, "the order of a set, which differs between servers: sort the set"),
-    ],
-    ids=lambda value: getattr(value, "__name__", None),
-)
-def test_what_surely_differs_is_refused_with_its_line(function, what):
-    refusal = raised(ConfigError, check_source, [with_command(function)], is_alone=False)
-    assert f" uses {what}" in refusal
-    assert f"({__file__}:" in refusal
-
-
 # ---- perhaps wrong -------------------------------------------------------------------------------------------
 
 
@@ -170,29 +146,6 @@ def a_text_with_a_set(self, names: list[str]) -> str:
     return f"{set(names)} {set(names)!r}" + str(set(names))
 
 
-@pytest.mark.parametrize(
-    ("function", "whats"),
-    [
-        (a_duration_in_the_log, ["time.monotonic", "time.monotonic"]),
-        (a_variable, ["os.environ"]),
-        (files, ["open", "read_text"]),
-        (a_dict_in_the_order_of_a_set, ["the order of a set"]),
-        (a_text_with_a_set, ["the order of a set"]),
-    ],
-    ids=lambda value: getattr(value, "__name__", None),
-)
-def test_what_may_be_right_is_only_logged(function, whats, caplog):
-    check_source([with_command(function)], is_alone=False)
-    [message] = caplog.messages
-    message = message.removesuffix("If a line is right, write `# paxos_rsm: ignore` at its end")
-    assert [part.partition(" uses ")[2].partition(",")[0] for part in message.split("; ")] == whats
-
-
-def test_a_single_server_may_do_what_it_likes(caplog):
-    check_source([with_command(a_clock)], is_alone=True)
-    assert "time.time" in caplog.text
-
-
 # ---- right ---------------------------------------------------------------------------------------------------
 
 
@@ -217,12 +170,38 @@ def a_line_that_is_right(self) -> None:
 
 
 @pytest.mark.parametrize(
-    "cls",
+    "function",
     [
-        *map(with_command, (the_means_of_the_object, sets_whose_order_does_not_matter, a_line_that_is_right)),
-        *(Inventory, Jobs, Barrier, Counter, RateLimiter, Schedule, Semaphore),
+        a_clock,
+        another_name_of_a_clock,
+        the_date_of_a_server,
+        a_clock_that_decides,
+        a_clock_in_a_loop,
+        chance,
+        a_generator_without_seed,
+        an_id_from_a_function,
+        an_id_in_a_dataclass,
+        a_secret_in_an_alias,
+        a_secret_that_a_timer_gets,
+        a_text_in_the_order_of_a_set,
     ],
 )
-def test_right_classes_are_accepted_in_silence(cls, caplog):
-    check_source([cls], is_alone=False)
-    assert not caplog.messages
+def test_what_surely_differs_is_left_out(function):
+    assert is_left_out(function)
+
+
+@pytest.mark.parametrize(
+    "function",
+    [
+        a_duration_in_the_log,
+        a_variable,
+        files,
+        a_dict_in_the_order_of_a_set,
+        a_text_with_a_set,
+        the_means_of_the_object,
+        sets_whose_order_does_not_matter,
+        a_line_that_is_right,
+    ],
+)
+def test_other_code_runs(function):
+    assert not is_left_out(function)
