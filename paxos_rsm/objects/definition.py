@@ -96,7 +96,8 @@ class Definition:
         self._look_for_pitfalls()
 
     def _look_for_pitfalls(self) -> None:
-        self.object_to(*lost_methods(self.cls), *unsupported_declarations(self))
+        self.object_to(*lost_methods(self.cls))
+        self.object_to(*unsupported_declarations(self.cls, self.shapes, self.methods.values()))
         self.object_to(*getattr(self.cls, "_wrong_constants", tuple)())  # of a ready-made object
         for method in self.methods.values():
             self.object_to(*wrong_defaults(method))

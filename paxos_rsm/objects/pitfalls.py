@@ -1,11 +1,11 @@
 """Finds declarations that work in plain Python, but that servers would ignore or that would fail at the call."""
 
 import inspect
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import cached_property, partialmethod
 from types import FunctionType
-from typing import TYPE_CHECKING, Any, ClassVar, Final, get_origin
+from typing import Any, ClassVar, Final, get_origin
 
 from msgspec.inspect import CustomType
 
@@ -13,10 +13,8 @@ from paxos_rsm.objects.methods import METHOD, Method
 from paxos_rsm.objects.state.annotations import hints_as_far_as_known
 from paxos_rsm.objects.state.encodings import Encoding, kinds_in
 from paxos_rsm.objects.state.models import unsupported_in
+from paxos_rsm.objects.state.shapes import Shape
 from paxos_rsm.objects.state.variants import is_constant
-
-if TYPE_CHECKING:
-    from paxos_rsm.objects.definition import Definition
 
 RESERVED = frozenset(["_has_edition", "_is_lease", "_own_journal", "_timers", "_timers_made"])
 """Private names of Replicated."""
@@ -86,18 +84,20 @@ def _classes_in(annotation: Any) -> list[Any]:
     return [cls.cls if isinstance(cls, type) and issubclass(cls, Encoding) else cls for cls in classes]
 
 
-def unsupported_declarations(definition: "Definition") -> Iterator[str]:
+def unsupported_declarations(
+    owner: type, shapes: Mapping[str, Shape], methods: Iterable[Method]
+) -> Iterator[str]:
     """Yields a sentence for each name or type of a class that would lose data, or fail at the call."""
-    for cls in [each for each in definition.cls.__mro__ if hasattr(each, "_own_journal")][:-1]:  # subclasses
+    for cls in [each for each in owner.__mro__ if hasattr(each, "_own_journal")][:-1]:  # subclasses
         for name in sorted(RESERVED & {*vars(cls), *inspect.get_annotations(cls)}):
             yield f"{cls.__name__}.{name}: Replicated uses this name; choose another one"
-    for name, shape in definition.shapes.items():
-        factory = getattr(getattr(definition.cls, name, None), "default_factory", None)
+    for name, shape in shapes.items():
+        factory = getattr(getattr(owner, name, None), "default_factory", None)
         if factory and not is_constant(factory):
-            yield f"{definition.name}.{name}: {FACTORY}"
+            yield f"{owner.__name__}.{name}: {FACTORY}"
         for cls in _classes_in(shape.encoded):
             yield from unsupported_in(cls, is_stored=True)
-    for method in definition.methods.values():
+    for method in methods:
         where = place_of(method.function)
         if any(BaseExceptionGroup in getattr(each, "__mro__", ()) for each in method.raises):
             yield f"{method.title}: an ExceptionGroup cannot be sent; raise one exception with a list ({where})"

@@ -59,8 +59,14 @@ class Caches:
         self._noted = [cls for cls in values if note_fillings(cls)]
         """The classes of values with cached properties."""
         self._has_attributes = bool(cached or self._empty or self._noted)
-        self.near_class = _memoized_near([type(replicated), *values])
-        self.watch(self.near_class)
+        self._near_class = _memoized_near([type(replicated), *values])
+        self.watch(list(filter(_may_get_state, self._near_class)))
+
+    def watch_near_class(self, *, has_other_constants: bool) -> None:
+        """Begins a form. While the log has other constants than the class, every memoized function may be outdated."""
+        for function in self._near_class:
+            function.cache_clear()
+        self.watch([each for each in self._near_class if has_other_constants or _may_get_state(each)])
 
     def watch(self, functions: list[Any], *, sets_attributes: bool = False) -> None:
         """Says which memoized functions to empty from now on."""
@@ -149,7 +155,7 @@ def is_memoized(each: Any) -> bool:
 
 
 def _memoized_near(classes: list[type]) -> list[Any]:
-    """Returns the memoized functions that may read the state: of some classes, their modules, and modules in those."""
+    """Returns the memoized functions of some classes, their modules, and modules in those."""
     modules = [sys.modules.get(cls.__module__) for each in classes for cls in each.__mro__]
     members = [each for module in filter(_is_users, dict.fromkeys(modules)) for each in vars(module).values()]
     members += [each for module in filter(_is_users, members) for each in vars(module).values()]
@@ -157,7 +163,7 @@ def _memoized_near(classes: list[type]) -> list[Any]:
     for each in members:  # also goes through those that it adds
         if type(each) is FunctionType and hasattr(each, "__wrapped__"):
             members.append(each.__wrapped__)
-    return list({id(each): each for each in members if is_memoized(each) and _may_get_state(each)}.values())
+    return list({id(each): each for each in members if is_memoized(each)}.values())
 
 
 def _is_users(module: Any) -> bool:

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 import msgspec
 
@@ -11,10 +11,24 @@ from paxos_rsm.machines.effects import RoundStart, StateVersion
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.containers import ENCODE
 
-if TYPE_CHECKING:
-    from paxos_rsm.objects.machine.object_machine import ObjectMachine
 
-Objects: TypeAlias = "Mapping[str, ObjectMachine]"
+class Speculated(Protocol):
+    """What rounds need of an ObjectMachine, which documents the members."""
+
+    has_effects: bool
+    state_version: StateVersion
+    changed_form_at: int
+    parts: list[Any]
+    executor: "Executor"
+
+    def begin(self) -> int: ...
+    def end(self, mark: int, *, undo: bool) -> None: ...
+    def compute(
+        self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
+    ) -> tuple[bytes, int]: ...
+
+
+Objects: TypeAlias = Mapping[str, Speculated]
 
 
 class Job(msgspec.Struct, array_like=True):
@@ -55,7 +69,7 @@ class Speculation:
             self._on_job(index)
             version = start.version[0], start.version[1], start.version[2] + index
             effects, outcome = [], Outcome.RETURNED.value
-            marks: dict[ObjectMachine, int] = {}
+            marks: dict[Speculated, int] = {}
             for name, call in job.calls:
                 machine, calls = self._objects[name], calls + 1
                 mark = machine.begin()

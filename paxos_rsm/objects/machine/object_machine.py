@@ -78,6 +78,8 @@ class ObjectMachine(RunsRounds):
     in lists, and an empty part. The header is a map, so that later versions can add to it.
     """
 
+    objects: "Mapping[str, ObjectMachine]"
+
     def __init__(self, replicated: Replicated) -> None:
         super().__init__({"": self})
         self._definition = definition_of(type(replicated))
@@ -485,7 +487,7 @@ class ObjectMachine(RunsRounds):
         if edition < Edition.EFFECTS:
             self._calls: Calls = OldCalls(*arguments, form, version, self.withheld)
         else:
-            self._caches.watch(self._caches.near_class)
+            self._caches.watch_near_class(has_other_constants=bool(self._constants))
             self._calls = Calls(*arguments)
 
     def _check_lacking(self, names: Collection[str]) -> set[bytes]:

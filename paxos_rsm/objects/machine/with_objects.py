@@ -63,6 +63,8 @@ DECODE_EFFECTS = msgspec.msgpack.Decoder(list[bytes]).decode
 class StoreWithObjects(KeyValueMachine, RunsRounds):
     """A KeyValueMachine with objects, by name."""
 
+    objects: Mapping[str, ObjectMachine]
+
     def __init__(self, codec: CommandCodec, objects: Mapping[str, ObjectMachine]) -> None:
         super().__init__(codec)
         RunsRounds.__init__(self, dict(sorted(objects.items())))

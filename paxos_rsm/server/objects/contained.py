@@ -25,7 +25,7 @@ from paxos_rsm.objects.machine.executor import Executor, Job, Objects, Ran, vers
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.stack import LARGE
 from paxos_rsm.server.objects import worker
-from paxos_rsm.server.objects.worker import LENGTH, LOG_RECORD, NO_JOB, Progress, message
+from paxos_rsm.server.objects.worker import LENGTH, LOG_RECORD, NO_JOB, Machines, Progress, message
 from paxos_rsm.util.memory_limit import memory_limit_bytes
 
 REMEMBERED_S = 60.0
@@ -45,7 +45,7 @@ class ContainedExecutor(Executor):
     """Belongs to the event loop of the main thread. Create it before the objects have their state."""
 
     def __init__(
-        self, objects: Objects, tuning: Tuning, kept: Collection[int], on_failed: Callable[[Exception], None]
+        self, objects: Machines, tuning: Tuning, kept: Collection[int], on_failed: Callable[[Exception], None]
     ) -> None:
         """``kept``: the descriptors that the users' modules have opened. ``on_failed`` must stop the server."""
         self._objects = objects

@@ -18,18 +18,19 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from struct import Struct
 from threading import Lock
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
 from paxos_rsm.machines.effects import RoundStart, StateVersion
-from paxos_rsm.objects.machine.executor import Job, Objects, Speculation
+from paxos_rsm.objects.machine.executor import Job, Speculation
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.state.stack import LARGE
 from paxos_rsm.util.system import descriptors
 
@@ -41,6 +42,7 @@ ROUND_S = 0.05
 """Seconds after which a round takes no further call, so that its first callers get their answers."""
 NO_JOB = -1
 DECODE_ROUND = msgspec.msgpack.Decoder(tuple[dict[str, StateVersion], list[Job], RoundStart]).decode
+Machines: TypeAlias = Mapping[str, ObjectMachine]
 
 log = logging.getLogger(__name__)
 
@@ -96,7 +98,7 @@ def fork(work: Callable[[], None]) -> int:
 
 
 def supervise(
-    control: socket.socket, objects: Objects, progress: Progress, memory_bytes: int, kept: Collection[int]
+    control: socket.socket, objects: Machines, progress: Progress, memory_bytes: int, kept: Collection[int]
 ) -> None:
     """Runs the supervisor. Each request ends the worker. A request with a socket also starts the next one."""
     _leave_server({*kept, control.fileno()})
@@ -135,7 +137,7 @@ def _leave_server(kept: set[int]) -> None:
 
 
 def _work(
-    control: socket.socket, descriptor: int, objects: Objects, progress: Progress, memory_bytes: int
+    control: socket.socket, descriptor: int, objects: Machines, progress: Progress, memory_bytes: int
 ) -> None:
     control.close()
     os.set_inheritable(descriptor, False)
