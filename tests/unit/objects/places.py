@@ -1,15 +1,13 @@
-"""Places in a process at which a call can run, and calls of objects that give their raw answers."""
+"""Places in a process at which a call can run, and machines with the logs of earlier releases."""
 
 import signal
 import sys
 from contextlib import contextmanager
 from inspect import stack
 
-from paxos_rsm.machines.base import VERSION, Position, Timeout
-from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-
-AT = Position(5, 0)
+from tests.unit.objects.rounds import AT, call  # noqa: F401
 
 
 @contextmanager
@@ -72,12 +70,6 @@ def lenient(cls):
     machine = ObjectMachine(cls())
     machine.time_out([Timeout(VERSION, 1)], AT)
     return machine
-
-
-def call(machine, name, *arguments):
-    method = definition_of(type(machine.object)).methods[name]
-    request = method.call(arguments, {})
-    return method.result(machine.apply(request, AT) if method.is_command else machine.query(request))
 
 
 def restored(machine):

@@ -15,7 +15,7 @@ import pytest
 from pydantic import BaseModel, Field
 
 from paxos_rsm.objects import Events, Leased, Replicated, command
-from paxos_rsm.objects.definition import definition_of, in_coming_edition
+from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.json_state import state_from_json, state_to_json, stored
 from paxos_rsm.objects.json_values import WrongJson, json_in
 from paxos_rsm.objects.state.editions import Edition
@@ -52,7 +52,6 @@ class Taxed:
         object.__setattr__(self, "cents", self.cents + 1)
 
 
-@in_coming_edition
 class Market(Replicated):
     orders: dict[tuple[str, int], Order]
     buyers: list[Buyer]

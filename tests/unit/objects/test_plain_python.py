@@ -17,14 +17,13 @@ from paxos_rsm import ClientError, UnreadableResult
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import Timeout
 from paxos_rsm.objects import Replicated, command, query
-from paxos_rsm.objects.replay.determinism import differences
-from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.remote import AsyncObject
+from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from tests.unit.objects.machine.test_editions import of_first_edition
-from tests.unit.objects.machine.test_forms_in_log import AT, call, proposal
+from tests.unit.objects.rounds import AT, as_released, begun, call, proposal, time_out, with_effects
 
 
 class Carrier:
@@ -40,6 +39,10 @@ class Carrier:
 
 def served(cls):
     return AsyncObject(Carrier(ObjectMachine(cls())), cls)
+
+
+def of_release(cls):
+    return begun(as_released(ObjectMachine(cls())))[0]
 
 
 def at_most(limit):
@@ -116,7 +119,7 @@ def test_decorators_begin_with_the_edition_also_for_timers():
     assert call(machine, "withdraw", 60) == 40
     call(machine, "later", 60)
     [timer] = machine.take_timers()
-    machine.time_out([proposal(machine), Timeout(timer.timer, timer.armed)], AT)
+    time_out(machine, [proposal(machine), Timeout(timer.timer, timer.armed)])
     assert call(machine, "withdraw", 1) == 2 * 39
 
 
@@ -168,7 +171,6 @@ def in_office_hours(method):
         (classmethod, "classmethod", True),
         (with_user, "arguments", True),
         (awaited, "async", True),
-        (in_office_hours, "self.now", True),
     ],
 )
 def test_a_decorator_that_cannot_run_is_named_and_changes_nothing(decorator, word, is_still_served):
@@ -183,6 +185,18 @@ def test_a_decorator_that_cannot_run_is_named_and_changes_nothing(decorator, wor
     assert word in objection
     assert f"{__file__}:" in objection
     assert not is_still_served or call(machine, "sell", 3) == 3
+
+
+def test_a_decorator_that_reads_a_clock_is_skipped_only_in_an_old_log():
+    class Shop(Replicated):
+        @in_office_hours
+        @command(raises=ValueError)
+        def sell(self, amount: int) -> int:
+            return amount
+
+    assert call(of_release(Shop), "sell", 3) == 3
+    with pytest.raises(ValueError, match="closed"):
+        call(with_effects(Shop), "sell", 3)
 
 
 async def test_decorators_below_need_neither_the_name_nor_code():
@@ -230,7 +244,7 @@ def test_an_override_inherits_the_declared_exceptions_from_the_edition_on():
         call(machine, "withdraw", 60)
 
 
-def test_a_setter_that_reads_a_clock_stops_no_existing_class_and_still_fails():
+def test_a_setter_that_reads_a_clock_fails_only_in_an_old_log():
     class Page(Replicated):
         changed: float = 0.0
 
@@ -243,25 +257,11 @@ def test_a_setter_that_reads_a_clock_stops_no_existing_class_and_still_fails():
         def edit(self) -> None:
             self.text = "new"
 
-    machine = ObjectMachine(Page())
-    assert list(differences(Page)) == []
-    assert "time.time" in machine.objections[0]
     with pytest.raises(CommandFailed):
-        call(machine, "edit")
-
-
-def test_a_late_import_of_json_is_fine_for_a_copy_of_the_state():
-    class Users(Replicated):
-        names: list[str]
-
-        @command
-        def dump(self) -> str:
-            import json
-
-            return json.dumps(list(self.names))
-
-    machine = ObjectMachine(Users())
-    assert (machine.objections, call(machine, "dump")) == ([], "[]")
+        call(of_release(Page), "edit")
+    machine = with_effects(Page)
+    call(machine, "edit")
+    assert machine.object.changed
 
 
 def test_an_attribute_that_looks_like_a_constant_gets_a_warning(caplog):
@@ -419,14 +419,13 @@ class Dated(ShopError):
 
 
 @pytest.mark.parametrize("kind", [Stamped, Dated])
-def test_fields_that_differ_between_servers_stay_out_of_answers(kind):
+def test_fields_that_differ_between_servers_stay_out_of_the_answers_of_an_old_log(kind):
     class Shop(Replicated):
         @command(raises=ShopError)
         def take(self) -> None:
             raise kind()
 
-    machine = ObjectMachine(Shop())
-    assert "time.time" in machine.objections[0]
+    machine = of_release(Shop)
     sent = definition_of(Shop).methods["take"].call((), {})
     assert machine.apply(sent, AT) == b"\1" + msgspec.msgpack.encode(("ShopError", []))
 

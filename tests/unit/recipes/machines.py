@@ -2,8 +2,7 @@
 
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from tests.unit.objects.machine.test_forms_in_log import proposal
+from tests.unit.objects.rounds import execute, proposal, time_out, with_effects
 
 AT = Position(1, 0)
 
@@ -11,7 +10,7 @@ AT = Position(1, 0)
 class Played:
     """Calls methods by name: ``played.take(5)``."""
 
-    def __init__(self, cls, make=lambda cls: ObjectMachine(cls())):
+    def __init__(self, cls, make=with_effects):
         self.machine = make(cls)
         self._methods = definition_of(cls).methods
         self._running = {}
@@ -23,7 +22,7 @@ class Played:
 
         def call(*arguments, **named):
             request = method.call(arguments, named)
-            answer = self.machine.apply(request, AT) if method.is_command else self.machine.query(request)
+            answer = execute(self.machine, [request])[0] if method.is_command else self.machine.query(request)
             self._start_timers()
             return method.result(answer)
 
@@ -41,7 +40,7 @@ class Played:
         """Moves the clock, and reports the timers that run out."""
         self._now_ms += round(seconds * 1000)
         due = [timer for timer, at in self._running.items() if at <= self._now_ms]
-        self.machine.time_out([Timeout(CLOCK, self._now_ms), *(Timeout(each, each) for each in due)], AT)
+        time_out(self.machine, [Timeout(CLOCK, self._now_ms), *(Timeout(each, each) for each in due)], AT)
         for timer in due:
             del self._running[timer]
         self._start_timers()

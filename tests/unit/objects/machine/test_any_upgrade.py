@@ -14,7 +14,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
 from tests.campaigns.class_versions import draw_versions
 from tests.forms import of_form
-from tests.unit.machines.helpers import Member
+from tests.unit.objects.rounds import EffectMember, as_released
 
 pytestmark = [pytest.mark.slow, pytest.mark.nightly_long_form]
 
@@ -22,14 +22,20 @@ DAY_MS = 1_800_000_000_000
 SLOTS = 60
 PLACES = {"": b"", "jobs": b"\0jobs\0", "jobs/": b"\0jobs/%d\0"}
 """How the servers have the object, and how its calls begin."""
+OF_TYPES = r"another type|Job\.number|Place"
+"""Finds the changes that servers also refuse with effects."""
 
 
-class Server(Member):
+class Server(EffectMember):
     """A member with a version of the class."""
 
-    def __init__(self, place, cls):
+    def __init__(self, place, cls, has_effects):
+        def make():
+            machine = load_store({place: self.cls}) if place else as_machine(self.cls())
+            return machine if has_effects else as_released(machine)
+
         self.cls = cls
-        super().__init__(lambda: load_store({place: self.cls}) if place else as_machine(self.cls()))
+        super().__init__(make)
 
     def execute(self, entry):
         """Returns only the outcomes of failed commands, because the messages depend on the version."""
@@ -38,11 +44,14 @@ class Server(Member):
 
 
 class Cluster:
-    def __init__(self, seed):
+    def __init__(self, seed, has_effects):
+        self.has_effects = has_effects
         self.rnd = Random(seed)
         self.place = self.rnd.choice(list(PLACES))
         self.versions = draw_versions(self.rnd)
-        self.servers = [Server(self.place, self.versions.good[0]) for _ in range(3)]
+        while has_effects and not re.search(OF_TYPES, self.versions.refusal):
+            self.versions = draw_versions(self.rnd)
+        self.servers = [Server(self.place, self.versions.good[0], has_effects) for _ in range(3)]
         self.log = []
         self.timers = {}
         self.old_slots = self.rnd.choice([0, 0, 5])
@@ -88,18 +97,19 @@ class Cluster:
         notes = frozenset(note(str(rnd.randrange(9)), **size) for _ in range(3))
         return job(client, rnd.randrange(3), rnd.choice(list(types["Colour"])), **more), notes
 
-    def entry(self):
-        due = [Timeout(*timer) for timer in self.timers.items() if self.rnd.random() < 0.2]
-        if due:
-            return due, []
-        return self.notice(), [self.command() for _ in range(self.rnd.randint(1, 3))]
-
     def step(self):
-        self.log.append(self.entry())
+        if due := [Timeout(*timer) for timer in self.timers.items() if self.rnd.random() < 0.2]:
+            self.commit(due)
+            for timeout in due:
+                self.timers.pop(timeout.timer, None)
+        else:
+            self.commit(self.notice())
+            self.commit([self.command() for _ in range(self.rnd.randint(1, 3))])
+
+    def commit(self, work):
+        self.log.append(self.rnd.choice(self.servers).lead(work))
         found = [server.execute(self.log[-1]) for server in self.servers]
         assert found == found[:1] * len(found), found
-        for timeout in self.log[-1][0]:
-            self.timers.pop(timeout.timer, None)
         for server in self.servers:
             self.timers |= {each.timer: each.armed for each in server.machine.take_timers()}
         if self.rnd.random() < 0.3:
@@ -119,14 +129,18 @@ class Cluster:
 
     def check_refusal(self, cls, told):
         assert cls is not self.versions.good[-1], told
-        assert re.match(r"(Jobs?|Colour|Note|Place)\.|LIMIT|a timer calls", told), told
-        assert cls is not self.versions.wrong or self.versions.refusal in told, told
+        assert re.match(r"(Jobs?|Colour|Note|Place)\.|Place has|LIMIT|a timer calls|the stored", told), told
+        refusal = self.versions.refusal
+        if self.has_effects and "Place" in refusal:
+            refusal = "Place has other fields"
+        assert cls is not self.versions.wrong or refusal in told, told
 
 
 @pytest.mark.parametrize("first", range(0, of_form(20, 1_000), 20))
-def test_servers_agree(first):
+@pytest.mark.parametrize("has_effects", [True, False])
+def test_servers_agree(first, has_effects):
     for seed in range(first, first + 20):
-        cluster = Cluster(seed)
+        cluster = Cluster(seed, has_effects)
         try:
             play(cluster)
         except BaseException as error:

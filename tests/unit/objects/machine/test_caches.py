@@ -8,6 +8,7 @@ from paxos_rsm.machines.base import CLOCK, Timeout
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from tests.unit.objects.places import AT, call, lenient, restored, strict
+from tests.unit.objects.rounds import execute, with_effects
 
 
 class OtherPackagesProperty:
@@ -72,8 +73,13 @@ WAYS = pytest.mark.parametrize(
 )
 
 
+@pytest.fixture(params=[with_effects, strict])
+def made(request):
+    return request.param
+
+
 @WAYS
-@pytest.mark.parametrize("machine_of", [strict, lenient])
+@pytest.mark.parametrize("machine_of", [with_effects, strict, lenient])
 def test_a_query_leaves_nothing_to_commands_or_to_queries_after_them(machine_of, way):
     machine = machine_of(Raffle)
     assert call(machine, "favourite", way) == "nobody"
@@ -82,16 +88,16 @@ def test_a_query_leaves_nothing_to_commands_or_to_queries_after_them(machine_of,
 
 
 @WAYS
-def test_a_restored_server_does_what_the_others_do(way):
-    machine = strict(Raffle)
+def test_a_restored_server_does_what_the_others_do(made, way):
+    machine = made(Raffle)
     call(machine, "draw", way)
     call(machine, "enter", "Ann")
     assert call(machine, "draw", way) == call(restored(machine), "draw", way) == "Ann"
 
 
 @WAYS
-def test_the_application_may_read_the_object(way):
-    machine = strict(Raffle)
+def test_the_application_may_read_the_object(made, way):
+    machine = made(Raffle)
     call(machine, "enter", "Ann")
     machine.object._by(way)
     vars(machine.object)["guests"].content[0] = "Bob"  # shows whether the next command computes it again
@@ -110,12 +116,12 @@ def test_the_log_of_an_earlier_release_keeps_the_caches_of_commands_until_the_st
 
 
 def test_objects_in_a_folder_have_no_caches_either():
-    folder = ObjectFolder(Raffle())
-    folder.apply(b"a\0draw\0\x91\xa4kept", AT)
-    folder.apply(b"a\0enter\0\x91\xa3Ann", AT)
+    folder = with_effects(Raffle, ObjectFolder)
+    execute(folder, [b"a\0draw\0\x91\xa4kept"])
+    execute(folder, [b"a\0enter\0\x91\xa3Ann"])
     assert folder.query(b"b\0favourite\0\x91\xa4kept") == b"\0\xa6nobody"
     assert folder.query(b"a\0favourite\0\x91\xa4kept") == b"\0\xa3Ann"
-    assert folder.apply(b"a\0draw\0\x91\xa4kept", AT) == b"\0\xa3Ann"
+    assert execute(folder, [b"a\0draw\0\x91\xa4kept"])[0] == b"\0\xa3Ann"
 
 
 @lru_cache
@@ -149,15 +155,15 @@ class Clock(Replicated):
 COMPUTED = []
 
 
-def test_caches_that_cannot_change_a_command_stay():
-    machine = strict(Clock)
+def test_caches_that_cannot_change_a_command_stay(made):
+    machine = made(Clock)
     assert call(machine, "count") == call(machine, "count")
     assert call(machine, "double") == call(machine, "double")
     assert doubled.cache_info().hits
 
 
-def test_a_query_does_not_keep_the_time():
-    machine = strict(Clock)
+def test_a_query_does_not_keep_the_time(made):
+    machine = made(Clock)
     assert call(machine, "time") == 0
     machine.time_out([Timeout(CLOCK, 7_000)], AT)
     assert call(machine, "time") == 7
@@ -173,14 +179,14 @@ def cached_method(function):
     return run
 
 
-def test_a_cache_that_is_emptied_in_another_way_stops_no_server():
+def test_a_cache_that_is_emptied_in_another_way_stops_no_server(made):
     class Tombola(Raffle):
         first = cached_method(Raffle._first)
 
         def _by(self, _way):
             return self.first()
 
-    machine = strict(Tombola)
+    machine = made(Tombola)
     assert call(machine, "draw", "") == "nobody"
     call(machine, "enter", "Ann")
     assert call(machine, "draw", "") == "Ann"

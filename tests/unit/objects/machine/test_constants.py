@@ -8,13 +8,12 @@ from types import ModuleType
 import pytest
 
 from paxos_rsm.errors import MachineFailed
-from paxos_rsm.machines.base import Position
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.recipes import Semaphore
 from tests.unit.objects.machine.test_editions import first_edition
-from tests.unit.objects.machine.test_forms_in_log import AT, begun, call, proposal
+from tests.unit.objects.rounds import AT, as_released, begun, call, effects_of, proposal
 
 TEXT = """
 from dataclasses import dataclass
@@ -79,18 +78,24 @@ def shop(monkeypatch):
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_servers_agree_through_deployments_rollbacks_and_replays(seed, shop):
+@pytest.mark.parametrize("has_effects", [True, False])
+def test_servers_agree_through_deployments_rollbacks_and_replays(seed, has_effects, shop):
     rnd = Random(seed)
-    kind, read = (ObjectMachine, ObjectFolder)[seed % 2], READS[seed % len(READS)]
-    prefix = b"a\0" if kind is ObjectFolder else b""
+    machine_class, read = (ObjectMachine, ObjectFolder)[seed % 2], READS[seed % len(READS)]
+    prefix = b"a\0" if machine_class is ObjectFolder else b""
     log, declared = [], [("1", 2), ("1", 2)]
 
-    def execute(machine, entry):
-        if isinstance(entry, bytes):
-            return machine.apply(entry, Position(1, 0)), machine.query(prefix + b"limit\0\x90")
-        return machine.time_out([entry], AT)
+    def kind(replicated):
+        return machine_class(replicated) if has_effects else as_released(machine_class(replicated))
 
-    def logged(entry):
+    def execute(machine, entry):
+        work, effects = entry
+        if isinstance(work, bytes):
+            return *machine.apply_effects(None, [work], effects, AT), machine.query(prefix + b"limit\0\x90")
+        return machine.time_out([work], AT)
+
+    def logged(work):
+        entry = work, effects_of(rnd.choice(machines), [work]) if isinstance(work, bytes) else []
         log.append(entry)
         [answer] = {execute(machine, entry) for machine in machines}
         return answer
@@ -125,14 +130,15 @@ def test_only_constants_that_commands_use_are_logged(shop):
     assert b"no command uses this" not in proposal(ObjectMachine(shop("1")()), None).form
 
 
-def test_a_changed_constant_hides_no_changed_code(shop):
-    first = proposal(ObjectMachine(shop("1")()), None)
+def test_in_an_old_log_a_changed_constant_hides_no_changed_code(shop):
+    first = proposal(as_released(ObjectMachine(shop("1")())), None)
     with pytest.raises(MachineFailed, match=r"Shop\.sell changed"):
         ObjectMachine(shop("2", read="self.LIMIT + 1")()).time_out([first], AT)
 
 
-def test_a_cache_does_not_keep_the_earlier_value(shop):
-    first = proposal(ObjectMachine(shop("1", read="cached_limit()")()), None)
+@pytest.mark.parametrize("writer", [lambda machine: machine, as_released], ids=["effects", "old log"])
+def test_a_cache_does_not_keep_the_earlier_value(shop, writer):
+    first = proposal(writer(ObjectMachine(shop("1", read="cached_limit()")())), None)
     machine = ObjectMachine(shop("2", read="cached_limit()")())
     machine.time_out([first, *machine.strict_notices()], AT)
     assert call(machine, "sell") == repr(("1", 1))
@@ -140,15 +146,15 @@ def test_a_cache_does_not_keep_the_earlier_value(shop):
     assert call(machine, "sell") == repr(("2", 2))
 
 
-def test_a_constant_that_would_change_values_in_a_snapshot_cannot_be_changed(shop):
-    first = proposal(ObjectMachine(shop("5", read="Capped(self.LIMIT)")()), None)
+def test_in_an_old_log_a_constant_that_would_change_values_in_a_snapshot_cannot_be_changed(shop):
+    first = proposal(as_released(ObjectMachine(shop("5", read="Capped(self.LIMIT)")())), None)
     with pytest.raises(MachineFailed, match="LIMIT"):
         ObjectMachine(shop("2", read="Capped(self.LIMIT)")()).time_out([first], AT)
 
 
-def test_a_constant_of_a_module_can_become_a_class_constant(shop):
-    first = proposal(ObjectMachine(shop("1", read="OF_MODULE")()), None)
-    with pytest.raises(MachineFailed, match="class constant"):
+def test_in_an_old_log_a_constant_of_a_module_can_become_a_class_constant(shop):
+    first = proposal(as_released(ObjectMachine(shop("1", read="OF_MODULE")())), None)
+    with pytest.raises(MachineFailed, match="OF_MODULE changed"):
         ObjectMachine(shop("2", read="OF_MODULE")()).time_out([first], AT)
     moved = ObjectMachine(shop("1")())
     moved.time_out([first], AT)

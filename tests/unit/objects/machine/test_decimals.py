@@ -6,6 +6,7 @@ import pytest
 
 from paxos_rsm.objects import Replicated, command, query
 from tests.unit.objects.places import call, lenient, strict
+from tests.unit.objects.rounds import with_effects
 
 
 @pytest.fixture(autouse=True)
@@ -32,26 +33,29 @@ class Account(Replicated):
         return str(self.balance / 3)
 
 
-@pytest.mark.parametrize("machine_of", [strict, lenient])
+@pytest.mark.parametrize("machine_of", [with_effects, strict, lenient])
 def test_a_query_changes_it_only_for_itself(machine_of):
     machine = machine_of(Account)
     assert call(machine, "show") == "0.33"
     assert call(machine, "third") == "0.33333"
 
 
-@pytest.mark.parametrize(("machine_of", "third"), [(strict, "0.33333"), (lenient, "0.33")])
+@pytest.mark.parametrize(
+    ("machine_of", "third"), [(with_effects, "0.33333"), (strict, "0.33333"), (lenient, "0.33")]
+)
 def test_a_command_changes_it_for_others_only_in_the_log_of_an_earlier_release(machine_of, third):
     machine = machine_of(Account)
     call(machine, "round_more")
     assert call(machine, "third") == third
 
 
-def test_the_application_cannot_change_it_for_a_class_that_only_has_such_values():
+@pytest.mark.parametrize("machine_of", [with_effects, strict])
+def test_the_application_cannot_change_it_for_a_class_that_only_has_such_values(machine_of):
     class Share(Replicated):
         @command
         def third(self, amount: Decimal) -> str:
             return str(amount / 3)
 
-    machine = strict(Share)
+    machine = machine_of(Share)
     getcontext().prec = 2
     assert call(machine, "third", Decimal(1)) == "0.33333"

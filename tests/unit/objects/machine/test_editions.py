@@ -6,12 +6,12 @@ import pytest
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.objects import Replicated, command
-from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import FORMED, ObjectMachine
+from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import NEWEST, Edition
-from tests.unit.objects.machine.test_forms_in_log import AT, call, proposal
+from tests.unit.objects.rounds import AT, call, proposal
 
 
 class Released(Replicated):

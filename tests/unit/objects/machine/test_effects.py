@@ -30,9 +30,9 @@ from paxos_rsm.testing.contract import Breach, EffectCheck
 from tests.raised import raised
 from tests.unit.objects import record_programs
 from tests.unit.objects.machine import test_plain_twin
-from tests.unit.objects.machine.test_forms_in_log import begun
-from tests.unit.objects.places import AT, lenient, restored
+from tests.unit.objects.places import AT, restored
 from tests.unit.objects.record_programs import Job, has_alias, programs
+from tests.unit.objects.rounds import begun, recorded, with_effects
 
 KINDS = [(ObjectMachine, b""), (ObjectFolder, b"one\0")]
 
@@ -129,7 +129,7 @@ def run_programs(subject, seed, kind=ObjectMachine, name=b""):
         if rnd.random() < 0.3:
             snapshot, digest = leader.snapshot(), leader.digest()
             calls, answers = zip(*waiting.values(), strict=True)
-            effects, waiting = leader.run_round(calls, slot), {}
+            effects, waiting = recorded(leader, calls, slot), {}
             assert tuple(leader.apply_effect(each.encoded(), AT) for each in effects) == answers, seed
             assert leader.digest() == check.follower.digest(), seed
             assert result(cls, "state", leader.query(name + encoded(cls, "state"))) == plain.state(), seed
@@ -367,18 +367,18 @@ def test_an_effect_renews_a_lease(desk):
 def test_an_effect_clears_the_caches_of_queries_and_wakes_them(desk):
     for total in (6, 12):
         part = desk.machine.part_of(desk.name)
-        [effect] = desk.machine.run_round([desk.name + encoded(Desk, "add", 6)], 1)
+        [effect] = recorded(desk.machine, [desk.name + encoded(Desk, "add", 6)], 1)
         assert desk("sum") == total - 6
         desk.machine.apply_effect(effect.encoded(), Position(total, 0))
         assert desk.machine.part_of(desk.name) != part
         assert desk("sum") == total
 
 
-def test_a_round_has_the_strict_rules_whatever_the_log_says():
-    machine = lenient(Desk)
+def test_a_round_keeps_no_cache_or_precision_between_calls():
+    machine = with_effects(Desk)
     calls = [("add", 6), ("add", 6), ("divide", 2), ("divide", 0)]
     for _ in range(2):
-        effects = machine.run_round([encoded(Desk, *call) for call in calls], 1)
+        effects = recorded(machine, [encoded(Desk, *call) for call in calls], 1)
         found = [result(Desk, call[0], each.answer) for call, each in zip(calls, effects, strict=True)]
         assert found == [6, 12, Decimal("0.33"), Decimal(1) / 3]
 
@@ -397,14 +397,14 @@ def test_a_round_leaves_no_trace(desk):
     machine.has_changed()
     before = observed()
     calls = [desk.name + encoded(Desk, *call) for call in (("draw",), ("remind", "b"), ("reserve",))]
-    machine.run_round([*calls, *desk.check.timeouts], 1)
+    recorded(machine, [*calls, *desk.check.timeouts], 1)
     assert observed() == before
 
 
 def test_the_seed_decides_the_random_numbers(desk):
     def drawn(seed, count=2):
         return [
-            each.answer for each in desk.machine.run_round([desk.name + encoded(Desk, "draw")] * count, seed)
+            each.answer for each in recorded(desk.machine, [desk.name + encoded(Desk, "draw")] * count, seed)
         ]
 
     assert drawn(1, 1) == drawn(1, 1)
@@ -423,7 +423,7 @@ def test_keys_that_are_converted_or_unequal_to_themselves_are_found(desk):
 def test_an_undone_transaction_drops_its_effects(desk):
     desk("add", 1)
     machine, digest = desk.machine, desk.machine.digest()
-    effects = machine.run_round([desk.name + encoded(Desk, *call) for call in (("add", 2), ("ring", "a"))], 1)
+    effects = recorded(machine, [desk.name + encoded(Desk, *call) for call in (("add", 2), ("ring", "a"))], 1)
     mark = machine.begin()
     for effect in effects:
         machine.apply_effect(effect.encoded(), AT)
@@ -470,7 +470,7 @@ class Workshop(Replicated):
 def test_the_size_of_an_effect_and_the_work_for_it_do_not_depend_on_the_state(monkeypatch):
     machine, visited = restored(*begun(ObjectMachine(Workshop()))), []
     for worker in (1, 1, 2, 2):
-        [effect] = machine.run_round([encoded(Workshop, "move", worker)], 1)
+        [effect] = recorded(machine, [encoded(Workshop, "move", worker)], 1)
         assert len(effect.encoded()) < 300
         machine.apply_effect(effect.encoded(), AT)
         assert not any(each is machine.object.waiting.content[30] for each in visited)

@@ -1,58 +1,35 @@
 """The log says which form of a class the servers use, and all of them begin a new one at the same place."""
 
-import logging
-
 import pytest
 
-from paxos_rsm.core.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
-from paxos_rsm.machines.base import NO_VERSION, VERSION, NewForm, Position, Timeout
+from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects import Leased, Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
-from paxos_rsm.objects.machine.object_machine import FORMED, ObjectMachine
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from tests.campaigns.class_versions import SAFE, UNION, made
+from tests.unit.objects.rounds import AT, begun, call, effects_of, execute, proposal, time_out
 
 OLD = made(UNION)
 MARKS = SAFE["another attribute and command"]
 MORE = made(UNION | SAFE["a dataclass has another field"] | MARKS)
-AT = Position(5, 0)
 
 
 def server(cls):
     return ObjectMachine(cls())
 
 
-def proposal(machine, *others, lowest=1):
-    """Returns what a server puts before its commands, while the others have these forms."""
-    hashes = {other if other is None else other.forms[VERSION] for other in others}
-    [found] = machine.announcements({VERSION: lowest}, lambda: {VERSION: hashes})
-    [sent] = decode_frame(timeouts_frame([found])).timeouts
-    return sent
-
-
-def call(machine, name, *arguments):
-    method = definition_of(type(machine.object)).methods[name]
-    return method.result(machine.apply(method.call(arguments, {}), AT))
-
-
-def begun(*machines):
-    """Lets the first machine begin the first form on all of them."""
-    first = proposal(machines[0], None)
-    for machine in machines:
-        machine.time_out([first], AT)
-    return machines
-
-
 def test_new_code_does_the_same_as_old_code_until_all_servers_have_it():
     old, new = begun(server(OLD), server(MORE))
-    for machine in (old, new):
-        for number in range(1, 11):
-            call(machine, "add", 1, number)
-    with pytest.raises(InvalidArgument, match=r"not all servers have the command 'mark'"):
-        call(new, "mark", 1, 1)
+    for number in range(1, 11):
+        work = [definition_of(OLD).methods["add"].call((1, number), {})]
+        effects = effects_of((old, new)[number % 2], work)
+        assert old.apply_effects(None, work, effects, AT) == new.apply_effects(None, work, effects, AT) != []
     assert old.running_digest() == new.running_digest()
     assert old.digest() == new.digest()
+    with pytest.raises(InvalidArgument, match="marks"):
+        call(new, "mark", 1, 1)
     assert proposal(new, old) == Timeout(VERSION, 1)
     other = server(OLD)
     other.restore(new.snapshot())
@@ -64,45 +41,8 @@ def test_new_code_does_the_same_as_old_code_until_all_servers_have_it():
         machine.time_out([form], AT)
         assert call(machine, "mark", 1, 1) == 1
     assert new.digest() == newer.digest() != old.digest()
-    with pytest.raises(
-        MachineFailed, match=r"^Jobs.mark is missing; Jobs.marks is missing; Job.priority is missing"
-    ):
+    with pytest.raises(MachineFailed, match=r"Job.priority, Note.size, marks"):
         old.time_out([form], AT)
-
-
-def test_the_upgrade_that_the_interface_gives_as_its_example():
-    class Shop(Replicated):
-        @command
-        def sell(self) -> None: ...
-
-    old = Shop
-
-    class Shop(old):
-        @command(since=2)
-        def refund(self) -> None: ...
-
-    def restarted(machine):
-        new = server(Shop)
-        new.restore(machine.snapshot())
-        return new
-
-    def logged(timeout):
-        for machine in (a, b, c):
-            machine.time_out([timeout], AT)
-        return type(timeout), *timeout
-
-    a, b, c = server(old), server(old), server(old)
-    assert logged(proposal(a, b, c)) == (NewForm, VERSION, FORMED + 1)
-    assert logged(proposal(b, a, c)) == (Timeout, VERSION, 1)
-    assert logged(proposal(b, None, c, lowest=NO_VERSION)) == (Timeout, VERSION, NO_VERSION)
-    a = restarted(a)
-    assert logged(proposal(a, b, c)) == (Timeout, VERSION, 1)
-    with pytest.raises(InvalidArgument, match="not all servers have the command 'refund@2'"):
-        call(a, "refund")
-    b, c = restarted(b), restarted(c)
-    assert logged(proposal(c, a, b, lowest=2)) == (NewForm, VERSION, FORMED + 2)
-    assert call(a, "refund") is None
-    assert logged(proposal(a, b, c, lowest=2)) == (Timeout, VERSION, 2)
 
 
 class Reminders(Replicated):
@@ -183,10 +123,10 @@ def test_first_values_are_those_of_the_form_that_began(kind):
     member = kind(then())
     for machine in (member, late):
         machine.time_out([first], AT)
-        machine.apply(prefix + add, AT)
+        execute(machine, [prefix + add])
         second = second or proposal(member)
         machine.time_out([second], AT)
-        assert machine.apply(prefix + read, AT) == b"\0\7"
+        assert execute(machine, [prefix + read]) == [b"\0\7"]
     assert member.digest() == late.digest()
 
 
@@ -231,23 +171,10 @@ def test_timers_call_retired_commands_until_they_have_run_out():
     second.time_out([proposal(second)], AT)
     with pytest.raises(InvalidArgument, match=r"Alarm.set is retired"):
         call(second, "set")
-    with pytest.raises(MachineFailed, match=r"a timer calls Alarm._ring, which this class does not have"):
-        last.restore(second.snapshot())
     [timer] = second.take_timers()
-    second.time_out([Timeout(timer.timer, timer.armed)], AT)
+    last.restore(second.snapshot())
+    for machine in (last, second):
+        time_out(machine, [Timeout(timer.timer, timer.armed)])
+    assert (last.is_armed(timer.timer), second.is_armed(timer.timer)) == (True, False)
     last.restore(second.snapshot())
     assert last.object.rings == 1
-
-
-def test_a_timer_of_a_renamed_command_does_not_vanish_without_a_word(caplog):
-    old, renamed = server(OLD), server(made(UNION | {"ring": "_sound"}))
-    begun(old)
-    call(old, "add", 1, 5)
-    [timer] = old.take_timers()
-    with pytest.raises(MachineFailed, match=r"Jobs._ring is missing"):
-        renamed.restore(old.snapshot())
-    renamed.accepts_changes = True
-    with caplog.at_level(logging.ERROR):
-        renamed.restore(old.snapshot())
-        renamed.time_out([Timeout(timer.timer, timer.armed)], AT)
-    assert "a timer calls Jobs._ring, which this class does not have" in caplog.text

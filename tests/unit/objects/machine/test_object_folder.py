@@ -1,6 +1,7 @@
 """Many objects of one class: they exist from their first change on, and all servers have the same ones."""
 
 import zlib
+from functools import partial
 from random import Random
 
 import pytest
@@ -10,7 +11,7 @@ from paxos_rsm import Op
 from paxos_rsm.client.txn import txn_command
 from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.errors import CommandFailed, ConfigError, MachineFailed
-from paxos_rsm.machines.base import CLOCK, VERSION, Position, Timeout
+from paxos_rsm.machines.base import CLOCK, VERSION, Timeout
 from paxos_rsm.objects import Events, Folder, Leased, Packing, Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import RENEW
@@ -20,9 +21,7 @@ from paxos_rsm.objects.machine.with_objects import StoreWithObjects
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing.drawn_calls import DrawnCalls
 from tests.forms import of_form
-from tests.unit.machines.helpers import Member
-
-AT = Position(5, 0)
+from tests.unit.objects.rounds import AT, EffectMember, execute, time_out, with_effects
 
 
 class Full(Exception):
@@ -80,30 +79,41 @@ class Cart(Replicated):
         return self.items.get(item, 0)
 
 
-def folder():
+def of_first_release():
     machine = ObjectFolder(Cart())
     machine.time_out([Timeout(VERSION, 1)], AT)
     return machine
 
 
+@pytest.fixture(
+    params=[partial(with_effects, Cart, ObjectFolder), of_first_release], ids=["effects", "old log"]
+)
+def folder(request):
+    return request.param
+
+
+def apply(machine, request):
+    return execute(machine, [request])[0]
+
+
 def call(machine, name, method, *arguments):
     called = definition_of(Cart if name else Folder).methods[method]
     request = name.encode() + b"\0" + called.call(arguments, {})
-    return called.result(machine.apply(request, AT) if called.is_command else machine.query(request))
+    return called.result(apply(machine, request) if called.is_command else machine.query(request))
 
 
 def names(machine):
     return call(machine, "", "names")
 
 
-def test_an_object_exists_from_its_first_change_until_it_is_deleted():
+def test_an_object_exists_from_its_first_change_until_it_is_deleted(folder):
     carts = folder()
     assert (call(carts, "42", "count", "bolt"), names(carts)) == (0, [])
     with pytest.raises(Full):
         call(carts, "42", "add", "bolt", 10)
-    assert carts.apply(b"42\0add\0\x91\x05", AT)[0] == Outcome.REFUSED
+    assert apply(carts, b"42\0add\0\x91\x05")[0] == Outcome.REFUSED
     renew = definition_of(Cart).lease_commands[RENEW]
-    assert renew.result(carts.apply(b"42\0" + renew.call((1,), {}), AT)) is False
+    assert renew.result(apply(carts, b"42\0" + renew.call((1,), {}))) is False
     assert names(carts) == []
 
     assert [call(carts, name, "add", "bolt", count) for name, count in (("42", 3), ("7", 1))] == [3, 1]
@@ -117,7 +127,7 @@ def test_an_object_exists_from_its_first_change_until_it_is_deleted():
     assert (names(carts), call(carts, "42", "count", "bolt")) == ([], 0)
 
 
-def test_a_timer_ends_with_its_object_and_its_number_is_not_used_again():
+def test_a_timer_ends_with_its_object_and_its_number_is_not_used_again(folder):
     carts = folder()
     timers = [call(carts, "a", "empty_after", 5), call(carts, "b", "delete_after", 5)]
     assert call(carts, "a", "stop", timers[1]) is False, "the timer of another object"
@@ -133,21 +143,21 @@ def test_a_timer_ends_with_its_object_and_its_number_is_not_used_again():
     for machine in (carts, restored):
         assert call(machine, "a", "empty_after", 5) > max(timers)
         call(machine, "a", "add", "bolt")
-        machine.time_out([Timeout(each, each) for each in timers], AT)
+        time_out(machine, [Timeout(each, each) for each in timers])
         assert (names(machine), call(machine, "a", "count", "bolt")) == (["a"], 1)
     assert [each.timer for each in restored.take_timers()] == [timers[1] + 1]
 
 
-def test_a_command_that_clients_cannot_call_leaves_the_object_as_it_was():
+def test_a_command_that_clients_cannot_call_leaves_the_object_as_it_was(folder):
     carts = folder()
     call(carts, "a", "add", "bolt")
     call(carts, "b", "empty_after", 5)  # the next change of "a" stores that this timer exists
     digest = carts.digest()
-    assert carts.apply(b"a\0_empty\0\x90", AT)[0] == Outcome.REFUSED
+    assert apply(carts, b"a\0_empty\0\x90")[0] == Outcome.REFUSED
     assert carts.digest() == digest
 
 
-def test_a_snapshot_has_the_objects_of_its_moment():
+def test_a_snapshot_has_the_objects_of_its_moment(folder):
     carts = folder()
     for number in range(600):
         call(carts, str(number), "add", "bolt", 2)
@@ -170,12 +180,12 @@ class Untouched(dict):
     keys = values = items = copy = __iter__
 
 
-def test_the_work_for_an_entry_does_not_grow_with_the_number_of_objects():
+def test_the_work_for_an_entry_does_not_grow_with_the_number_of_objects(folder):
     carts = folder()
     timer = call(carts, "a", "empty_after", 5)
     call(carts, "b", "add", "bolt")
     carts._objects.content = Untouched(carts._objects.content)
-    carts.time_out([Timeout(CLOCK, 60_000), Timeout(timer, timer)], AT)
+    time_out(carts, [Timeout(CLOCK, 60_000), Timeout(timer, timer)])
     call(carts, "c", "add", "bolt")
     assert (names(carts), carts.has_changed()) == (["a", "b", "c"], True)
     assert carts.take_timers() == []
@@ -189,25 +199,26 @@ class Later:
 
 
 def test_servers_with_a_newer_class_make_the_same_objects():
-    old, new = folder(), ObjectFolder(Later.Cart())
+    old, new = of_first_release(), ObjectFolder(Later.Cart())
     call(old, "a", "add", "bolt")
     new.restore(old.snapshot())
     for machine in (old, new):
         call(machine, "b", "add", "bolt")
     assert [(each.object.changes, each.object.note) for each in new._objects.values()] == [(1, "new")] * 2
     assert old.running_digest() == new.running_digest()
+    old.may_drop_data = True
     old.restore(new.snapshot())  # a server that has not been upgraded yet
     assert call(old, "b", "add", "bolt") == 2
 
 
-def test_a_packing_has_no_effect_on_objects_in_a_folder():
+def test_a_packing_has_no_effect_on_objects_in_a_folder(folder):
     class Packed(Cart):
         packing = Packing(zlib.compress, zlib.decompress)
 
     folder().restore(ObjectFolder(Packed()).snapshot())
 
 
-def test_what_is_not_possible_is_refused():
+def test_what_is_not_possible_is_refused(folder):
     class Early(Cart):
         def __init__(self):
             self.after(5, self._empty)
@@ -237,27 +248,31 @@ def drawn_entry(rnd, calls, armed, slot):
     delete = b"\0carts/\0" + definition_of(Folder).methods["delete"].call((rnd.choice("ab"),), {})
     match rnd.randrange(8):
         case 0 if armed:
-            return [Timeout(each.timer, each.armed) for each in rnd.sample(armed, min(2, len(armed)))], []
+            return [Timeout(each.timer, each.armed) for each in rnd.sample(armed, min(2, len(armed)))]
         case 1:
-            return [Timeout(CLOCK, 1_800_000_000_000 + slot)], []
+            return [Timeout(CLOCK, 1_800_000_000_000 + slot)]
         case 2:
-            return [], [delete]
+            return [delete]
         case 3 | 4:
             txn, _ = txn_command([], [Op.put("a", str(slot))], [])
             calls_of_txn = [called(), rnd.choice([delete, called()]), called()]
-            return [], [b"\0\0" + msgpack.encode((txn, calls_of_txn))]
-    return [], [called() for _ in range(rnd.randint(1, 3))]
+            return [b"\0\0" + msgpack.encode((txn, calls_of_txn))]
+    return [called() for _ in range(rnd.randint(1, 3))]
 
 
 @pytest.mark.parametrize("seed", range(of_form(6, 40)))
-def test_servers_have_the_same_objects_after_crashes_and_snapshots(seed):
+@pytest.mark.parametrize("has_effects", [True, False])
+def test_servers_have_the_same_objects_after_crashes_and_snapshots(seed, has_effects):
     rnd, calls, armed = Random(seed), DrawnCalls(Cart), []
-    servers = [Member(store) for _ in range(3)]
-    first = [Timeout(CLOCK, 1_800_000_000_000), *(Timeout(each, 1) for each in servers[0].machine.versions)]
-    log = [(first, [])]
+    servers = [EffectMember(store) for _ in range(3)]
+    versions = servers[0].machine.versions
+    notices = servers[0].machine.announcements(
+        versions, lambda: dict.fromkeys(versions, [] if has_effects else [0])
+    )
+    log = [([Timeout(CLOCK, 1_800_000_000_000), *notices], [])]
     for slot in range(60):
         if slot:
-            log.append(drawn_entry(rnd, calls, armed, slot))
+            log.append(rnd.choice(servers).lead(drawn_entry(rnd, calls, armed, slot)))
         [first, *others] = [server.execute(log[slot]) for server in servers]
         assert others == [first] * 2
         armed += servers[0].machine.take_timers()
@@ -269,6 +284,7 @@ def test_servers_have_the_same_objects_after_crashes_and_snapshots(seed):
     for server in servers:
         running = [each for each in armed if server.machine.is_armed(each.timer)]
         carts = server.machine.objects["carts/"]
+        assert carts.has_effects == has_effects
         assert names(carts) == sorted(carts._objects)
         assert set(carts._timers) == {
             timer for each in carts._objects.values() for timer in each.object._timers

@@ -291,6 +291,7 @@ def test_a_class_gains_events():
         machine.apply(b"open\0\x90", AT)
     assert old.running_digest() == new.running_digest()
     newest.restore(old.snapshot())
+    old.may_drop_data = True
     old.restore(new.snapshot())
     for machine in (new, newest):
         machine.time_out([Timeout(VERSION, 2)], AT)

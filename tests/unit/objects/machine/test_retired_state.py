@@ -6,6 +6,7 @@ from paxos_rsm.machines.base import VERSION, Position
 from paxos_rsm.objects import Replicated, Retired, command
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from tests.unit.objects.rounds import as_released, effects_of, execute
 
 AT = Position(5, 0)
 
@@ -35,15 +36,18 @@ def begin_form(*machines):
 
 
 @pytest.mark.parametrize("kind", [ObjectMachine, ObjectFolder])
-def test_an_attribute_that_is_in_use_again_has_its_first_value(kind):
+@pytest.mark.parametrize("writer", [lambda machine: machine, as_released], ids=["effects", "old log"])
+def test_an_attribute_that_is_in_use_again_has_its_first_value(kind, writer):
     """One server was killed, and executes the log since a snapshot that still has the attribute."""
     prefix = b"a\0" if kind is ObjectFolder else b""
-    killed, stopped = kind(Alarm()), kind(Retiring())
-    begin_form(killed, stopped, kind(Alarm()))
+    killed, stopped = kind(Alarm()), writer(kind(Retiring()))
+    begin_form(killed, stopped, writer(kind(Alarm())))
+    work = [prefix + b"set\0\x91\x07"]
+    effects = effects_of(killed, work)
     for machine in (killed, stopped):
-        machine.apply(prefix + b"set\0\x91\x07", AT)
+        assert machine.apply_effects(None, work, effects, AT) == [b"\0\xc0"]
     begin_form(killed, stopped)
-    started = kind(Alarm())
+    started = writer(kind(Alarm()))
     started.restore(stopped.snapshot())
     begin_form(killed, started)
     assert killed.digest() == started.digest()
@@ -51,9 +55,10 @@ def test_an_attribute_that_is_in_use_again_has_its_first_value(kind):
 
 @pytest.mark.parametrize("kind", [ObjectMachine, ObjectFolder])
 def test_a_snapshot_that_is_being_taken_keeps_a_retired_attribute(kind):
-    machine = kind(Retiring())
-    begin_form(machine, kind(Alarm()))
-    machine.apply((b"a\0" if kind is ObjectFolder else b"") + b"set\0\x91\x07", AT)
+    machine, earlier = kind(Retiring()), kind(Alarm())
+    begin_form(earlier)
+    execute(earlier, [(b"a\0" if kind is ObjectFolder else b"") + b"set\0\x91\x07"])
+    machine.restore(earlier.snapshot())
     whole, slow = b"".join(machine.snapshot()), machine.snapshot()
     begin_form(machine)
     assert b"".join(slow) == whole != b"".join(machine.snapshot())

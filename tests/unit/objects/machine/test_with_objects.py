@@ -33,6 +33,7 @@ from paxos_rsm.objects.state import shapes
 from paxos_rsm.objects.state.shapes import PIECE_ITEMS, pieces
 from paxos_rsm.testing import InProcessCluster
 from tests.databases import database_of, opened
+from tests.unit.objects.rounds import execute, forms_begun, time_out
 from tests.unit.server.fakes import guard
 
 AT = Position(3, 0)
@@ -59,18 +60,23 @@ def store():
     return StoreWithObjects(KvCodec(), {"shop": ObjectMachine(Inventory()), "bell": ObjectMachine(Bell())})
 
 
-def known_to_all(machine):
+def of_first_release(machine):
     machine.time_out([Timeout(timer, version) for timer, version in machine.versions.items()], AT)
     return machine
 
 
+@pytest.fixture(params=[forms_begun, of_first_release], ids=["effects", "old log"])
+def known_to_all(request):
+    return request.param
+
+
 def call(machine, name, method, *arguments):
     called = machine.objects[name]._definition.methods[method]
-    [answer] = machine.apply_batch([b"\0%s\0%s" % (name.encode(), called.call(arguments, {}))], AT)
+    [answer] = execute(machine, [b"\0%s\0%s" % (name.encode(), called.call(arguments, {}))])
     return called.result(answer)
 
 
-def test_an_object_exists_when_all_servers_know_it():
+def test_an_object_exists_when_all_servers_know_it(known_to_all):
     machine, plain = store(), KeyValueMachine(KvCodec())
     machine.time_out([Timeout(timer, 0) for timer in machine.versions], AT)
     with pytest.raises(InvalidArgument, match="not all servers have the object 'shop' yet"):
@@ -82,12 +88,12 @@ def test_an_object_exists_when_all_servers_know_it():
     assert call(known_to_all(machine), "shop", "add", "bolt", 1) == 1
 
 
-def test_an_object_outside_a_folder_may_have_a_slash_in_its_name():
+def test_an_object_outside_a_folder_may_have_a_slash_in_its_name(known_to_all):
     machine = known_to_all(StoreWithObjects(KvCodec(), {"my/shop": ObjectMachine(Inventory())}))
     assert call(machine, "my/shop", "add", "bolt", 3) == 3
 
 
-def test_servers_with_and_without_objects_execute_the_same_part_of_a_transaction():
+def test_servers_with_and_without_objects_execute_the_same_part_of_a_transaction(known_to_all):
     machine, plain = store(), KeyValueMachine(KvCodec())
     shop = AsyncObject(None, Inventory, "shop")  # type: ignore[arg-type]
     never = [Compare.exists("a")]
@@ -95,18 +101,18 @@ def test_servers_with_and_without_objects_execute_the_same_part_of_a_transaction
     for each in (machine, plain):
         each.apply_batch([command], AT)
     assert machine.digest() == plain.digest()
-    known_to_all(machine).apply_batch([command], AT)
+    execute(known_to_all(machine), [command])
     assert machine.read(Range(b"b")).count == 1
 
 
-def test_invalid_transactions_stop_no_server():
+def test_invalid_transactions_stop_no_server(known_to_all):
     machine = known_to_all(store())
     for data in (b"", b"\xc1", b"\x92\xc4\x00\x90", b"\x92\xc4\x00\x91\xc4\x00"):
-        [answer] = machine.apply_batch([b"\0\0" + data], AT)
+        [answer] = execute(machine, [b"\0\0" + data])
         assert answer[0] == Outcome.REFUSED, data
     txn = pb.KvCommand(txn=pb.TxnRequest(compare=[pb.Compare(key=b"a", target=9)])).SerializeToString()
     call = b"\0shop\0" + definition_of(Inventory).methods["add"].call(("bolt", 1), {})
-    [answer] = machine.apply_batch([b"\0\0" + msgpack.encode((txn, [call]))], AT)
+    [answer] = execute(machine, [b"\0\0" + msgpack.encode((txn, [call]))])
     assert answer[0] == Outcome.RETURNED
     assert machine.objects["shop"].object.stock == {}
 
@@ -129,11 +135,11 @@ def test_a_new_object_has_the_same_time_on_all_servers():
         assert machine.objects["bell"].object.now.timestamp() == 60
 
 
-def test_the_first_timers_of_an_object_begin_when_all_servers_have_it():
+def test_the_first_timers_of_an_object_begin_when_all_servers_have_it(known_to_all):
     machine = StoreWithObjects(KvCodec(), {"bell": ObjectMachine(Hourly())})
     assert machine.take_timers() == []
     [timer] = known_to_all(machine).take_timers()
-    machine.time_out([Timeout(timer.timer, timer.armed)], AT)
+    time_out(machine, [Timeout(timer.timer, timer.armed)])
     assert machine.objects["bell"].object.rings == 1
 
 
@@ -147,6 +153,7 @@ class Leader:
     BALLOT = Ballot(1, 1)
 
     def __init__(self, machine, level=5):
+        self.machine = machine
         self.level = level
         self.timers = Timers(Ticks(), 1_000, all_know_twins=lambda: self.level >= TWINS_LEVEL)
         self.sessions = SessionMachine(machine, decode_frame)
@@ -156,11 +163,12 @@ class Leader:
         for _ in range(seconds):
             self.timers.ticks.now += 1
             frames = self.timers.tick(self.BALLOT, True, self.sessions)
-            self.armings += [each.armed for frame in frames for each in decode_frame(frame).timeouts]
-            self.sessions.apply_slot(self.sessions.applied_slot + 1, frames)
+            timeouts = [each for frame in frames for each in decode_frame(frame).timeouts]
+            self.armings += [each.armed for each in timeouts]
+            time_out(self.machine, timeouts)
 
 
-def with_lease_and_timer(lease, lease_s, timer_s):
+def with_lease_and_timer(known_to_all, lease, lease_s, timer_s):
     """Both have the arming 1."""
     machine = known_to_all(store())
     machine.execute(LeaseGrant(lease_s, lease))
@@ -176,9 +184,9 @@ def have_ended(machine):
     "lease", [2**63 - 1, -1, -2, BELL + 1, BELL, BELL - 1, BELL - 2, BELL - 2**31, -(2**62) - 7, -(2**63)]
 )
 @pytest.mark.parametrize(("lease_s", "timer_s"), [(5, 20), (20, 5)])
-def test_a_lease_with_any_id_and_a_timer_end_each_at_its_own_time(lease, lease_s, timer_s):
+def test_a_lease_with_any_id_and_a_timer_end_each_at_its_own_time(known_to_all, lease, lease_s, timer_s):
     machine = store()
-    machine.restore(with_lease_and_timer(lease, lease_s, timer_s).snapshot())
+    machine.restore(with_lease_and_timer(known_to_all, lease, lease_s, timer_s).snapshot())
     leader = Leader(machine)
     leader.wait(1)
     assert leader.timers.remaining_ms(lease, leader.sessions) // 1_000 in range(lease_s, lease_s + 3)
@@ -193,7 +201,7 @@ def test_a_lease_with_any_id_and_a_timer_end_each_at_its_own_time(lease, lease_s
     [(-(2**63), (True, True)), (BELL - 2, (True, True)), (BELL, (False, True)), (BELL - 1, (False, False))],
 )
 def test_older_members_get_only_time_outs_that_they_understand(lease, ended):
-    machine = with_lease_and_timer(lease, 5, 5)
+    machine = with_lease_and_timer(of_first_release, lease, 5, 5)
     leader = Leader(machine, level=4)
     leader.wait(10)
     assert have_ended(machine) == ended
@@ -211,12 +219,12 @@ def test_a_member_that_lacks_the_object_ends_a_twin_too():
 
 
 def test_a_time_out_in_an_old_log_still_ends_both_twins():
-    machine = with_lease_and_timer(BELL - 1, 5, 5)
+    machine = with_lease_and_timer(of_first_release, BELL - 1, 5, 5)
     machine.time_out([Timeout(BELL - 1, 1)], AT)
     assert have_ended(machine) == (True, True)
 
 
-def test_a_keep_alive_does_not_restart_the_timer_of_an_object():
+def test_a_keep_alive_does_not_restart_the_timer_of_an_object(known_to_all):
     machine = known_to_all(store())
     leader = Leader(machine)
     leader.wait(1)
@@ -225,7 +233,7 @@ def test_a_keep_alive_does_not_restart_the_timer_of_an_object():
     assert leader.timers.restart(BELL - 1, Leader.BALLOT) == NOT_RESTARTED
 
 
-def test_a_snapshot_has_keys_and_objects():
+def test_a_snapshot_has_keys_and_objects(known_to_all):
     machine = known_to_all(store())
     call(machine, "shop", "add", "bolt", 7)
     timer = call(machine, "bell", "later", 5)
@@ -236,7 +244,7 @@ def test_a_snapshot_has_keys_and_objects():
     assert other.objects["shop"].object.stock == {"bolt": 7}
     [armed] = other.take_timers()
     assert (armed.duration_ms, other.is_armed(armed.timer), other.is_armed(timer)) == (5000, True, False)
-    other.time_out([Timeout(armed.timer, armed.armed)], AT)
+    time_out(other, [Timeout(armed.timer, armed.armed)])
     assert other.objects["bell"].object.rings == 1
     with pytest.raises(
         MachineFailed, match="the cluster has the object 'bell'; name it with --object on this server"
@@ -246,7 +254,7 @@ def test_a_snapshot_has_keys_and_objects():
         KeyValueMachine(KvCodec()).restore([stream])
 
 
-def test_a_database_for_etcd_has_the_objects_too():
+def test_a_database_for_etcd_has_the_objects_too(known_to_all):
     machine = known_to_all(store())
     machine.execute(Put(b"a", b"1"))
     call(machine, "shop", "add", "bolt", 7)
@@ -256,7 +264,7 @@ def test_a_database_for_etcd_has_the_objects_too():
     assert again.objects["shop"].object.stock == {"bolt": 7}
 
 
-def test_a_large_object_is_encoded_while_its_snapshot_is_written(monkeypatch):
+def test_a_large_object_is_encoded_while_its_snapshot_is_written(known_to_all, monkeypatch):
     machine, encoded = known_to_all(store()), []
 
     def observed(value, view):
@@ -275,7 +283,7 @@ def test_a_large_object_is_encoded_while_its_snapshot_is_written(monkeypatch):
     assert len(encoded) > 3
 
 
-def test_timers_work_after_billions_of_them():
+def test_timers_work_after_billions_of_them(known_to_all):
     machine = known_to_all(store())
     bell = machine.objects["bell"].object
     vars(bell)["_timers_made"] = 2**31 - 2
@@ -283,7 +291,7 @@ def test_timers_work_after_billions_of_them():
         call(machine, "bell", "later", 5)
     armed = machine.take_timers()
     assert [machine.is_armed(each.timer) for each in armed] == [True] * 3
-    machine.time_out([Timeout(each.timer, each.armed) for each in armed], AT)
+    time_out(machine, [Timeout(each.timer, each.armed) for each in armed])
     assert bell.rings == 3
 
 
@@ -303,7 +311,7 @@ async def test_a_transaction_changes_keys_and_objects_or_nothing():
         assert await shop.count("bolt") == 1
 
 
-def test_a_permission_for_a_prefix_is_one_for_all_objects_in_a_folder():
+def test_a_permission_for_a_prefix_is_one_for_all_objects_in_a_folder(known_to_all):
     machine = known_to_all(StoreWithObjects(KvCodec(), {"shops/": ObjectFolder(Inventory())}))
     guard(machine, "anna")
     write = Permission(1, b"objects/shops/a", b"objects/shops/b")
@@ -312,16 +320,16 @@ def test_a_permission_for_a_prefix_is_one_for_all_objects_in_a_folder():
     add = definition_of(Inventory).methods["add"].call(("bolt", 1), {})
     anna = Caller("anna", machine.access.revision)
     names = [b"shops/a1", b"shops/a2", b"shops/b", b"shops/"]
-    answers = machine.apply_as(anna, [b"\0%s\0%s" % (name, add) for name in names], AT)
+    answers = execute(machine, [b"\0%s\0%s" % (name, add) for name in names], caller=anna)
     assert [answer[0] for answer in answers] == [Outcome.RETURNED] * 2 + [Outcome.REFUSED] * 2
 
 
-def test_calls_with_outdated_rights_are_refused_as_a_client_expects_it():
+def test_calls_with_outdated_rights_are_refused_as_a_client_expects_it(known_to_all):
     machine = known_to_all(store())
     guard(machine, "anna")
     outdated = Caller("root", machine.access.revision - 1)
     add = b"\0shop\0" + definition_of(Inventory).methods["add"].call(("bolt", 1), {})
     put, _ = txn_command([], [Op.put("a", "b")], [])
     commands = [add, b"\0\0" + msgpack.encode((put, [add]))]
-    assert set(machine.apply_as(outdated, commands, AT)) <= NOT_EXECUTED
+    assert set(execute(machine, commands, caller=outdated)) <= NOT_EXECUTED
     assert (machine.read(Range(b"a")).count, machine.objects["shop"].object.stock) == (0, {})

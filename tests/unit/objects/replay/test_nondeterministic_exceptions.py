@@ -126,6 +126,8 @@ def time_out(*_):
 )
 def test_the_exception_of_a_signal_handler_is_passed_on_and_is_no_answer(machine_of, method, handler, raised):
     machine = machine_of(Till)
+    if method == "read" and raised is MachineFailed:
+        raised = CommandFailed  # a query changes nothing, so servers cannot differ
     with handling(handler), pytest.raises(raised):
         call(machine, method)
 

@@ -7,10 +7,10 @@ from types import ModuleType
 
 import paxos_rsm.recipes
 from paxos_rsm.objects import Leased, Replicated, command
-from paxos_rsm.objects.replay.used_code import used_code
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import END
-from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.replay.used_code import used_code
+from tests.unit.objects.places import lenient
 
 
 def quietly(function):
@@ -119,4 +119,4 @@ def test_the_commands_of_the_recipes_run_in_place_and_unwrapped():
 
     for cls in (Jobs, paxos_rsm.recipes.Counter, paxos_rsm.recipes.Semaphore, paxos_rsm.recipes.Schedule):
         assert not used_code(definition_of(cls)).catching
-        assert not ObjectMachine(cls())._caches.exist
+        assert not lenient(cls)._caches.exist

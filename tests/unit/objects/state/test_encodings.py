@@ -9,7 +9,7 @@ import attrs
 import msgspec
 import pytest
 
-from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.errors import InvalidArgument, MachineFailed
 from paxos_rsm.machines.base import Position
 from paxos_rsm.objects import Events, Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
@@ -18,6 +18,7 @@ from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing import simulate
 from tests.forms import long_only
 from tests.raised import raised
+from tests.unit.objects.places import lenient
 
 
 @dataclass(frozen=True)
@@ -127,11 +128,11 @@ class Holder:
 
 
 @pytest.mark.parametrize("annotation", [Loose, Loose | Worker, Holder])
-def test_a_class_that_could_change_unseen_is_refused(annotation):
+def test_an_old_log_cannot_have_mutable_records(annotation):
     cls = type(
         "Shop", (Replicated,), {"__annotations__": {"x": dict[str, annotation]}, "__module__": __name__}
     )
-    assert "a Loose can change without the knowledge of the log" in raised(TypeError, definition_of, cls)
+    assert "mutable records" in raised(MachineFailed, lenient, cls)
 
 
 def test_types_that_msgspec_knows_have_its_encoding():

@@ -22,6 +22,7 @@ from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import shape_of
 from tests.raised import raised
 from tests.unit.objects.places import AT, call
+from tests.unit.objects.rounds import begun, recorded
 
 put = object.__setattr__
 TICKS = count()
@@ -226,11 +227,9 @@ class Till(Replicated):
 
 
 def test_an_effect_stores_the_fields_that_the_command_has_made():
-    leader, follower = ObjectMachine(Till()), ObjectMachine(Till())
-    for machine in (leader, follower):
-        machine.object._own_journal().edition = Edition.EFFECTS
+    leader, follower = begun(ObjectMachine(Till()), ObjectMachine(Till()))
     methods = definition_of(Till).methods
-    effects = leader.run_round([methods["pay"].call((2.0,), {}), methods["count"].call((), {})], 1)
+    effects = recorded(leader, [methods["pay"].call((2.0,), {}), methods["count"].call((), {})], 1)
     answer, _ = (follower.apply_effect(each.encoded(), AT) for each in effects)
     till = follower.object
     assert (

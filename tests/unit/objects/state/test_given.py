@@ -2,12 +2,12 @@
 
 import pytest
 
-from paxos_rsm.machines.base import Position
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.testing import SimulationFailed, simulate
-from tests.unit.objects.machine.test_forms_in_log import begun
+from tests.unit.objects.places import lenient
+from tests.unit.objects.rounds import begun, execute
 
 REASON = "Rows.rows: a list was changed after it was stored"
 
@@ -62,7 +62,7 @@ def test_a_caller_may_go_on_with_its_own_list():
 def play(machine):
     methods = definition_of(Rows).methods
     for name, arguments in (("give_up", ("a",)), ("put_twice", ("a", [1])), ("fill", ("b",))):
-        machine.apply(methods[name].call(arguments, {}), Position(1, 0))
+        execute(machine, [methods[name].call(arguments, {})])
 
 
 def test_the_command_fails(caplog):
@@ -74,7 +74,7 @@ def test_the_command_fails(caplog):
 
 
 def test_while_a_server_may_have_an_earlier_version_it_is_only_logged(caplog):
-    machine = ObjectMachine(Rows())
+    machine = lenient(Rows)
     play(machine)
     assert machine.object.rows == {"a": [1, 5], "b": []}
     [message] = caplog.messages

@@ -28,9 +28,9 @@ from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import shape_of
 from tests.raised import raised
-from tests.unit.objects.machine.test_forms_in_log import begun
 from tests.unit.objects.places import AT, call, restored
 from tests.unit.objects.record_programs import OPERATIONS, Jobs, PlainJobs, has_alias, programs
+from tests.unit.objects.rounds import begun, recorded, with_effects
 
 T = TypeVar("T")
 
@@ -271,7 +271,6 @@ class Cart:
     items: list[str] = field(default_factory=list)
 
 
-@in_coming_edition
 class Carts(Replicated):
     declared: defaultdict[str, Cart]
     last: list[str]
@@ -312,8 +311,8 @@ def test_an_attribute_cannot_share_a_collection_with_a_record():
 
 
 def test_the_application_reads_the_records_that_an_effect_has_stored():
-    machine = ObjectMachine(Ledger())
-    [effect] = machine.run_round([definition_of(Ledger).methods["open"].call(("a", 10), {})], 1)
+    machine = with_effects(Ledger)
+    [effect] = recorded(machine, [definition_of(Ledger).methods["open"].call(("a", 10), {})], 1)
     assert machine.object.fees == Account()
     machine.apply_effect(effect.encoded(), AT)
     assert machine.object.fees == Account(1, [1])

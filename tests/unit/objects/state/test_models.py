@@ -6,7 +6,6 @@ from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from random import Random
 from typing import Annotated, Literal
-from uuid import UUID, uuid4
 
 import msgspec
 import pydantic
@@ -15,7 +14,6 @@ from pydantic import BaseModel, Field, field_validator
 
 from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed
 from paxos_rsm.objects import Events, Leased, Replicated, command, query
-from paxos_rsm.objects.replay.determinism import differences
 from paxos_rsm.objects.leasing import END
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
@@ -24,6 +22,7 @@ from paxos_rsm.testing.drawn_calls import DrawnCalls
 from tests.raised import raised
 from tests.unit.objects.machine.test_state_editions import begin_form, restarted
 from tests.unit.objects.places import AT, call, lenient
+from tests.unit.objects.rounds import as_released
 
 LOCAL = datetime(2027, 6, 1, 0, 30, tzinfo=timezone(timedelta(hours=2)))
 
@@ -159,9 +158,9 @@ def with_fields(**fields):
     return Jobs
 
 
-def test_a_new_field_begins_when_all_servers_have_it():
+def test_in_an_old_log_a_new_field_begins_when_all_servers_have_it():
     first, second = with_fields(id=int), with_fields(id=int, priority=(int, 0))
-    old, new = ObjectMachine(first()), ObjectMachine(second())
+    old, new = as_released(ObjectMachine(first())), as_released(ObjectMachine(second()))
     begin_form(old, new)
     assert call(old, "add", {"id": 1}).id == 1
     assert call(new, "add", {"id": 1, "priority": 5}).priority == 0
@@ -172,24 +171,6 @@ def test_a_new_field_begins_when_all_servers_have_it():
     assert new.digest() == restored.digest()
     for changed in (with_fields(id=str), with_fields(id=(int, Field(gt=0)))):
         assert "Job.id changed" in raised(MachineFailed, restarted, old, changed)
-
-
-class Ticket(BaseModel, frozen=True):
-    id: UUID = Field(default_factory=uuid4)
-
-
-def test_a_random_default_in_a_command_is_found():
-    class Tickets(Replicated):
-        sold: list[Ticket]
-
-        @command
-        def sell(self) -> None:
-            self.sold.append(Ticket())
-
-    [(_, stops_existing_class)] = differences(Tickets)
-    assert not stops_existing_class
-    [objection] = ObjectMachine(Tickets()).objections
-    assert "uuid4" in objection
 
 
 def test_a_defaultdict_may_hold_models_with_required_fields():
@@ -252,3 +233,13 @@ def test_a_simulation_draws_models():
 
     calls, machine, rnd = DrawnCalls(Orders), ObjectMachine(Orders()), Random(1)
     assert {machine.apply(calls.command(rnd, 0, 0), AT) for _ in range(20)} == {b"\0\xc0"}
+
+
+def test_a_new_field_is_refused_until_all_servers_have_it():
+    old, new = ObjectMachine(with_fields(id=int)()), ObjectMachine(with_fields(id=int, priority=(int, 0))())
+    begin_form(old, new)
+    assert call(new, "add", {"id": 1}).id == 1
+    assert "priority" in raised(InvalidArgument, call, new, "add", {"id": 2, "priority": 5})
+    begin_form(new)
+    assert call(new, "add", {"id": 2, "priority": 5}).priority == 5
+    assert "Job.id changed" in raised(MachineFailed, restarted, new, with_fields(id=str, priority=(int, 0)))

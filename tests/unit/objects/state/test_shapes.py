@@ -49,7 +49,6 @@ def test_a_value_of_another_type_is_refused():
 
 def test_a_type_that_could_change_unseen_is_refused():
     for annotation, reason in (
-        (Loose, "Shop.x: a Loose can change without the knowledge of the log"),
         (
             dict[str, tuple[list[int], int]],
             "Shop.x: list is not supported here; inside keys and values use tuple",

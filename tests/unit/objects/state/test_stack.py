@@ -16,6 +16,7 @@ from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.stack import CALLS_MAX, LARGE, is_on_own_stack, with_room
 from tests.unit.objects.places import AT, call, everywhere, lenient, recursion_limit, strict, with_frames_left
+from tests.unit.objects.rounds import with_effects
 
 
 def plain(levels):
@@ -277,3 +278,12 @@ def test_a_forked_process_gets_a_new_thread():
         finally:
             os._exit(2)
     assert os.waitpid(child, 0)[1] == 0
+
+
+@pytest.mark.parametrize("way", ["plain", "comprehension"])
+def test_a_round_reaches_the_documented_depth_and_changes_the_state_once(way):
+    machine = with_effects(Diver)
+    assert with_frames_left(200, lambda: call(machine, "dive", way, CALLS_MAX - 1)) == CALLS_MAX - 2
+    with pytest.raises(CommandFailed, match="RecursionError"):
+        call(machine, "dive", "plain", -1)
+    assert machine.object.dives == [CALLS_MAX - 1]
