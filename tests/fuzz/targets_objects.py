@@ -1,4 +1,4 @@
-"""Calls of replicated objects, and their snapshots."""
+"""Calls of replicated objects, their effects, and their snapshots."""
 
 import json
 from collections import deque
@@ -22,15 +22,16 @@ from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing.drawn_calls import DrawnCalls
-from tests.fuzz.target import Answered, Target
+from tests.fuzz.target import Answered, Target, require
 from tests.fuzz.targets_snapshots import _chunks
+from tests.unit.objects.rounds import effects_of, with_effects
 
 AT = Position(1, 0)
 CALLS = DrawnCalls(Inventory)
 
 
 def _shop(rng, calls=0):
-    machine = ObjectMachine(Inventory())
+    machine = ObjectMachine(Inventory()) if rng.random() < 0.5 else with_effects(Inventory)
     for _ in range(calls):
         machine.apply(CALLS.command(rng, 1, 1), AT)
     return machine
@@ -90,6 +91,25 @@ def _object_calls(name, cls):
     return Target(name, make, take, is_proto=False)
 
 
+def _effects(name, cls):
+    """Returns the target with the effects of a class. A server stops if it cannot apply one."""
+    calls = DrawnCalls(cls)
+
+    def make(rng):
+        [effect] = effects_of(with_effects(cls), [calls.command(rng, 1, 1)])
+        return take(effect), effect
+
+    def take(data):
+        machine, restored = with_effects(cls), ObjectMachine(cls())
+        if not (answers := machine.apply_effects(None, [b""], [data], AT)):
+            raise Answered("stale")
+        restored.restore(machine.snapshot())
+        require(restored.digest() == machine.digest(), "a snapshot does not have the state after the effect")
+        return answers, machine.digest()
+
+    return Target(name, make, take, (ValueError, TypeError, LookupError), is_proto=False)
+
+
 def _make_shop(rng):
     machine = _shop(rng, rng.choice((0, 3, 20)))
     return machine.digest(), b"".join(machine.snapshot())
@@ -139,6 +159,8 @@ TARGETS = (
     Target("object-dump", _make_dump, _load_dump, (ValueError,), is_proto=False),
     _object_calls("object-call", Inventory),
     _object_calls("object-encodings", Board),
+    _effects("object-effect", Inventory),
+    _effects("object-effect-encodings", Board),
     Target("object-snapshot", _make_shop, _restore_shop, (MachineFailed,), is_proto=False),
     Target("store-with-objects", _make_both, _restore_both, (MachineFailed,), is_proto=False),
 )

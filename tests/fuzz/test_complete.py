@@ -58,7 +58,6 @@ NOT_FROM_OUTSIDE = {
     "machines.base:StateMachine.restore": "a Protocol",
     "machines.kv.machine:CommandCodec.decode": "a Protocol",
     "objects.state.encodings:Encoding.decode": "abstract",
-    "objects.state.shapes:Shape.decode": "reads effects, which no server receives yet",
     "objects.state.loans:_restore": "undoes changes to a collection, and reads no bytes",
     "celery:_restore": "reads one time with datetime.fromisoformat, and restarts the entry if that fails",
     "objects.packing:Packing.pack": "unpacks what it has just packed",

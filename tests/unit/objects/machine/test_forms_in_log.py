@@ -166,8 +166,9 @@ Retiring.__name__ = Silent.__name__ = "Alarm"
 
 def test_timers_call_retired_commands_until_they_have_run_out():
     first, second, last = (server(cls) for cls in (Alarm, Retiring, Silent))
-    begun(first, second)
-    call(second, "set")
+    begun(first)
+    call(first, "set")
+    second.restore(first.snapshot())
     second.time_out([proposal(second)], AT)
     with pytest.raises(InvalidArgument, match=r"Alarm.set is retired"):
         call(second, "set")

@@ -165,7 +165,8 @@ class Leader:
             frames = self.timers.tick(self.BALLOT, True, self.sessions)
             timeouts = [each for frame in frames for each in decode_frame(frame).timeouts]
             self.armings += [each.armed for each in timeouts]
-            time_out(self.machine, timeouts)
+            if timeouts:
+                time_out(self.machine, timeouts)
 
 
 def with_lease_and_timer(known_to_all, lease, lease_s, timer_s):
