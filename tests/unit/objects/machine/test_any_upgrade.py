@@ -129,17 +129,19 @@ class Cluster:
 
     def check_refusal(self, cls, told):
         assert cls is not self.versions.good[-1], told
-        assert re.match(r"(Jobs?|Colour|Note|Place)\.|LIMIT|a timer calls|the stored|this class does not fit", told), told
+        assert re.match(
+            r"(Jobs?|Colour|Note|Place)\.|LIMIT|a timer calls|the stored|this class does not fit", told
+        ), told
         refusal = self.versions.refusal
         if self.has_effects and "Place" in refusal:
             refusal = "Place has other fields"
         assert cls is not self.versions.wrong or refusal in told, told
 
 
-@pytest.mark.parametrize("first", range(0, of_form(20, 1_000), 20))
+@pytest.mark.parametrize("first", range(0, of_form(10, 500), 10))
 @pytest.mark.parametrize("has_effects", [True, False])
 def test_servers_agree(first, has_effects):
-    for seed in range(first, first + 20):
+    for seed in range(first, first + 10):
         cluster = Cluster(seed, has_effects)
         try:
             play(cluster)

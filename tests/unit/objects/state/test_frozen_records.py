@@ -198,13 +198,13 @@ def with_fields(kind, **factories):
 
 
 @pytest.mark.parametrize("kind", ["dataclass", "attrs", "struct", "model"])
-def test_a_new_field_needs_a_constant_default_and_a_stored_field_is_never_dropped(kind):
+def test_a_new_field_needs_a_constant_default_and_a_retired_one_is_dropped(kind):
     first, constant = with_fields(kind), with_fields(kind, tags=tuple)
     drawn = with_fields(kind, tags=lambda: (date.today().day,))
     assert restored(first, first(id=1), constant) == constant(id=1)
     assert "Job.tags is new" in raised(TypeError, restored, first, first(id=1), drawn)
     assert "Job.id is new" in raised(TypeError, default_of, first, "id")
-    assert "Job.tags is stored" in raised(TypeError, restored, constant, constant(id=1), first)
+    assert restored(constant, constant(id=1), first) == first(id=1)
 
 
 class Till(Replicated):

@@ -326,13 +326,6 @@ def test_a_constructor_cannot_store_a_record_twice():
     assert "two places" in raised(TypeError, ObjectMachine, Seats())
 
 
-def test_servers_still_refuse_mutable_records():
-    class Today(Replicated):
-        accounts: dict[str, Account]
-
-    assert "frozen=True" in raised(TypeError, Today)
-
-
 def stored(annotation, value, read_as=None):
     """Returns a value after a snapshot."""
     shape, later = (shape_of(each, "x", Edition.EFFECTS) for each in (annotation, read_as or annotation))
@@ -460,9 +453,9 @@ def test_a_type_that_cannot_be_stored_is_refused():
         ),
     ],
 )
-def test_a_new_field_gets_its_default_and_a_stored_field_is_never_dropped(later):
+def test_a_new_field_gets_its_default_and_a_retired_one_is_dropped(later):
     assert stored(Link, Link(), later) == later(None, 1, [])
-    assert "Link.more is stored" in raised(TypeError, stored, later, later(None), Link)
+    assert stored(later, later(None), Link) == Link()
     assert "Later.next" in raised(TypeError, stored, Empty, Empty(), later)
 
 

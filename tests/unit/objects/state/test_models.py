@@ -140,10 +140,6 @@ def test_the_caller_learns_the_class_of_a_result_that_cannot_be_sent():
     assert "Cash" in raised(CommandFailed, call, ObjectMachine(Shop()), "undeclared")
 
 
-def test_only_frozen_models_can_be_stored():
-    assert "frozen=True" in raised(TypeError, shape_of, dict[str, Cash], "Shop.x")
-
-
 def with_fields(**fields):
     model = pydantic.create_model("Job", __config__={"frozen": True}, __module__=__name__, **fields)
 

@@ -3,6 +3,7 @@
 from collections import deque
 from dataclasses import dataclass, field
 
+from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import encoder_of, pieces, shape_of
 from tests.raised import raised
@@ -47,8 +48,9 @@ def test_a_value_of_another_type_is_refused():
         assert reason in refusal
 
 
-def test_a_type_that_could_change_unseen_is_refused():
+def test_earlier_editions_refuse_a_type_that_could_change_unseen():
     for annotation, reason in (
+        (Loose, "Shop.x: a Loose can change without the knowledge of the log"),
         (
             dict[str, tuple[list[int], int]],
             "Shop.x: list is not supported here; inside keys and values use tuple",
@@ -58,7 +60,9 @@ def test_a_type_that_could_change_unseen_is_refused():
         (deque, "Shop.x: deque does not say what it contains; write, for example, deque[str]"),
         (dict[str, Seat], "Seat.owners: set is not supported here"),
     ):
-        assert raised(TypeError, shape_of, annotation, "Shop.x").startswith(reason), annotation
+        assert raised(TypeError, shape_of, annotation, "Shop.x", Edition.PLAIN_PYTHON).startswith(reason), (
+            annotation
+        )
 
 
 def test_equal_sets_are_encoded_as_equal_bytes():
