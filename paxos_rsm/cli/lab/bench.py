@@ -21,7 +21,7 @@ from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn
 
 from paxos_rsm.cli.answers import print_values
 from paxos_rsm.cli.failures import EXIT_BAD_CONNECTION, BadConnection, Failure
-from paxos_rsm.cli.lab.load import Job
+from paxos_rsm.cli.lab.load import LoadJob
 from paxos_rsm.cli.options import DURATION, GlobalOptions, WholeRange, option, subcommand
 from paxos_rsm.cli.output import print_table
 from paxos_rsm.util.interpreter import module_command
@@ -42,10 +42,10 @@ def plan(
     value_bytes: int,
     rate: float,
     serializable: bool = False,
-) -> list[Job]:
+) -> list[LoadJob]:
     """Splits operations in flight and rate evenly among the client processes. All of them use the same keys."""
     return [
-        Job(
+        LoadJob(
             settings=vars(settings) | {"endpoints": settings.urls},
             kind=kind,
             in_flight=in_flight // clients + (index < in_flight % clients),
@@ -81,7 +81,7 @@ class _Load:
         self.total = 0
 
     @classmethod
-    async def start(cls, job: Job) -> "_Load":
+    async def start(cls, job: LoadJob) -> "_Load":
         process = await asyncio.create_subprocess_exec(
             *module_command("paxos_rsm.cli.lab.load"),
             stdin=PIPE,
@@ -129,7 +129,7 @@ class _Load:
 
 
 @contextlib.asynccontextmanager
-async def _loads(jobs: Sequence[Job]) -> AsyncIterator[list[_Load]]:
+async def _loads(jobs: Sequence[LoadJob]) -> AsyncIterator[list[_Load]]:
     started: list[_Load] = []
     try:
         for job in jobs:
@@ -141,7 +141,7 @@ async def _loads(jobs: Sequence[Job]) -> AsyncIterator[list[_Load]]:
             await load.kill()
 
 
-async def run_bench(jobs: Sequence[Job], *, warm_up_s: float, duration_s: float) -> dict[str, Any]:
+async def run_bench(jobs: Sequence[LoadJob], *, warm_up_s: float, duration_s: float) -> dict[str, Any]:
     """Runs the jobs at the same time and adds up their results."""
     async with _loads(jobs) as loads:
         await asyncio.gather(*(load.hear("ready") for load in loads))

@@ -3,7 +3,7 @@
 ::
 
     bench (parent)                              load (several processes)
-      |-- a Job, which may have a password ------>|
+      |-- a LoadJob, which may have a password ------>|
       |                                           | connects, writes its share of the keys
       |<------------ {"event": "ready"} ----------|
       |-- {"warm_up_s": 1, "duration_s": 5} ----->|  to all processes at once, so that they measure the same time
@@ -43,7 +43,7 @@ FILL_AT_ONCE = 256
 
 
 @dataclass(frozen=True)
-class Job:
+class LoadJob:
     """The task of one load process. ``in_flight`` and ``rate`` are its share, ``keys`` are common to all processes."""
 
     settings: Mapping[str, Any] = field(repr=False)
@@ -126,7 +126,7 @@ async def measure(
             slots.create_task(open_() if rate else closed())
 
 
-def generate(job: Job, client: Any) -> Callable[[], Awaitable[Any]]:
+def generate(job: LoadJob, client: Any) -> Callable[[], Awaitable[Any]]:
     """Returns a function that runs the operation of ``job`` on the next key at each call."""
     keys: Iterator[bytes] = itertools.cycle([job.key(job.first_key + number) for number in range(job.keys)])
     value = os.urandom(job.value_bytes)
@@ -139,7 +139,7 @@ def _say(**message: Any) -> None:
     print(json.dumps(message), flush=True)
 
 
-async def _fill(job: Job, client: Any) -> None:
+async def _fill(job: LoadJob, client: Any) -> None:
     value = os.urandom(job.value_bytes)
     numbers = range(job.fill[0], job.keys, job.fill[1]) if job.fill else range(0)
     for at in range(0, len(numbers), FILL_AT_ONCE):
@@ -152,7 +152,7 @@ async def _report(measured: Measured) -> None:
         _say(event="progress", total=measured.total)
 
 
-async def serve(job: Job, told: Callable[[], Awaitable[str]]) -> None:
+async def serve(job: LoadJob, told: Callable[[], Awaitable[str]]) -> None:
     """Runs the protocol of a load process. ``told`` returns the next line of the parent, or "" at the end."""
     settings = GlobalOptions(**job.settings)
     settings.prepare_endpoints()
@@ -188,7 +188,7 @@ async def _main() -> None:
         await lines.put("")
 
     listening = asyncio.create_task(listen())
-    job = Job(**json.loads(await lines.get()))
+    job = LoadJob(**json.loads(await lines.get()))
     work = asyncio.create_task(serve(job, lines.get))
     await asyncio.wait({work, listening}, return_when=asyncio.FIRST_COMPLETED)
     if not work.done():

@@ -18,7 +18,7 @@ from paxos_rsm.cli.output import print_json, print_table
 
 KEY_BYTES = 256
 VALUE_BYTES = 1024
-NUMBER_BYTES = 8  # the end of a key; see Job.key
+NUMBER_BYTES = 8  # the end of a key; see LoadJob.key
 SLOWEST_MS_MAX = 500.0
 STDDEV_MS_MAX = 100.0
 SHARE_MIN = 0.9

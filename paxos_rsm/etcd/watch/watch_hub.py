@@ -18,7 +18,7 @@ several turns: first its records are assigned to their watches, then the watches
 gets all of its events at once. Meanwhile some watches are ahead of the cursor of their cohort. So progress is reported
 only when the head has read everything (``is_behind``).
 
-**Gates.** The watches of one client's stream share a :class:`Gate`. While it is full, a watch with new events leaves
+**Gates.** The watches of one stream share a :class:`WatchGate`. While it is full, a watch with new events leaves
 its cohort and keeps only its next revision. When the gate opens, it reads the store's history from there. So a slow
 reader costs no memory and does not delay other watches.
 
@@ -82,7 +82,7 @@ class WatchSink(Protocol):
         """
 
 
-class Gate:
+class WatchGate:
     """Flow control for the watches of one stream. Its owner sets ``full``, and the hub opens it again."""
 
     __slots__ = ("full", "waiting")
@@ -107,7 +107,7 @@ class HubWatch:
     puts: bool
     deletes: bool
     with_previous: bool
-    gate: Gate | None
+    gate: WatchGate | None
     _caught_up: "Callable[[HubWatch], None] | None"
     active: bool = True
     _cohort: "_Cohort | None" = None
@@ -201,7 +201,7 @@ class WatchHub:
         deletes: bool = True,
         with_previous: bool = False,
         *,
-        gate: Gate | None = None,
+        gate: WatchGate | None = None,
         caught_up: Callable[[HubWatch], None] | None = None,
     ) -> HubWatch:
         """Watches a range in etcd's form, from ``start_revision`` on; 0 means new changes only.
@@ -239,7 +239,7 @@ class WatchHub:
     def __len__(self) -> int:
         return self._watches
 
-    def open(self, gate: Gate) -> None:
+    def open(self, gate: WatchGate) -> None:
         """Opens a gate. Its waiting watches continue from their next revisions."""
         gate.full = False
         if gate.waiting:

@@ -48,7 +48,7 @@ from paxos_rsm.core.api.rpc import parse, status_of_error
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.response_headers import Headers
 from paxos_rsm.etcd.service_calls import STOPPED
-from paxos_rsm.etcd.watch.watch_hub import Gate, HubWatch, RevisionEvents, WatchHub
+from paxos_rsm.etcd.watch.watch_hub import HubWatch, RevisionEvents, WatchGate, WatchHub
 from paxos_rsm.etcd.watch.watch_responses import WatchResponses, encoded
 from paxos_rsm.machines.kv.types import COMPACTED, KvError, Range
 from paxos_rsm.settings.definitions import Tuning
@@ -233,7 +233,7 @@ class _WatchCall:
         self._tuning = service.tuning
         self._responses = service.responses
         self._call = call
-        self._gate = Gate()
+        self._gate = WatchGate()
         self._watches: dict[int, _Watch] = {}
         self._next_id = 0
         self._waiting: list[pb.WatchRequest] = []

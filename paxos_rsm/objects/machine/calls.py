@@ -35,7 +35,7 @@ class OutOfTime(BaseException):
     """Interrupts a query. The message completes a sentence about it. ``except Exception`` does not catch it."""
 
 
-class Calls:
+class MethodCalls:
     """The methods of a class, as one form lets them run."""
 
     def __init__(

@@ -20,7 +20,7 @@ from paxos_rsm.machines.slices import cut
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.folder import Folder, Placed
 from paxos_rsm.objects.machine.caches import Caches
-from paxos_rsm.objects.machine.calls import Calls
+from paxos_rsm.objects.machine.calls import MethodCalls
 from paxos_rsm.objects.machine.object_machine import ObjectMachine, framed, unframed
 from paxos_rsm.objects.methods import refusal
 from paxos_rsm.objects.replicated import Replicated
@@ -279,7 +279,7 @@ class ObjectFolder(ObjectMachine):
         return digest.digest()
 
 
-class _FolderCalls(Calls):
+class _FolderCalls(MethodCalls):
     """The methods of Folder."""
 
     def _unknown(self, name: bytes, _what: str) -> bytes:

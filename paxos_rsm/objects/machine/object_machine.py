@@ -29,7 +29,7 @@ from paxos_rsm.machines.base import (
 from paxos_rsm.machines.effects import StateVersion
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.caches import Caches
-from paxos_rsm.objects.machine.calls import Calls, failure
+from paxos_rsm.objects.machine.calls import MethodCalls, failure
 from paxos_rsm.objects.machine.executor import Job
 from paxos_rsm.objects.machine.forms import FIRST_VERSION, ClassForm, Form, class_form
 from paxos_rsm.objects.machine.rounds import EffectPart, RunsRounds
@@ -485,10 +485,10 @@ class ObjectMachine(RunsRounds):
         self._not_in_form = {name.encode() for name in definition.shapes.keys() - self._shapes.keys()}
         arguments = definition, self._caches, self._decimal_context, self._constants
         if edition < Edition.EFFECTS:
-            self._calls: Calls = OldCalls(*arguments, form, version, self.withheld)
+            self._calls: MethodCalls = OldCalls(*arguments, form, version, self.withheld)
         else:
             self._caches.watch_near_class(has_other_constants=bool(self._constants))
-            self._calls = Calls(*arguments)
+            self._calls = MethodCalls(*arguments)
 
     def _check_lacking(self, names: Collection[str]) -> set[bytes]:
         """Raises MachineFailed if stored attributes or fields that the class lacks would be lost unintentionally."""

@@ -16,7 +16,7 @@ from zlib import crc32
 from paxos_rsm.errors import MachineFailed
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.machine.caches import Caches
-from paxos_rsm.objects.machine.calls import WITHOUT_VALUES, Calls
+from paxos_rsm.objects.machine.calls import WITHOUT_VALUES, MethodCalls
 from paxos_rsm.objects.machine.forms import FIRST_VERSION, Form
 from paxos_rsm.objects.methods import Method
 from paxos_rsm.objects.replay.depth import USUAL, counted
@@ -57,7 +57,7 @@ def checked_form(definition: Definition, form: Form | None, *, accepts_changes: 
     return own
 
 
-class OldCalls(Calls):
+class OldCalls(MethodCalls):
     """The methods of a class, as the servers of an earlier edition have them in common."""
 
     def __init__(

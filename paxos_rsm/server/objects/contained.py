@@ -25,7 +25,7 @@ from paxos_rsm.objects.machine.executor import Executor, Job, Objects, Ran, vers
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.stack import LARGE
 from paxos_rsm.server.objects import worker
-from paxos_rsm.server.objects.worker import LENGTH, LOG_RECORD, NO_JOB, Machines, Progress, message
+from paxos_rsm.server.objects.worker import LENGTH, LOG_RECORD, NO_JOB, Machines, WorkerProgress, message
 from paxos_rsm.util.memory_limit import memory_limit_bytes
 
 REMEMBERED_S = 60.0
@@ -147,7 +147,7 @@ class ContainedExecutor(Executor):
     # ---- the processes -------------------------------------------------------------------------------------
 
     def _start_supervisor(self) -> None:
-        self._progress = Progress()
+        self._progress = WorkerProgress()
         self._control, theirs = socket.socketpair()
         with theirs:
             self._supervisor = worker.fork(

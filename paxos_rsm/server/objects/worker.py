@@ -62,7 +62,7 @@ class WorkerState(NamedTuple):
 STARTING = WorkerState(NO_JOB, 0.0, False, -signal.SIGKILL)
 
 
-class Progress:
+class WorkerProgress:
     """A WorkerState in shared memory. The server can read it while the worker hangs, and after a crash."""
 
     _LAYOUT, _JOB = Struct("=qd?q"), Struct("=qd")
@@ -98,7 +98,11 @@ def fork(work: Callable[[], None]) -> int:
 
 
 def supervise(
-    control: socket.socket, objects: Machines, progress: Progress, memory_bytes: int, kept: Collection[int]
+    control: socket.socket,
+    objects: Machines,
+    progress: WorkerProgress,
+    memory_bytes: int,
+    kept: Collection[int],
 ) -> None:
     """Runs the supervisor. Each request ends the worker. A request with a socket also starts the next one."""
     _leave_server({*kept, control.fileno()})
@@ -137,7 +141,7 @@ def _leave_server(kept: set[int]) -> None:
 
 
 def _work(
-    control: socket.socket, descriptor: int, objects: Machines, progress: Progress, memory_bytes: int
+    control: socket.socket, descriptor: int, objects: Machines, progress: WorkerProgress, memory_bytes: int
 ) -> None:
     control.close()
     os.set_inheritable(descriptor, False)

@@ -11,12 +11,12 @@ from time import perf_counter
 import pytest
 
 from paxos_rsm.cli.lab import load
-from paxos_rsm.cli.lab.load import Job, Measured, generate, measure, serve
+from paxos_rsm.cli.lab.load import LoadJob, Measured, generate, measure, serve
 from paxos_rsm.errors import Unavailable
 from tests.unit.cli.helpers import ROOT, own_environment
 
 SETTINGS = {"endpoints": ("a:1", "b:2"), "command_timeout_s": 5, "dial_timeout_s": 0.1}
-JOB = Job(
+JOB = LoadJob(
     settings=SETTINGS,
     kind="write",
     in_flight=4,

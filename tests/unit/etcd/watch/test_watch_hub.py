@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from paxos_rsm.core.codec.kv import KvCodec
-from paxos_rsm.etcd.watch.watch_hub import Gate, WatchHub
+from paxos_rsm.etcd.watch.watch_hub import WatchGate, WatchHub
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
 
@@ -216,7 +216,7 @@ async def test_a_write_that_many_watches_see_is_cut_and_misses_nobody(store):
 
 @pytest.mark.parametrize("between", ["compaction", "snapshot", "full gate"])
 async def test_whatever_happens_between_two_slices_each_watch_gets_the_write_once(store, between):
-    hub, watchers, gate = store.hub(slice_deliveries=10), [Watcher() for _ in range(35)], Gate()
+    hub, watchers, gate = store.hub(slice_deliveries=10), [Watcher() for _ in range(35)], WatchGate()
     store.put(b"k", b"1")
     for watcher in watchers:
         hub.watch(watcher, b"k", with_previous=True, gate=gate)
@@ -380,7 +380,7 @@ async def test_an_empty_store_can_be_compacted_and_watched_from_its_start(store)
 
 
 async def test_who_has_nothing_to_come_does_not_wait_at_the_gate(store):
-    hub, watcher, gate = store.hub(), Watcher(), Gate()
+    hub, watcher, gate = store.hub(), Watcher(), WatchGate()
     gate.full = True
     watch = hub.watch(watcher, b"k", deletes=False, gate=gate)
     store.put(b"x")
@@ -394,7 +394,7 @@ async def test_who_has_nothing_to_come_does_not_wait_at_the_gate(store):
 
 async def test_after_a_snapshot_watches_go_on_or_are_told_that_they_cannot(store):
     hub, early, late = store.hub(), Watcher(), Watcher()
-    gate = Gate()
+    gate = WatchGate()
     store.put(b"k", b"2")
     hub.watch(early, b"k", gate=gate)
     gate.full = True

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from paxos_rsm.etcd.watch.watch_hub import Gate, HubWatch, KeyEvent, WatchHub
+from paxos_rsm.etcd.watch.watch_hub import HubWatch, KeyEvent, WatchGate, WatchHub
 from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.types import Compact, DeleteRange, Put, Txn
 from tests.forms import of_form
@@ -78,7 +78,7 @@ class World:
 
     store: Store
     hub: WatchHub
-    gates: list[Gate]
+    gates: list[WatchGate]
     history: list[Record] = field(default_factory=list)
     models: list[Model] = field(default_factory=list)
 
@@ -162,7 +162,7 @@ async def one_run(draw):
     """Plays 60 random steps, then opens all gates and lets the hub finish."""
     store = Store()
     hub = store.hub(slice_records=draw.randint(1, 5), slice_deliveries=draw.randint(1, 5))
-    world = World(store, hub, [Gate() for _ in range(GATES)])
+    world = World(store, hub, [WatchGate() for _ in range(GATES)])
     for _ in range(60):
         act(draw, world)
         world.report_progress()
