@@ -169,10 +169,15 @@ class Stage:
             return len(frames)
 
         self.node.propose = propose
+        self._held_leading = self.node.proposer.leading
+        if self._held_leading is not None:
+            self._held_leading.offer = lambda frames: 0  # the gate of objects keeps its frames
         self.node.read = lambda read_id, by_leader: self._held.append((type(self.node).read, read_id))
 
     def release(self):
         del self.node.propose, self.node.read
+        if self._held_leading is not None:
+            del self._held_leading.offer
         held, self._held = self._held, []
         for method, argument in held:
             method(self.node, argument)

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.core.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.core.codec.kv import KvCodec
 from paxos_rsm.core.replica.notices import Notices
-from paxos_rsm.machines.base import CLOCK, VERSION, BeginStrict, NewForm, Position, Timeout
+from paxos_rsm.machines.base import CLOCK, NO_FORM, VERSION, BeginStrict, NewForm, Position, Timeout
 from paxos_rsm.objects import Replicated
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
@@ -63,7 +63,7 @@ def test_the_strict_rules_begin_once_when_all_members_are_up_and_know_them():
     machine = ObjectMachine(Replicated())
 
     def has_them(version, is_known):
-        notice = notices(machine, version, is_known=is_known).make()
+        notice = notices(machine, version, NO_FORM, is_known=is_known).make()
         machine.time_out(decode_frame(timeouts_frame(notice)).timeouts, Position(1, 0))
         return isinstance(notice[-1], BeginStrict)
 

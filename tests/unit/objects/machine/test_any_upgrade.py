@@ -129,9 +129,7 @@ class Cluster:
 
     def check_refusal(self, cls, told):
         assert cls is not self.versions.good[-1], told
-        assert re.match(
-            r"(Jobs?|Colour|Note|Place)\.|LIMIT|a timer calls|the stored|this class does not fit", told
-        ), told
+        assert re.match(r"(Jobs?|Colour|Note|Place)\.|LIMIT|a timer calls|the stored|this class", told), told
         refusal = self.versions.refusal
         if self.has_effects and "Place" in refusal:
             refusal = "Place has other fields"

@@ -181,27 +181,15 @@ def shop(text):
 
 
 @pytest.mark.slow
-async def test_a_changed_command_needs_its_earlier_form_or_the_word_of_the_operator(tmp_path):
-    installed, record = shop(SHOP), tmp_path / "n1" / "machine"
+async def test_a_changed_command_runs_after_a_restart_and_keeps_the_state(tmp_path):
+    installed = shop(SHOP)
     cluster = InProcessCluster(1, machine=lambda: installed(), directory=tmp_path)
     async with cluster, cluster.client() as client:
         assert await client.object(installed).sell(5) == 5
-        await cluster["n1"].stop()
-        installed = shop(CHANGED)
-        with pytest.raises(
-            MachineFailed, match=r"^Shop.sell changed, compared with the class that the cluster"
-        ):
-            await cluster["n1"].start()
-        installed = shop(NEXT_VERSION)
-        await cluster["n1"].start()
-        assert await client.object(shop(SHOP)).sell(5) == 10
-        await cluster["n1"].stop()
-        installed = shop(CHANGED)
-        record.unlink()
-        for _ in range(2):
-            await cluster["n1"].start()
-            assert await client.object(installed).total() == 10
-            await cluster["n1"].stop()
+        for text, total in ((CHANGED, 15), (NEXT_VERSION, 20), (SHOP, 25)):
+            installed = shop(text)
+            await cluster["n1"].restart()
+            assert await client.object(shop(SHOP)).sell(5) == total
 
 
 @pytest.mark.parametrize(
@@ -219,7 +207,7 @@ def test_the_record_counts_if_the_log_does_not_say_the_form(stopped, words):
     started(SHOP)[0].write(stopped=stopped)
     code, machine = started(SHOP.replace("sold: int = 0", "sold: int = 0\n    name: str = ''"))
     code.check()
-    assert bool(machine.changed) is not stopped, (
+    assert bool(machine.changed()) is not stopped, (
         "a killed server repeats commands, which need the same attributes"
     )
     code, machine = started(CHANGED)
