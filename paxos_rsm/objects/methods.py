@@ -39,7 +39,6 @@ from paxos_rsm.objects.state.encodings import (
 )
 from paxos_rsm.objects.state.frozen_records import as_sent, has_hooks, has_instance, records_in
 from paxos_rsm.objects.state.models import check_dataclasses, validator_of
-from paxos_rsm.objects.state.narrowing import Narrowing, NotYet
 from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP, check_nesting, has_any_depth, is_too_deep
 from paxos_rsm.objects.state.portable import SCALARS, portable
 from paxos_rsm.objects.state.stack import LARGE, is_on_own_stack, with_room
@@ -160,8 +159,6 @@ class Method:
         """Prepares results for encoding. None: the declared type needs no preparation."""
         self._limits_arguments = self.is_command and any(map(has_any_depth, types))
         self._limits_result = self.is_command and has_any_depth(returned)
-        self.needs_own_stack = False
-        """Whether the method must not run in place (``stack.py``). A server sets it in a copy."""
         self.run = self._runner(self._order)
         """Calls the method with encoded arguments. Returns the answer, or raises what the method raises.
 
@@ -367,39 +364,6 @@ class Method:
             self._in_editions[edition] = Method(self._owner, self.name, self._marked, edition)
         return self._in_editions[edition]
 
-    def narrowed(self, narrowing: Narrowing) -> "Method":
-        """Returns the method as servers execute it that do not know new fields of its arguments and results."""
-
-        def state(value: Any) -> Any:
-            """Returns a collection of the state with narrowed elements."""
-            if isinstance(value, TrackedSet):
-                return TrackedSet._from_iterable(map(narrowing, value))
-            return _plain(value) if isinstance(value, TrackedDict | TrackedSequence) else value
-
-        def prepared(result: Any) -> Any:
-            result = narrowing(result, state)
-            return result if order is None else order(result)
-
-        def run_narrowed(replicated: Any, data: bytes, *, waits: bool = False) -> bytes:
-            try:
-                values = narrowing(self.values_in(data))
-                data = self._encoded(values, keeps_offsets=True)
-            except NotYet as error:
-                return refusal(f"{self.title}: {error}")
-            except ValueError:
-                pass  # `run` explains it
-            except RecursionError:
-                if not is_on_own_stack():
-                    raise
-            return run(replicated, data, waits=waits)
-
-        order = self._order
-        run = self._runner(prepared)
-        made = copy(self)
-        made.run = run_narrowed
-        made._narrowed = narrowing  # type: ignore[method-assign]
-        return made
-
     @property
     def has_order(self) -> bool:
         """Whether results are prepared before they are sent, because of their declared type."""
@@ -442,13 +406,6 @@ class Method:
         return re.sub(r"`\$\[(\d+)\]", lambda found: f"`{names[int(found[1])]}", str(error))
 
 
-def wrappers_in(decorated: Any) -> Iterator[Any]:
-    """Yields what the decorators above ``@command`` or ``@query`` have made, from the outermost one on."""
-    while hasattr(decorated, METHOD) and decorated is not getattr(decorated, METHOD).made:
-        yield decorated
-        decorated = getattr(decorated, "__wrapped__", None)
-
-
 def _default_of(parameter: Parameter) -> Any:
     """Returns the default of a parameter as that of a field."""
     default = parameter.default
@@ -485,7 +442,8 @@ def _preparation(returned: Any, edition: Edition) -> Callable[[Any], Any] | None
     return _in_order if has_sets else None
 
 
-def _plain(value: Any) -> Any:
+def plain_collection(value: Any) -> Any:
+    """Returns a collection of the state as one that msgspec can encode."""
     if isinstance(value, TrackedDict):
         return value.plain()
     if isinstance(value, TrackedSequence | TrackedSet | deque):
@@ -493,7 +451,7 @@ def _plain(value: Any) -> Any:
     raise advice(NotImplementedError(f"a {type(value).__name__} cannot be sent; use a dataclass"))
 
 
-ENCODE = msgspec.msgpack.Encoder(enc_hook=_plain).encode
+ENCODE = msgspec.msgpack.Encoder(enc_hook=plain_collection).encode
 
 
 def _in_order(value: Any) -> Any:

@@ -23,8 +23,7 @@ from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, Modul
 from typing import Any, TypeAlias
 
 from paxos_rsm.objects.definition import Definition
-from paxos_rsm.objects.methods import wrappers_in
-from paxos_rsm.objects.replay.function_text import FunctionTexts
+from paxos_rsm.objects.replay.function_text import FunctionTexts, wrappers_in
 from paxos_rsm.objects.replay.syntax import is_ignored, node_of
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.models import is_model, pydantic_fields

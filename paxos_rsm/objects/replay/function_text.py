@@ -24,7 +24,7 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, TypeAlias
 from uuid import UUID
 
-from paxos_rsm.objects.methods import METHOD, wrappers_in
+from paxos_rsm.objects.methods import METHOD
 from paxos_rsm.objects.replay.dialects import STANDARD, Dialect
 from paxos_rsm.objects.replay.syntax import ANNOTATING, node_of
 from paxos_rsm.objects.state.annotations import parameters_of
@@ -195,6 +195,13 @@ class FunctionTexts:
         if isinstance(value, list | tuple | deque):
             return f"({', '.join(map(self.value, value))})"
         return ""
+
+
+def wrappers_in(decorated: Any) -> Iterator[Any]:
+    """Yields what the decorators above ``@command`` or ``@query`` have made, from the outermost one on."""
+    while hasattr(decorated, METHOD) and decorated is not getattr(decorated, METHOD).made:
+        yield decorated
+        decorated = getattr(decorated, "__wrapped__", None)
 
 
 def _is_standard(function: FunctionType) -> bool:

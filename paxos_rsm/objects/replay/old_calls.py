@@ -22,6 +22,7 @@ from paxos_rsm.objects.methods import Method
 from paxos_rsm.objects.replay.depth import USUAL, counted
 from paxos_rsm.objects.replay.determinism import leave_out_differences
 from paxos_rsm.objects.replay.forms import OwnForm, own_form
+from paxos_rsm.objects.replay.narrowed import NarrowedMethod
 from paxos_rsm.objects.replay.nondeterministic_exceptions import (
     CONCERNS_SERVER,
     fatal_in,
@@ -92,8 +93,7 @@ class OldCalls(MethodCalls):
         for name, each in self._definition.calls.items():
             if each.is_command and each.sent_as in self._names:
                 method = each.in_edition(self._edition)
-                made = method.narrowed(narrowing) if narrowing else copy(method)
-                made.needs_own_stack = method.name in self._code.setting_limit
+                made = NarrowedMethod(method, narrowing) if narrowing else copy(method)
                 if method.name in self._code.catching:
                     made.run = noticing(made.run, has_caches=self._caches.exist)
                 commands[name] = self._guarded(made, has_decimals=self._code.has_decimals)
@@ -124,7 +124,7 @@ class OldCalls(MethodCalls):
             if uses != LARGE.uses:
                 uses = LARGE.uses
                 is_limit_low = not uses % 2 and getrecursionlimit() <= CALLS_MAX
-            if is_limit_low and not method.needs_own_stack:
+            if is_limit_low and method.name not in self._code.setting_limit:
                 try:
                     answer = method.run(replicated, arguments)
                     if journal.unsettled and self._form is not None:
