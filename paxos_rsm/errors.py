@@ -74,7 +74,7 @@ class EventsLost(ClientError):
 
 
 class CommandFailed(ClientError):
-    """A method of a replicated object raised an exception that it does not declare. Its changes were undone."""
+    """A method of a replicated object raised an undeclared exception or exceeded a limit. Nothing has changed."""
 
 
 class UnreadableResult(ClientError):

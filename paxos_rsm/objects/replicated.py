@@ -150,7 +150,7 @@ class Replicated:
 
     @property
     def random(self) -> Random:
-        """Random numbers that are the same on every server. Do not use them for secrets: they can be predicted."""
+        """Random numbers that the leader seeds. Not for secrets. A command may also use ``random`` or ``secrets``."""
         return self._own_journal().random()
 
     def after(
@@ -359,18 +359,16 @@ def command(
     *, raises: Raises = (), since: int = 1, name: str = ""
 ) -> Callable[[Callable[Concatenate[S, P], R]], Declared[S, P, R]]: ...
 def command(function: Any = None, /, *, raises: Raises = (), since: int = 1, name: str = "") -> Any:
-    """Declares a method that changes the state. It is executed on every server, exactly once for each call.
+    """Declares a method that changes the state. The leader runs it, and all servers apply its changes.
 
     An exception leaves the state as it was. Exceptions listed in ``raises`` reach the caller unchanged, and all others
     become CommandFailed.
 
-    The method must be deterministic, so it must not use clocks, files or the order of a ``set``. ``self.now`` and
-    ``self.random`` are safe.
+    The method can use any Python. Its code may run more than once, for example after a leader change, but only one run
+    takes effect. So it must not send mail or charge a card. Send an event, and let a client do that work.
 
-    :param since: the version of the class in which this method is new or changed. Calls are refused until all servers
-    have that version.
-    :param name: marks this method as the old form of the named method, which has changed. Older programs still call
-    this form.
+    :param since: unnecessary in new classes. It is part of the command's name in calls, so keep an existing one.
+    :param name: the command's name in calls and timers. Use it to rename a method that older programs still call.
     """
     if function is not None:
         return _marked(function, True)

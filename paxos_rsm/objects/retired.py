@@ -2,20 +2,19 @@
 
 
 class Retired:
-    """Commands and attributes that will be removed. Declare it in the class, under any name.
+    """Names whose stored data may be dropped. Declare it in the class, under any name.
 
     ::
 
         class Inventory(Replicated):
-            colours: dict[str, str]
-            old = Retired("paint", "colours")
+            items: dict[str, Item]
+            old = Retired("colours", "Item.weight")
 
-            @command
-            def paint(self, item: str, colour: str) -> None: ...
+    A server refuses a class that lacks a stored attribute, field or enum member, unless the class retires it. The class
+    need not have the name, so an earlier version can retire what a later one added. Once all servers have this version
+    of the class, the data is gone and you can remove the ``Retired`` line.
 
-    Once all servers have this version of the class, clients can no longer call these commands, and snapshots omit these
-    attributes. You can then remove them from the class, along with the ``Retired`` line. Existing timers still call a
-    retired command.
+    You can also retire a command. Clients can then no longer call it, but pending timers still do.
     """
 
     def __init__(self, *names: str) -> None:

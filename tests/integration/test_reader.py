@@ -116,20 +116,10 @@ class Reader(Terminal):
         for line in OUTPUT.findall(block):
             assert line in self.printed, f"{line}:\n{self.printed}"
 
-    def replace_take(self, methods):
-        """Writes a new ``Inventory.take`` into the example, and starts a cluster with it."""
-        path = self.folder / "examples/inventory.py"
-        before, found, after = path.read_text().partition("    @command(raises=OutOfStock)\n")
-        assert found
-        path.write_text(f"{before}{methods}\n{after[after.index('    @query') :]}")
-        self.start_cluster("paxos-rsm cluster --object shop=examples.inventory:Inventory")
-
     def read(self, page):
         for file, language, block in blocks(page):
             if file:
                 (self.folder / file).write_text(self.here(block))
-            elif block.startswith("    @command(since=2)"):
-                self.replace_take(block)
             elif language == "python":
                 self.python(block)
             else:
