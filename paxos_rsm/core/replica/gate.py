@@ -83,6 +83,8 @@ class Gate:
         self._waiting_bytes = 0
         self.held_sessions: set[int] = set()
         """The sessions with frames that wait, or that are in the current round."""
+        self._held_timeouts: set[Timeout] = set()
+        """Timeouts are proposed every second until they are applied. The gate holds each one once."""
         self._passed: list[bytes] = []
         """Frames for the leader's queue, in order."""
         self._next_seq: dict[int, int] = {}
@@ -124,10 +126,11 @@ class Gate:
         if timeouts[0].timer == CLOCK and timeouts[0].armed > ARMINGS_MAX:  # a notice
             self._time_ms, self._is_notice_due = max(self._time_ms, timeouts[0].armed), True
             return
+        timeouts = [each for each in timeouts if each not in self._held_timeouts]
         # Leases of the store must not wait for a round.
         for needs_effect in (False, True):
             if some := [each for each in timeouts if self._machine.needs_effect(each) is needs_effect]:
-                self._admit(HeldFrame(timeouts_frame(some), Frame(timeouts=some), needs_effect))
+                self._admit(_holding(some, needs_effect))
 
     def _admit(self, held: HeldFrame) -> None:
         session = held.frame.session
@@ -135,6 +138,7 @@ class Gate:
             self._waiting.append(held)
             self._waiting_bytes += len(held.data)
             self.held_sessions.add(session)
+            self._held_timeouts.update(held.frame.timeouts)
         else:
             self._predict(held.frame)
             self._passed.append(held.data)
@@ -229,7 +233,9 @@ class Gate:
             if own or not count:
                 self._passed += _with_effects(held, own)
             if len(own) < count:
-                if own:
+                if own and frame.timeouts:  # repeating those that stay pending could fill every round
+                    self._round.insert(number + 1, _holding(frame.timeouts[len(own) :], True))
+                elif own:
                     self._stale.add(frame.session)
                 kept = number + bool(own)
                 self._waiting[:0], self._round = self._round[kept:], self._round[:kept]
@@ -240,11 +246,21 @@ class Gate:
         self._ask_turn()
 
     def _end_round(self) -> None:
-        again = [held for held in self._round if held.frame.session in self._stale] + self._waiting
-        self._phase, self._round = RoundPhase.APPLIED, []
+        again = [held for held in self._round if self._must_repeat(held.frame)] + self._waiting
+        self._phase, self._round, self._held_timeouts = RoundPhase.APPLIED, [], set()
         self._waiting, self._waiting_bytes, self.held_sessions = [], 0, set()
         for held in again:
             self._admit(held)
+
+    def _must_repeat(self, frame: Frame) -> bool:
+        if frame.session not in self._stale:
+            return False
+        info = self._sessions.session(frame.session)
+        return info is None or frame.first_seq + len(frame.commands) > info.last_seq + 1
+
+
+def _holding(timeouts: Sequence[Timeout], needs_effect: bool) -> HeldFrame:
+    return HeldFrame(timeouts_frame(timeouts), Frame(timeouts=timeouts), needs_effect)
 
 
 def _with_effects(held: HeldFrame, effects: Sequence[bytes]) -> Iterable[bytes]:
