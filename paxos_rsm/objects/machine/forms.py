@@ -75,6 +75,8 @@ class Form(msgspec.Struct, frozen=True, omit_defaults=True):
     """The values of the class constants that commands use (``tagged.py``). They count until the next form begins."""
     variants: dict[str, Variant] = {}
     """Those of the first values of attributes. If one changes, such as ``maxlen``, the attribute gets the new one."""
+    required: list[str] = []
+    """The fields without a constant default, as ``Class.name``."""
 
     def sizes(self) -> dict[str, int]:
         """Returns how many elements the attributes with a declared size keep. This, too, may change with a form."""
@@ -109,6 +111,12 @@ class ClassForm:
             edition=int(NEWEST),
             constants=dict(self._constants(_names_in(definition))),
             variants=self._variants(),
+            required=[
+                f"{name}.{field}"
+                for cls, name in self._classes.items()
+                for field, _ in self._types[name].fields
+                if is_record(cls) and not _has_default(cls, field)
+            ],
         )
 
     @cached_property
@@ -194,7 +202,18 @@ class ClassForm:
                 members[cls] = {member for member, _ in form.types[name].fields}
             else:
                 more_fields[cls] = new
-        return Narrowing(more_fields, members) if more_fields or members else None
+        required = [
+            (cls, field)
+            for field in sorted(set(form.required).intersection(self.lacking(form)))
+            for cls, name in self._classes.items()
+            if name == field.rpartition(".")[0]
+        ]
+        return Narrowing(more_fields, members, required) if more_fields or members or required else None
+
+    def lacking_members(self, form: Form) -> list[str]:
+        """Returns the members of enums among :meth:`lacking`."""
+        enums = {name for cls, name in self._classes.items() if issubclass(cls, Enum)}
+        return [each for each in self.lacking(form) if each.rpartition(".")[0] in enums]
 
     def _text_of(self, annotation: Any) -> str:
         """Returns the text of a type, which is the same in all versions of Python. Adds its classes to the form."""
@@ -239,6 +258,14 @@ class ClassForm:
 def class_form(definition: Definition) -> ClassForm:
     """Returns the form of a class."""
     return ClassForm(definition)
+
+
+def _has_default(cls: type, field: str) -> bool:
+    try:
+        default_of(cls, field)
+    except TypeError:
+        return False
+    return True
 
 
 def _names_in(definition: Definition) -> set[str]:

@@ -254,6 +254,7 @@ class ObjectFolder(ObjectMachine):
         self._in_order.update(self._objects)
         self._journal.armed = list(self._timers)
         self._check_timers(self._owner(timer)[TIMERS][timer].call for timer in self._timers)
+        self._check_members()
 
     def _read_objects(self, parts: Iterator[bytes]) -> None:
         attributes = msgspec.msgpack.decode(next(parts, b""), type=list[str])

@@ -502,6 +502,23 @@ class ObjectMachine(RunsRounds):
             log.warning("%s. The data is dropped", told)
         return {name.encode() for name in names}
 
+    def _check_members(self) -> None:
+        """Raises MachineFailed if a mutable record has a retired enum member. Only decoding the record shows that."""
+        members = self._own.lacking_members(self._form) if self._form and self.has_effects else []
+
+        def decoded(name: str, value: Any) -> Any:
+            self._shapes[name].parts(value, Narrowing({}, {}))
+            return value
+
+        try:
+            if members:
+                self._convert(self._shapes, decoded)
+        except (TypeError, ValueError):
+            raise MachineFailed(
+                f"the stored {self._name} still uses a retired enum member ({', '.join(members)}). Start the class "
+                f"that has it, and change those values first {MANUAL}"
+            ) from None
+
     def _begin_form(self, data: bytes, slot: int) -> None:
         """Begins to execute another form of the class, unless another server was faster."""
         number, form, first = DECODE_NEW_FORM(data)
@@ -599,6 +616,7 @@ class ObjectMachine(RunsRounds):
             earlier = [each for each in self._earlier_forms() if each.number in hashes]
             offered, agreeing = [*earlier, offered][0], {*agreeing, *(each.number for each in earlier)}
         if hashes <= agreeing or (is_first and is_alone):
+            self._check_members()  # otherwise this form would stop every server, also in each replay
             own = offered.content
             new = own.attributes.keys() - (self._shapes.keys() if self.exists else ())
             first = {
@@ -698,6 +716,7 @@ class ObjectMachine(RunsRounds):
             raise self._other_state(error) from None
         self._replace(restored)
         self._check_timers(self._timer_calls())
+        self._check_members()
 
     def _timer_calls(self) -> Iterable[bytes]:
         return [scheduled.call for scheduled in vars(self.object)[TIMERS].values()]

@@ -1,7 +1,7 @@
 """Leaves out what is new in the classes of values, while some servers do not know it yet."""
 
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from copy import copy
 from enum import Enum
 from functools import partial
@@ -29,14 +29,19 @@ class Narrowing:
         self,
         more_fields: Mapping[type, list[str]],
         members: Mapping[type, set[str]],
+        required: Collection[tuple[type, str]] = (),
         *,
         refuses: bool = False,
     ) -> None:
-        """``more_fields``: the new fields of classes. ``members``: the earlier members of enums."""
+        """``more_fields``: the new fields of classes. ``members``: the earlier members of enums.
+
+        ``required``: retired fields without which the earlier classes cannot make a value.
+        """
         self._more_fields = more_fields
         self._members = members
         self._refuses = refuses
-        self.refusing = self if refuses else Narrowing(more_fields, members, refuses=True)
+        self._required = dict(required) if refuses else {}
+        self.refusing = self if refuses else Narrowing(more_fields, members, required, refuses=True)
         """Raises NotAgreed instead of losing anything. A new field that has its default is no loss."""
 
     def __call__(self, value: Any, prepared: Callable[[Any], Any] = lambda value: value) -> Any:
@@ -46,6 +51,8 @@ class Narrowing:
         """
         value = prepared(value)
         cls, narrowed = type(value), partial(self, prepared=prepared)
+        if cls in self._required:
+            raise NotAgreed(f"not all servers have retired {self._required[cls]} yet")
         if cls in (list, set, frozenset, deque, tuple):
             return cls(map(narrowed, value))
         if cls is dict:

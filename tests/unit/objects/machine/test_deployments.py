@@ -206,3 +206,37 @@ def test_a_timer_without_its_command_stays_pending(servers, caplog):
     servers.restart(0, more=REMIND)
     assert servers.time_out(1)
     assert servers.get("'reminded' in self.items, len(self._timers)") == ["(True, 0)"] * 2
+
+
+@pytest.mark.parametrize("record", RECORDS)
+def test_a_record_without_a_retired_field_is_refused_while_other_servers_require_it(monkeypatch, record):
+    servers = Servers(monkeypatch, f"{record}\n    weight: int", False)
+    retired = {"record": record, "more": "old = Retired('Item.weight')"}
+    servers.restart(0, **retired)
+    with pytest.raises(InvalidArgument, match=r"Item\.weight"):
+        servers.call("put", "nut")
+
+    servers.deploy(**retired)
+    servers.call("put", "nut")
+    assert servers.get("self.items['nut'].name") == ["nut"] * 2
+
+
+def test_a_member_of_an_enum_can_be_retired_only_if_no_value_has_it(servers):
+    retired = {"more": "old = Retired('Size.BIG')"}
+    servers.deploy(member="BIG = 2")
+    servers.call("run", "self.items['nut'] = Item(name='nut', size=Size.BIG)")
+    with pytest.raises(MachineFailed, match="enum"):
+        servers.restart(0, **retired)
+
+    servers.call("put", "nut")
+    servers.deploy(**retired)
+    assert servers.get("self.items['nut'].size") == ["Size.SMALL"] * 2
+
+
+def test_a_form_that_would_stop_all_servers_is_not_announced(monkeypatch):
+    servers = Servers(monkeypatch, RECORDS[0], False)
+    servers.deploy(member="BIG = 2")
+    servers.restart(1, more="old = Retired('Size.BIG')")
+    servers.call("run", "self.items['nut'] = Item(name='nut', size=Size.BIG)")
+    with pytest.raises(MachineFailed, match=r"Size\.BIG"):
+        servers.machines[1].announcements({VERSION: 1}, lambda: {VERSION: ()})
