@@ -432,6 +432,7 @@ class ObjectOverview(_message.Message):
     CLASS_NAME_FIELD_NUMBER: _builtins.int
     COUNT_FIELD_NUMBER: _builtins.int
     MEMORY_BYTES_FIELD_NUMBER: _builtins.int
+    TIMERS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """as in --object; empty: the object of --machine"""
     class_name: _builtins.str
@@ -440,6 +441,8 @@ class ObjectOverview(_message.Message):
     """of the objects in a folder; otherwise 1"""
     memory_bytes: _builtins.int
     """estimated from a sample"""
+    timers: _builtins.int
+    """pending timers and leases"""
     def __init__(
         self,
         *,
@@ -447,10 +450,11 @@ class ObjectOverview(_message.Message):
         class_name: _builtins.str = ...,
         count: _builtins.int = ...,
         memory_bytes: _builtins.int = ...,
+        timers: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["class_name", b"class_name", "count", b"count", "memory_bytes", b"memory_bytes", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["class_name", b"class_name", "count", b"count", "memory_bytes", b"memory_bytes", "name", b"name", "timers", b"timers"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

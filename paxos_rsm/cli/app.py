@@ -36,6 +36,7 @@ COMMANDS = {
     },
     "Custom state machines": {
         "call": "data.call.call",
+        "object": "data.objects.objects",
         "submit": "data.machine.submit",
         "query": "data.machine.query",
     },

@@ -219,6 +219,8 @@ class ObjectOverview:
     """Number of objects in a folder; otherwise 1."""
     memory_bytes: int
     """Estimated from a sample."""
+    timers: int = 0
+    """Number of pending timers and leases."""
 
 
 @dataclass(frozen=True, slots=True)

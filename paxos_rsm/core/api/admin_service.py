@@ -78,7 +78,8 @@ class AdminService:
             found: dict[str, Any] = {
                 name: machine
                 for name, machine in getattr(store, "objects", {}).items()
-                if caller is None or store.query_refusal(caller, b"\0%s\0" % name.encode()) is None
+                if not machine.is_deleted
+                and (caller is None or store.query_refusal(caller, b"\0%s\0" % name.encode()) is None)
             }
         else:
             found = {"": store} if hasattr(store, "is_own_form") else {}
@@ -86,7 +87,11 @@ class AdminService:
         for name, machine in found.items():
             cls, (count, size) = type(machine.object), machine.size()
             title = f"{cls.__module__}:{cls.__qualname__}"
-            listed.append(pb.ObjectOverview(name=name, class_name=title, count=count, memory_bytes=size))
+            listed.append(
+                pb.ObjectOverview(
+                    name=name, class_name=title, count=count, memory_bytes=size, timers=machine.timer_count()
+                )
+            )
         return listed
 
     def status(self, *, with_members: bool = True) -> pb.StatusResponse:

@@ -95,7 +95,7 @@ class Speculation:
         """Undoes the changes after these versions, and keeps the others. Returns whether the objects have them now."""
         for name, marks in self._marks.items():
             machine = self._objects[name]
-            if machine.state_version != versions[name] and versions[name] in marks:
+            if name in versions and machine.state_version != versions[name] and versions[name] in marks:
                 machine.end(max(marks[versions[name]], 0), undo=True)
             machine.end(-1, undo=False)
         self._marks = {}

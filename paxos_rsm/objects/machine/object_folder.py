@@ -19,10 +19,13 @@ from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.slices import cut
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.folder import Folder, Placed
+from paxos_rsm.objects.json_state import state_to_json
+from paxos_rsm.objects.json_values import JsonReader
 from paxos_rsm.objects.machine.caches import Caches
 from paxos_rsm.objects.machine.calls import MethodCalls
-from paxos_rsm.objects.machine.object_machine import ObjectMachine, framed, unframed
-from paxos_rsm.objects.methods import refusal
+from paxos_rsm.objects.machine.object_machine import MISSING, ObjectMachine, framed, unframed
+from paxos_rsm.objects.machine.operations import DUMP, OPERATION, FolderDump, replace_state
+from paxos_rsm.objects.methods import RETURNED, refusal
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.containers import ANYTHING, NodePlace, TrackedDict
 from paxos_rsm.objects.state.effects import Effect, PatchWriter
@@ -93,7 +96,7 @@ class ObjectFolder(ObjectMachine):
         answers = []
         for index, command in enumerate(commands, at.index):
             name, _, call = command.partition(b"\0")
-            if not name:
+            if not name and not call.startswith(OPERATION):
                 answers += self._folder_calls.execute(self._folder, [call], [(at.slot, index)])
             elif call.startswith(b"_"):
                 answers.append(self._calls.not_callable(call))  # before `_change`, which writes to the object
@@ -106,9 +109,9 @@ class ObjectFolder(ObjectMachine):
     def _run(self, call: bytes, position: tuple[int, int]) -> list[bytes]:
         return self._calls.execute(self.object, [call], [position])
 
-    def title_of(self, call: bytes | Timeout) -> str:
-        """See ObjectMachine."""
-        return super().title_of(call.partition(b"\0")[2] if isinstance(call, bytes) else call)
+    def _addressed(self, call: bytes) -> tuple[str, bytes]:
+        name, _, rest = call.partition(b"\0")
+        return name.decode(errors="replace"), rest
 
     def _change(self, name: str, run: Callable[[], R]) -> R:
         """Executes a command of an object, which is :attr:`object` meanwhile."""
@@ -143,6 +146,8 @@ class ObjectFolder(ObjectMachine):
     def query(self, request: bytes) -> bytes:
         """See ObjectMachine."""
         name, _, call = request.partition(b"\0")
+        if call == DUMP:
+            return self._dump(name.decode(errors="replace"))
         if not name:
             return self._folder_calls.query(self._folder, call, self.executor.limit_query)
         placed: Placed | None = self._objects.get(name.decode(errors="replace"))
@@ -190,6 +195,55 @@ class ObjectFolder(ObjectMachine):
 
         if effect.name:
             self._change(effect.name, patch_object)
+        elif effect.timers_made > vars(self.object)[TIMERS_MADE]:
+            self._count_timers_from(effect.timers_made)
+        for step in effect.steps:
+            self._patch(step)
+
+    # ---- dump, load and delete -----------------------------------------------------------------------------
+
+    def _document(self, name: str) -> dict[str, Any] | None:
+        if not name:
+            objects = {each: self._document(each) for each in self._in_order}
+            return {"objects": objects, "timers_made": vars(self.object)[TIMERS_MADE]}
+        placed: Placed | None = self._objects.get(name)
+        return None if placed is None else state_to_json(self._definition, placed.object)
+
+    def _load(self, name: str, document: Any) -> Effect:
+        if not name:
+            return self._load_all(JsonReader().read(document, FolderDump, "$"))
+        self._journal.begin_notes()
+        self._change(name, lambda: replace_state(self.object, document, self._shapes))
+        return self._effect(RETURNED)
+
+    def _load_all(self, dump: FolderDump) -> Effect:
+        self._count_timers_from(timers_made := max(dump.timers_made, vars(self.object)[TIMERS_MADE]))
+        steps = [self._delete(name) for name in list(self._in_order)]
+        for name, document in dump.objects.items():
+            try:
+                if not name or "\0" in name:
+                    raise ValueError("no object can have this name")
+                steps.append(self._load(name, document))
+            except (TypeError, ValueError) as error:
+                raise ValueError(f"objects[{name[:100]!r}]: {error}") from None
+        return Effect(RETURNED, [], list(self._timers), timers_made=timers_made, steps=steps)
+
+    def _count_timers_from(self, timers_made: int) -> None:
+        first = vars(self.object)
+        self._journal.record(first.__setitem__, TIMERS_MADE, first[TIMERS_MADE])
+        first[TIMERS_MADE] = timers_made
+
+    def _delete(self, name: str) -> Effect:
+        if not name:
+            return super()._delete(name)
+        self._journal.begin_notes()
+        if not self._folder.delete(name):
+            raise ValueError(MISSING)
+        return self._effect(RETURNED)
+
+    def timer_count(self) -> int:
+        """See ObjectMachine."""
+        return len(self._timers)
 
     # ---- timers and forms ----------------------------------------------------------------------------------
 
@@ -303,6 +357,8 @@ class _Timers(TrackedDict):
         all_timers.content.update(dict.fromkeys(timers.content, name))
 
     def __setitem__(self, timer: int, scheduled: Any) -> None:
+        if (owner := self._all.get(timer, self._name)) != self._name:
+            raise ValueError(f"timers: the object {owner!r} has the id {timer}; choose an unused one")
         super().__setitem__(timer, scheduled)
         self._all[timer] = self._name
 

@@ -1,5 +1,6 @@
 """The state machine of a replicated object."""
 
+import json
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
@@ -28,10 +29,20 @@ from paxos_rsm.machines.base import (
 )
 from paxos_rsm.machines.effects import StateVersion
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.json_state import state_to_json
 from paxos_rsm.objects.machine.caches import Caches
-from paxos_rsm.objects.machine.calls import MethodCalls, failure
+from paxos_rsm.objects.machine.calls import MethodCalls, OutOfTime, failure
 from paxos_rsm.objects.machine.executor import Job
 from paxos_rsm.objects.machine.forms import FIRST_VERSION, ClassForm, Form, class_form
+from paxos_rsm.objects.machine.operations import (
+    DELETE,
+    DUMP,
+    LOAD,
+    OPERATION,
+    collected,
+    document_in,
+    replace_state,
+)
 from paxos_rsm.objects.machine.rounds import EffectPart, RunsRounds
 from paxos_rsm.objects.methods import RETURNED, Outcome, refusal
 from paxos_rsm.objects.packing import LEFT_OUT, PackingFailed
@@ -51,6 +62,7 @@ EPOCH = datetime.fromtimestamp(0, UTC)
 LENGTH_BYTES = 4
 LEASES, TIMERS = "_Replicated__leases", "_timers"
 
+MISSING = "that object does not exist"
 MANUAL = "(docs/build/changing-a-class.md)"
 FORMED = 1 << 31
 """Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
@@ -103,7 +115,9 @@ class ObjectMachine(RunsRounds):
         """New commands of this class. They are refused while the log does not say the form: others may lack them."""
         self.state_version: StateVersion
         self.changed_form_at = 0
-        """The last slot in which this server has replaced one form by another."""
+        """The last slot in which this server has replaced one form by another, or has deleted the object."""
+        self._upload: list[bytes] = []
+        """The parts of the last load that this server has received as the leader."""
         self._activate(NO_VERSION)
         self._pending_reported: set[str] = set()
         self.packing_error = ""
@@ -152,6 +166,8 @@ class ObjectMachine(RunsRounds):
 
     def query(self, request: bytes) -> bytes:
         """Executes a query of the object. If it begins with "?", the answer stays empty until the result is true."""
+        if request == DUMP:
+            return self._dump("")
         return self._calls.query(self.object, request, self.executor.limit_query)
 
     @property
@@ -214,7 +230,9 @@ class ObjectMachine(RunsRounds):
         return isinstance(work, bytes) or (work.timer > 0 and self._edition >= Edition.EFFECTS)
 
     def _job_of(self, work: bytes | Timeout, _caller: Caller | None) -> Job | None:
-        return Job([("", work)]) if self.has_effects else None
+        call = self.for_executor(work) if isinstance(work, bytes) else work
+        stopped = "is not possible with --machine; load a dump into a new cluster" if call == DELETE else ""
+        return Job([("", call)], stopped=stopped) if self.has_effects else None
 
     def apply_effects(
         self, _caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
@@ -242,8 +260,9 @@ class ObjectMachine(RunsRounds):
             return None
         mark = self.begin()
         answer = self.apply_effect(effect, at)
-        self._set_version(version)
-        self._journal.end(mark)
+        if self.exists:
+            self._set_version(version)
+            self._journal.end(mark)
         return answer
 
     def _set_version(self, version: StateVersion) -> None:
@@ -264,9 +283,12 @@ class ObjectMachine(RunsRounds):
             return b"", Outcome.RETURNED
         mark = self.begin()
         try:
-            effect = self.record(call, seed, stopped)
+            if isinstance(call, bytes) and not stopped and self._addressed(call)[1].startswith(OPERATION):
+                effect = self._operate(*self._addressed(call))
+            else:
+                effect = self.record(call, seed, stopped)
             if unknown := self._not_in_form and self._not_in_form.intersection(
-                _attributes_in(effect.patches)
+                _attributes_in(chain(effect.patches, *(each.patches for each in effect.steps)))
             ):
                 raise NotAgreed(
                     f"{self._name}.{min(unknown).decode()} is retired, or not all servers have it yet"
@@ -305,8 +327,16 @@ class ObjectMachine(RunsRounds):
 
     def title_of(self, call: bytes | Timeout) -> str:
         """Returns ``Class.method`` for a call or the timeout of a running timer."""
-        data = call if isinstance(call, bytes) else self._owner(call.timer)[TIMERS][call.timer].call
+        data = (
+            self._addressed(call)[1]
+            if isinstance(call, bytes)
+            else self._owner(call.timer)[TIMERS][call.timer].call
+        )
         return f"{self._name}.{_name_in(data)[:100].decode(errors='replace')}"
+
+    def _addressed(self, call: bytes) -> tuple[str, bytes]:
+        """Splits a call into the name of an object in a folder, if any, and the rest."""
+        return "", call
 
     def _effect(self, answer: bytes) -> Effect:
         patches = PatchWriter(vars(self.object), self._definition.shapes).patches()
@@ -315,9 +345,13 @@ class ObjectMachine(RunsRounds):
     def apply_effect(self, data: bytes, at: Position) -> bytes:
         """Applies an encoded effect to the state in which it was recorded, and returns its answer. Runs no command."""
         journal, effect = self._journal, DECODE_EFFECT(data)
+        if effect.clears:
+            self.clear()
+            self.is_deleted, self.changed_form_at = True, at.slot
+            return RETURNED + b"%d" % at.slot
         journal.at, journal.checksum = (at.slot, at.index), crc32(data, journal.checksum)
-        if self._lacking:
-            effect.patches = _without(self._lacking, effect.patches)
+        for each in (effect, *effect.steps) if self._lacking else ():
+            each.patches = _without(self._lacking, each.patches)
         mark = journal.begin_from_log()
         self._patch(effect)
         journal.end(mark)
@@ -327,6 +361,58 @@ class ObjectMachine(RunsRounds):
     def _patch(self, effect: Effect) -> None:
         apply_patches(vars(self.object), self._definition.shapes, effect.patches)
         self._caches.clear(self.object)
+
+    # ---- dump, load and delete (operations.py) -------------------------------------------------------------
+
+    def _dump(self, name: str) -> bytes:
+        try:
+            return self.executor.limit_query(self._dumped, self, name.encode(), False)
+        except OutOfTime as error:
+            return failure(f"the dump {error}")
+        except Exception as error:
+            return failure(f"the dump raised {type(error).__name__}: {error}")
+
+    def _dumped(self, _machine: object, name: bytes, **_options: bool) -> bytes:
+        document = None if self.is_deleted else self._document(name.decode())
+        return refusal(MISSING) if document is None else RETURNED + json.dumps(document).encode()
+
+    def _document(self, _name: str) -> dict[str, Any] | None:
+        return state_to_json(self._definition, self.object)
+
+    def for_executor(self, call: bytes) -> bytes:
+        """Returns a call as the executor needs it. Only the leader calls this."""
+        if OPERATION not in call or not (rest := self._addressed(call)[1]).startswith(OPERATION):
+            return call
+        return call.removesuffix(rest) + collected(rest, self._upload)
+
+    def _operate(self, name: str, call: bytes) -> Effect:
+        """Does what :meth:`record` does, for a call of an operator."""
+        mark = self.begin()
+        try:
+            if call.startswith(LOAD):
+                return self._load(name, document_in(call))
+            return self._delete(name) if call == DELETE else Effect(RETURNED, [], [])
+        except MemoryError:
+            raise
+        except Exception as error:  # also of a validator
+            self.end(mark, undo=True)
+            return Effect(refusal(f"{error}. The state has not changed"), [], [])
+        finally:
+            self._journal.notes = None
+            self._journal.loans.clear()
+            self._caches.clear(self.object)
+
+    def _load(self, _name: str, document: Any) -> Effect:
+        self._journal.begin_notes()
+        replace_state(self.object, document, self._shapes)
+        return self._effect(RETURNED)
+
+    def _delete(self, _name: str) -> Effect:
+        return Effect(RETURNED, [], [], clears=True)
+
+    def timer_count(self) -> int:
+        """Returns the number of pending timers and leases."""
+        return len(vars(self.object)[TIMERS])
 
     # ---- time and versions ---------------------------------------------------------------------------------
 
@@ -464,6 +550,8 @@ class ObjectMachine(RunsRounds):
         """The attributes and fields of the form that the class lacks. This server drops them."""
         self._form = form
         self._edition = edition
+        self.is_deleted = False
+        """Whether this server has applied a delete, and has had no command since. Not part of the state."""
         self.has_effects = form is not None and edition >= Edition.EFFECTS
         """Whether the log has the effects of this object's commands."""
         self.state_version = 0, 0, 0
@@ -605,7 +693,9 @@ class ObjectMachine(RunsRounds):
         A machine that is alone must work from the beginning. So its first form is that of the first caller, and members
         with another one stop. Beside a store, an object begins to exist when all members have the same form.
         """
-        if self._is_current:
+        if self.has_effects or self.is_deleted:
+            version = NO_VERSION  # a deposed leader's notice must not create a deleted object again
+        if self._is_current or self.is_deleted:
             return Timeout(timer, version)
         hashes = set(others()[timer])
         is_first = not self.exists and NO_FORM not in hashes

@@ -14,7 +14,7 @@ The store and the objects share the numbers of timers. Each object has a range o
 determines. The highest one stands for the object's VERSION (see the example in base.py). The object's own timers 1, 2,
 ... count down from there.
 
-With access control, calls need the permission for the key ``objects/NAME``.
+With access control, calls need the permission for the key ``objects/NAME``. Operations need the root role.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -51,7 +51,8 @@ from paxos_rsm.machines.kv.types import KvTxnResult, Put, Range, Txn
 from paxos_rsm.machines.kv.validation import check
 from paxos_rsm.machines.slices import SliceReader, Slices
 from paxos_rsm.objects.machine.executor import Job
-from paxos_rsm.objects.machine.object_machine import LENGTH_BYTES, ObjectMachine, framed
+from paxos_rsm.objects.machine.object_machine import LENGTH_BYTES, MISSING, ObjectMachine, framed
+from paxos_rsm.objects.machine.operations import DELETE, OPERATION
 from paxos_rsm.objects.machine.rounds import RunsRounds
 from paxos_rsm.objects.methods import Outcome, refusal
 
@@ -121,10 +122,10 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         self, command: bytes, effect: bytes | None, at: Position, caller: Caller | None
     ) -> bytes | None:
         """Returns the answer to a call. None: its effect is stale."""
-        name, machine, call = self._called(command)
+        _, machine, call = self._called(command)
         if isinstance(machine, bytes):
             return machine
-        if refused := self._refused(name, caller, at.slot):
+        if refused := self._refused(command, caller, at.slot):
             return refused
         if effect is None or not machine.has_effects:
             return machine.apply(call, at)
@@ -146,12 +147,13 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         if machine is None or shown.encode() != name:
             return name, refusal(f"there is no object {shown!r}; name it with --object on all servers"), b""
         if is_command and not machine.exists:
-            return name, refusal(f"not all servers have the object {shown!r} yet"), b""
+            told = MISSING if call == DELETE else f"not all servers have the object {shown!r} yet"
+            return name, refusal(told), b""
         return name, machine, inner + b"\0" + call if slash else call
 
     def _refused(
         self,
-        name: bytes,
+        request: bytes,
         caller: Caller | None,
         slot: int,
         *,
@@ -160,9 +162,13 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     ) -> bytes:
         if caller is None:
             return b""
-        key = b"objects/" + name
+        key = b"objects/" + request[1:].partition(b"\0")[0]
         needed = Range(key) if is_read else Put(key, b"")
-        error = self.refusal(caller, needed, slot, is_repeated=is_repeated)
+        error = self.access.may_administer(caller) if _is_operation(request) else None
+        if error is None:
+            error = self.refusal(caller, needed, slot, is_repeated=is_repeated)
+        elif self.on_check is not None:
+            self.on_check(caller, needed, error, slot)
         return b"" if error is None else refusal(error.message)
 
     def _transaction(self, data: bytes) -> tuple[bytes, Txn, list[bytes]] | bytes:
@@ -174,6 +180,8 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         command = self._codec.decode(txn, self._ops_max)
         if not calls or not isinstance(command, Txn):
             return refusal("calls of objects can only be part of a transaction")
+        if any(map(_is_operation, calls)):
+            return refusal("a transaction cannot load or delete objects")
         return txn, command, calls
 
     def _transact(
@@ -188,11 +196,11 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         txn, command, calls = parsed
         machines: list[ObjectMachine] = []
         for call in calls:
-            name, machine, _ = self._called(call)
+            _, machine, _ = self._called(call)
             if isinstance(machine, bytes):
                 return machine  # executes nothing, like servers without objects
             outdated = refusal(OLD_REVISION.message)
-            if self._refused(name, caller, at.slot, is_repeated=True) == outdated:
+            if self._refused(call, caller, at.slot, is_repeated=True) == outdated:
                 return outdated  # The client repeats the transaction.
             machines.append(machine)
         if (
@@ -251,14 +259,20 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
             if not (self._allows(caller, parsed[1]) and conditions_hold(self._store, parsed[1])):
                 return None
             requests = parsed[2]
-        for name, machine, call in map(self._called, requests):
-            if isinstance(machine, bytes) or (
-                caller and not self._allows(caller, Put(b"objects/" + name, b""))
-            ):
+        for request in requests:
+            name, machine, call = self._called(request, is_command=False)
+            if isinstance(machine, bytes) or (caller and not self._may_call(caller, name, request)):
+                break
+            if not machine.exists:
+                machine.is_deleted &= request.endswith(DELETE)  # the notice of this round then creates it
                 break
             if machine.has_effects:
-                job.calls.append((self._names[machine], call))
+                job.calls.append((self._names[machine], machine.for_executor(call)))
         return job if job.calls else None
+
+    def _may_call(self, caller: Caller, name: bytes, request: bytes) -> bool:
+        lacks_root = _is_operation(request) and self.access.may_administer(caller) is not None
+        return not lacks_root and self._allows(caller, Put(b"objects/" + name, b""))
 
     def _allows(self, caller: Caller | None, command: Put | Txn) -> bool:
         """Checks a permission without an entry in the audit log."""
@@ -285,7 +299,7 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     def query_refusal(self, caller: Caller, request: bytes) -> bytes | None:
         if not request.startswith(b"\0"):
             return super().query_refusal(caller, request)
-        return self._refused(request[1:].partition(b"\0")[0], caller, 0, is_read=True) or None
+        return self._refused(request, caller, 0, is_read=True) or None
 
     def has_changed(self) -> bool:
         return True in [machine.has_changed() for machine in self.objects.values()]  # asks each of them
@@ -412,6 +426,10 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     def running_digest(self) -> bytes:
         hashes = [machine.running_digest() for machine in self._existing().values()]
         return super().running_digest() + b"".join(hashes)
+
+
+def _is_operation(request: bytes) -> bool:
+    return request.startswith(OPERATION, request.find(b"\0", 1) + 1)
 
 
 def _timers_of(name: str) -> int:

@@ -49,6 +49,10 @@ class Effect(msgspec.Struct, array_like=True):
     """Whether that object does not exist afterwards."""
     timers_made: int = 0
     """The folder's count of timers afterwards."""
+    steps: "list[Effect]" = []
+    """For the load of a whole folder: the effects on its objects."""
+    clears: bool = False
+    """Whether it deletes the object or folder that ``--object`` names."""
 
     def encoded(self) -> bytes:
         return ENCODE(self)

@@ -1,0 +1,151 @@
+"""``object``: list, dump, load, delete. The servers have the classes, so this machine needs none."""
+
+import asyncio
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from paxos_rsm.cli.connect import REDIAL_PAUSE_S, run
+from paxos_rsm.cli.failures import Failure
+from paxos_rsm.cli.files import InputPath, read_json_text
+from paxos_rsm.cli.options import GlobalOptions, command_group, subcommand
+from paxos_rsm.cli.output import print_json, print_table
+from paxos_rsm.util.units import human_bytes
+
+if TYPE_CHECKING:
+    from paxos_rsm.client import AsyncClient
+
+
+@command_group("object")
+def objects() -> None:
+    """Inspect, repair and remove replicated objects.
+
+    NAME is an object, a folder (carts/), an object in a folder (carts/42), or '' for the object of --machine.
+    With access control, dump, load and delete need the root role.
+
+    Examples:
+      paxos-rsm object list
+      paxos-rsm object dump shop > shop.json
+      paxos-rsm object load shop shop.json
+    """
+
+
+@subcommand("list", objects)
+def list_(settings: GlobalOptions) -> None:
+    """List the objects with their classes, estimated sizes and pending timers.
+
+    Examples:
+      paxos-rsm object list
+    """
+    found = run(settings, lambda client: client.overview()).objects
+    if settings.write_out == "json":
+        print_json(list(map(asdict, found)))
+        return
+    rows = [
+        [
+            each.name or "''",
+            each.class_name,
+            str(each.count),
+            human_bytes(each.memory_bytes),
+            str(each.timers),
+        ]
+        for each in found
+    ]
+    print_table(["NAME", "CLASS", "OBJECTS", "SIZE", "TIMERS"], rows, right=["OBJECTS", "SIZE", "TIMERS"])
+
+
+@subcommand("dump", objects)
+@click.argument("name")
+def dump(settings: GlobalOptions, name: str) -> None:
+    """Print the state of an object at one moment as JSON, with its timers and events.
+
+    Examples:
+      paxos-rsm object dump shop > shop.json
+    """
+    prefix = _prefix(name)
+    import msgspec
+
+    from paxos_rsm.objects.machine.operations import DUMP
+
+    click.echo(msgspec.json.format(_result(run(settings, lambda client: client.query(prefix + DUMP)))))
+
+
+@subcommand("load", objects)
+@click.argument("name")
+@click.argument("file", type=InputPath())
+def load(settings: GlobalOptions, name: str, file: Path) -> None:
+    """Check a dump against the class, and replace the state of an object with it atomically.
+
+    Attributes that FILE lacks get their initial values. A FILE of - is standard input.
+
+    Examples:
+      paxos-rsm object load shop shop.json
+    """
+    prefix, text = _prefix(name), read_json_text(file)
+    from paxos_rsm.objects.machine.operations import load_calls
+
+    async def send(client: "AsyncClient") -> None:
+        for call in load_calls(text):
+            _result(await client.submit(prefix + call))
+
+    run(settings, send)
+    click.echo(f"Loaded {name or 'the object'}")
+
+
+@subcommand("delete", objects)
+@click.argument("name")
+def delete(settings: GlobalOptions, name: str) -> None:
+    """Delete an object with its timers. Servers can then start without it, or with other types.
+
+    The next command of the object creates it again, so stop its programs first.
+
+    Examples:
+      paxos-rsm object delete shop
+    """
+    prefix = _prefix(name)
+    from paxos_rsm.objects.machine.operations import DELETE
+
+    async def send(client: "AsyncClient") -> list[str]:
+        """Returns the members that have no snapshot without the object."""
+        slot = int(_result(await client.submit(prefix + DELETE)) or 0)
+        deadline = asyncio.get_running_loop().time() + settings.command_timeout_s
+        while True:
+            behind = [row for row in await client.status() if row.snapshot_slot < slot]
+            if all(row.error for row in behind) or asyncio.get_running_loop().time() > deadline:
+                return [row.name or row.endpoint for row in behind]
+            await asyncio.sleep(REDIAL_PAUSE_S)
+
+    if behind := run(settings, send):
+        click.echo(
+            f"Warning: {', '.join(behind)} may still store {name}. Let them catch up before you change their class "
+            "or --object",
+            err=True,
+        )
+    click.echo(f"Deleted {name}")
+
+
+def _prefix(name: str) -> bytes:
+    """Returns the beginning of the requests for an object. Raises Failure if objects need a missing package."""
+    try:
+        import paxos_rsm.objects  # noqa: F401
+    except ModuleNotFoundError as error:
+        raise Failure(str(error)) from None
+    return b"\0%s\0" % name.encode(errors="replace") if name else b""
+
+
+def _result(answer: bytes) -> bytes:
+    from paxos_rsm.objects.methods import RETURNED, Outcome
+
+    if answer.startswith(RETURNED):
+        return answer[1:]
+    if not answer or answer[0] not in (Outcome.REFUSED, Outcome.FAILED):
+        raise Failure("the servers have no such object; see `paxos-rsm object list`")
+    told = answer[1:].decode(errors="replace")
+    # The refusals of 0.2.0, which later servers repeat until all are upgraded.
+    if told.endswith("begin with an underscore") or "'_object dump'" in told:
+        raise Failure(
+            "this command needs a paxos_rsm later than 0.2.0 on all servers; finish the upgrade first"
+        )
+    raise Failure(told)

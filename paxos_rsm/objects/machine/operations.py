@@ -1,0 +1,82 @@
+"""The calls of ``paxos-rsm object``. DUMP is a query. The others run in the executor and have ordinary effects.
+
+Their names begin with an underscore, so servers refuse them before ``Edition.EFFECTS``. A document is compressed and
+sent in parts: a PART for each one but the last, and then LOAD. Only the leader collects them, outside the state. If the
+leader changes meanwhile, the checksum of the compressed document is wrong, and the load fails.
+"""
+
+import zlib
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.json_state import LEASES, TIMERS, TIMERS_MADE, state_from_json, stored
+from paxos_rsm.objects.json_values import Unread, json_in
+from paxos_rsm.objects.replicated import Replicated
+from paxos_rsm.objects.state.events import Events
+from paxos_rsm.objects.state.journal import Journal, Mutation
+from paxos_rsm.objects.state.loans import store_loans
+from paxos_rsm.objects.state.stack import with_room
+
+OPERATION = b"_object "
+DUMP, PART, LOAD, DELETE = (OPERATION + name + b"\0" for name in (b"dump", b"part", b"load", b"delete"))
+INDEX_BYTES = 4
+UPLOAD_PART_BYTES = 256 * 1024
+
+
+@dataclass(frozen=True)
+class FolderDump:
+    objects: dict[str, Unread]
+    timers_made: int = 0
+
+
+def load_calls(text: str) -> Iterator[bytes]:
+    """Yields the calls that load a JSON document."""
+    data = zlib.compress(text.encode())
+    for index, at in enumerate(range(0, len(data), UPLOAD_PART_BYTES)):
+        end = at + UPLOAD_PART_BYTES
+        yield (PART if end < len(data) else LOAD) + index.to_bytes(INDEX_BYTES, "big") + data[at:end]
+
+
+def collected(call: bytes, upload: list[bytes]) -> bytes:
+    """Adds the part in a call to ``upload``. Returns the call for the executor, where LOAD has all parts."""
+    if not call.startswith((PART, LOAD)):
+        return call
+    data = call.partition(b"\0")[2]
+    upload[int.from_bytes(data[:INDEX_BYTES], "big") :] = [data[INDEX_BYTES:]]
+    return b"".join([LOAD, *upload]) if call.startswith(LOAD) else PART
+
+
+def document_in(call: bytes) -> Any:
+    """Returns the document of a collected LOAD. Raises ValueError."""
+    try:
+        return json_in(zlib.decompress(call.removeprefix(LOAD)).decode())
+    except zlib.error:
+        raise ValueError("a leader change or another load has interrupted the upload; try again") from None
+
+
+def replace_state(replicated: Replicated, document: Any, agreed: Collection[str]) -> None:
+    """Changes an object as a command does. ``agreed``: the attributes that all servers have.
+
+    Timer IDs and the positions of events never go back, because programs may still hold them.
+    """
+    definition, state = definition_of(type(replicated)), vars(replicated)
+    journal: Journal = state["_journal"]
+    journal.loans.clear()  # the application may have read the object
+    values = state_from_json(definition, document)
+    values[TIMERS_MADE] = max(values[TIMERS_MADE], state[TIMERS_MADE])
+    for timer in list(state[TIMERS]):
+        Replicated.cancel(replicated, timer)
+    for name, value in with_room(stored, definition, values, journal).items():
+        shape, present = definition.shapes[name], state[name]
+        if name in (TIMERS, LEASES):  # a folder tracks its timers through this container
+            present.update(values[name])
+        elif isinstance(value, Events) and value.position < present.position:
+            continue
+        elif name in agreed or shape.parts(value) != shape.parts(present):
+            journal.record(state.__setitem__, name, present)
+            journal.note(state, Mutation.SET, name, value)
+            state[name] = value
+    journal.armed += values[TIMERS]
+    store_loans(state, definition.shapes)
