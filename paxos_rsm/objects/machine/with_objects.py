@@ -369,8 +369,12 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         ]
 
     def strict_notices(self) -> Sequence[BeginStrict]:
-        """See StrictStateMachine."""
-        return [each for timers, machine in self._by_timer.items() for each in machine.strict_notices(timers)]
+        """See StrictStateMachine. A notice about an object that does not exist would stop the members that lack it."""
+        return [
+            each
+            for name, machine in self._existing().items()
+            for each in machine.strict_notices(_timers_of(name))
+        ]
 
     def _is_reserved(self, timer: int) -> bool:
         """Whether an object may give this number to a timer."""
