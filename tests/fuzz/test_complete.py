@@ -60,6 +60,7 @@ NOT_FROM_OUTSIDE = {
     "objects.state.encodings:Encoding.decode": "abstract",
     "objects.state.loans:_restore": "undoes changes to a collection, and reads no bytes",
     "celery:_restore": "reads one time with datetime.fromisoformat, and restarts the entry if that fails",
+    "objects.machine.operations:collected": "any bytes are an index, and the executor checks the joined parts",
     "objects.packing:Packing.pack": "unpacks what it has just packed",
     "core.replica.founding:restore_initial": "passes on the result of read_slices",
     "core.replica.loop:ReplicaLoop._restore": "calls SnapshotKeeper.restore",

@@ -693,7 +693,7 @@ class ObjectMachine(RunsRounds):
         A machine that is alone must work from the beginning. So its first form is that of the first caller, and members
         with another one stop. Beside a store, an object begins to exist when all members have the same form.
         """
-        if self.has_effects or self.is_deleted:
+        if self.is_deleted or (self.has_effects and not is_alone):
             version = NO_VERSION  # a deposed leader's notice must not create a deleted object again
         if self._is_current or self.is_deleted:
             return Timeout(timer, version)
