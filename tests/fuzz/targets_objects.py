@@ -93,14 +93,16 @@ def _object_calls(name, cls):
 
 def _effects(name, cls):
     """Returns the target with the effects of a class. A server stops if it cannot apply one."""
-    calls = DrawnCalls(cls)
+    calls, machine, restored = DrawnCalls(cls), with_effects(cls), ObjectMachine(cls())
+    empty = list(machine.snapshot())
 
     def make(rng):
-        [effect] = effects_of(with_effects(cls), [calls.command(rng, 1, 1)])
+        machine.restore(empty)
+        [effect] = effects_of(machine, [calls.command(rng, 1, 1)])
         return take(effect), effect
 
     def take(data):
-        machine, restored = with_effects(cls), ObjectMachine(cls())
+        machine.restore(empty)
         if not (answers := machine.apply_effects(None, [b""], [data], AT)):
             raise Answered("stale")
         restored.restore(machine.snapshot())

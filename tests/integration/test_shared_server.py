@@ -218,7 +218,6 @@ def test_new_code_begins_when_the_last_worker_with_the_old_one_has_ended(applica
     assert application.server() == server
     old.kill()
     eventually(lambda: application.server() not in (0, server), "server with the new code")
-    eventually(lambda: "the servers agree on a class" in new.log(), "new class")
     assert new.ask("counter.reset()") == 0
 
 

@@ -54,7 +54,8 @@ class RunsRounds(ABC):
 
     def use_executor(self, executor: Executor) -> None:
         """Replaces the executor that runs in this process."""
-        for machine in (self, *self.objects.values()):
+        self.executor = executor
+        for machine in self.objects.values():
             machine.executor = executor
 
     @abstractmethod
