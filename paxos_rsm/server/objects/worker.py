@@ -162,6 +162,7 @@ def _work(
     try:
         _limit_memory(memory_bytes)
         for machine in objects.values():
+            machine.may_drop_data = True  # the server has decided that already
             if receive():
                 machine.restore(iter(receive, b""))
             elif machine.exists:
