@@ -76,7 +76,7 @@ def test_the_strict_rules_begin_once_when_all_members_are_up_and_know_them():
 @pytest.mark.parametrize("kind", [ObjectMachine, ObjectFolder])
 def test_objects_beside_the_store_get_them_when_they_exist_and_keep_them_in_snapshots(kind):
     machine, other = (StoreWithObjects(KvCodec(), {"one": kind(Replicated())}) for _ in range(2))
-    machine.time_out(machine.strict_notices(), Position(1, 0))
+    assert not machine.strict_notices()
     machine.time_out([Timeout(timer, 1) for timer in machine.versions], Position(2, 0))
     earlier = list(machine.snapshot())
     assert machine.strict_notices()
