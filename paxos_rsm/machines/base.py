@@ -211,7 +211,7 @@ class TimedStateMachine(StateMachine, Protocol):
 #
 # The form alone decides what an object executes, so the same happens without ``since``, with version 1 throughout.
 # Without forms, the new command would work from the first ``Timeout(VERSION, 2)`` on. A ``BeginStrict(VERSION,
-# STRICT)`` is added to the notices until it is executed. FORMED and STRICT are in object_machine.py. Beside a store,
+# STRICT)`` is added to the notices until it is executed. FORMED and STRICT are in objects/machine/. Beside a store,
 # each object has its own timer in the place of VERSION (objects/machine/with_objects.py).
 
 CLOCK = -1

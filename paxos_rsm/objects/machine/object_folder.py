@@ -23,8 +23,9 @@ from paxos_rsm.objects.json_state import state_to_json
 from paxos_rsm.objects.json_values import JsonReader
 from paxos_rsm.objects.machine.caches import Caches
 from paxos_rsm.objects.machine.calls import MethodCalls
-from paxos_rsm.objects.machine.object_machine import MISSING, ObjectMachine, framed, unframed
+from paxos_rsm.objects.machine.object_machine import MISSING, ObjectMachine
 from paxos_rsm.objects.machine.operations import DUMP, OPERATION, FolderDump, replace_state
+from paxos_rsm.objects.machine.stored_object import framed, unframed
 from paxos_rsm.objects.methods import RETURNED, refusal
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.containers import ANYTHING, NodePlace, TrackedDict

@@ -51,9 +51,10 @@ from paxos_rsm.machines.kv.types import KvTxnResult, Put, Range, Txn
 from paxos_rsm.machines.kv.validation import check
 from paxos_rsm.machines.slices import SliceReader, Slices
 from paxos_rsm.objects.machine.executor import Job
-from paxos_rsm.objects.machine.object_machine import LENGTH_BYTES, MISSING, ObjectMachine, framed
+from paxos_rsm.objects.machine.object_machine import MISSING, ObjectMachine
 from paxos_rsm.objects.machine.operations import DELETE, OPERATION
 from paxos_rsm.objects.machine.rounds import RunsRounds
+from paxos_rsm.objects.machine.stored_object import LENGTH_BYTES, framed
 from paxos_rsm.objects.methods import Outcome, refusal
 
 TIMER_BITS = 31

@@ -6,7 +6,7 @@ records a hash of the code in the file ``machine``. After a crash, there may be 
 refused. New members must not execute the old commands either. So a server with changed code removes them from its log.
 The hashes are those of bytecode. After an upgrade of Python, hashes of the source decide instead.
 
-For replicated objects, the log itself says which form of the class counts (``objects/machine/object_machine.py``). The
+For replicated objects, the log itself says which form of the class counts (``objects/machine/stored_object.py``). The
 record only matters if the log comes from an earlier release and does not say it yet. Then a command that changed
 without a new version is always refused, because the other servers may still execute its earlier form.
 """

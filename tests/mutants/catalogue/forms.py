@@ -8,7 +8,7 @@ ANY_UPGRADE = "tests/unit/objects/machine/test_any_upgrade.py::test_servers_agre
 FORMS = (
     Mutant(
         name="new-commands-before-all-have-them",
-        at="objects.machine.object_machine:ObjectMachine._activate",
+        at="objects.machine.stored_object:StoredObject._activate",
         old="{name.encode() for name in form.commands}",
         new="set(definition.calls)",
         rule="a call is executed only in a form that all members have",
@@ -17,7 +17,7 @@ FORMS = (
     ),
     Mutant(
         name="new-attributes-before-all-have-them",
-        at="objects.machine.object_machine:ObjectMachine._activate",
+        at="objects.machine.stored_object:StoredObject._activate",
         old="form.attributes",
         new="definition.shapes",
         rule="snapshots and digests have the active form",
@@ -26,7 +26,7 @@ FORMS = (
     ),
     Mutant(
         name="new-fields-before-all-have-them",
-        at="objects.machine.object_machine:ObjectMachine._activate",
+        at="objects.machine.stored_object:StoredObject._activate",
         old="own_form(definition, edition).narrowing(form)",
         new="None",
         rule="snapshots and digests have the active form",
@@ -44,7 +44,7 @@ FORMS = (
     ),
     Mutant(
         name="the-form-is-not-in-snapshots",
-        at="objects.machine.object_machine:ObjectMachine._header",
+        at="objects.machine.stored_object:StoredObject._header",
         old="self._form is None",
         new="True",
         rule="the active form is in the log and in snapshots",
@@ -53,7 +53,7 @@ FORMS = (
     ),
     Mutant(
         name="late-forms-count",
-        at="objects.machine.object_machine:ObjectMachine._begin_form",
+        at="objects.machine.stored_object:StoredObject._begin_form",
         old="number != self._forms_begun + 1",
         new="False",
         rule="a form counts only if its number follows that of the active one",
@@ -62,7 +62,7 @@ FORMS = (
     ),
     Mutant(
         name="first-values-of-the-own-class",
-        at="objects.machine.object_machine:ObjectMachine._begin_form",
+        at="objects.machine.stored_object:StoredObject._begin_form",
         old="own[name] != first[name]",
         new="False",
         rule="new attributes begin with the values in the log",
@@ -71,7 +71,7 @@ FORMS = (
     ),
     Mutant(
         name="a-form-begins-while-a-member-lacks-it",
-        at="objects.machine.object_machine:ObjectMachine.announcement",
+        at="objects.machine.stored_object:StoredObject.announcement",
         old="hashes <= {self._own.number, offered.number} or (is_first and is_alone)",
         new="True",
         rule="a form begins when all members have it",

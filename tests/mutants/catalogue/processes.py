@@ -134,7 +134,7 @@ PROCESSES = (
     ),
     Mutant(
         name="the-strict-rules-are-not-in-snapshots",
-        at="objects.machine.object_machine:ObjectMachine._read",
+        at="objects.machine.stored_object:StoredObject._read",
         old='"strict" in header',
         new="False",
         rule=THROUGH_LOG,

@@ -8,7 +8,8 @@ from paxos_rsm.machines.base import VERSION, NewForm, Timeout
 from paxos_rsm.objects import Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
-from paxos_rsm.objects.machine.object_machine import FORMED, ObjectMachine
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.stored_object import FORMED
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import NEWEST, Edition
 from tests.unit.objects.rounds import AT, call, proposal

@@ -1,0 +1,543 @@
+"""The state of a replicated object: the form that the log gives it, and its snapshots."""
+
+import logging
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from decimal import getcontext
+from functools import partial
+from hashlib import blake2b
+from typing import Any, TypeVar
+
+import msgspec
+
+from paxos_rsm.errors import MachineFailed
+from paxos_rsm.machines.base import (
+    NO_FORM,
+    NO_VERSION,
+    VERSION,
+    NewForm,
+    Timeout,
+)
+from paxos_rsm.machines.effects import StateVersion
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.caches import Caches
+from paxos_rsm.objects.machine.calls import MethodCalls
+from paxos_rsm.objects.machine.forms import ClassForm, Form, class_form
+from paxos_rsm.objects.machine.rounds import EffectPart
+from paxos_rsm.objects.packing import LEFT_OUT, PackingFailed
+from paxos_rsm.objects.replicated import Replicated
+from paxos_rsm.objects.state.constants import with_constants
+from paxos_rsm.objects.state.containers import ENCODE
+from paxos_rsm.objects.state.editions import NEWEST, Edition
+from paxos_rsm.objects.state.journal import Journal, View
+from paxos_rsm.objects.state.loans import store_loans
+from paxos_rsm.objects.state.narrowing import Narrowing
+from paxos_rsm.objects.state.shapes import encodable, encoded, with_variant
+from paxos_rsm.objects.state.sizes import estimated_bytes
+from paxos_rsm.objects.state.value_caches import without_filling
+
+LENGTH_BYTES = 4
+LEASES, TIMERS = "_Replicated__leases", "_timers"
+MANUAL = "(docs/build/changing-a-class.md)"
+FORMED = 1 << 31
+"""Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
+FIRST_BYTES_MAX = 64 * 1024
+"""Largest first value of an attribute in the log. For a larger one, each server takes the value in its class."""
+DECODE_NEW_FORM = msgspec.msgpack.Decoder(tuple[int, Form, dict[str, list[bytes]]]).decode
+"""The number of the form, the form, and the first values of its attributes."""
+
+T = TypeVar("T")
+
+log = logging.getLogger(__name__)
+
+
+class StoredObject:
+    """The base of ObjectMachine.
+
+    The log says which form of the class counts (``forms.py``). The state has no other attributes and fields than that.
+    The form also names an edition. Before ``Edition.EFFECTS``, every server runs every command (``replay/``).
+
+    A snapshot is a sequence of parts, each after its length: the header, then for each attribute its elements
+    in lists, and an empty part. The header is a map, so that later versions can add to it.
+    """
+
+    def __init__(self, replicated: Replicated) -> None:
+        self._definition = definition_of(type(replicated))
+        self._name = self._definition.name
+        self.objections = self._definition.objections
+        self._caches = Caches(replicated)
+        self._decimal_context = getcontext().copy()
+        self._has_strict_notice = False
+        self._queries_changed = 0
+        """The last form that may have changed the results of queries, so that those that wait are repeated."""
+        self.version = self._definition.version
+        self.versions = {VERSION: self.version}
+        self._own = class_form(self._definition)
+        self.accepts_changes = False
+        """Whether changed commands may replay a log of an earlier edition."""
+        self.may_drop_data = False
+        """Whether stored attributes and fields that the class lacks are dropped with a warning, as in development."""
+        self.changed: Callable[[], str] = str
+        """Returns why this class cannot continue a state of which the log does not say the form. Empty: it can."""
+        self.withheld: Collection[str] = ()
+        """New commands of this class. They are refused while the log does not say the form: others may lack them."""
+        self.state_version: StateVersion
+        self.changed_form_at = 0
+        """The last slot in which this server has replaced one form by another, or has deleted the object."""
+        self._activate(NO_VERSION)
+        self.packing_error = ""
+        """Why the last snapshot does not have the form that the class declares."""
+        self._take(replicated)
+        self._journal.checksum = 0  # ignores initial values: a newer class may have more
+        self.forms = {VERSION: self._own.number}
+
+    def _with_constants(self, function: Callable[..., T]) -> Callable[..., T]:
+        return with_constants(self._definition.cls, self._constants, function)
+
+    def _take(self, replicated: Replicated) -> None:
+        missing = self._definition.shapes.keys() - vars(replicated).keys()
+        if missing:
+            raise TypeError(f"{self._name}.{min(missing)} has no value; set it in __init__")
+        self.object = replicated
+        self._journal: Journal = vars(replicated)["_journal"]
+        store_loans(vars(replicated), self._definition.shapes)  # of the constructor
+        self._tell_journal()
+        self._journal.lock()
+        self._seen: tuple[int, ...] | None = None
+        """The last command at the last call of :meth:`has_changed`. None: the state is new."""
+
+    def _tell_journal(self) -> None:
+        """Tells the journal what all servers can do, so that the object does not do more."""
+        self._journal.narrowing = self._narrowing
+        # Servers of the first release have no forms.
+        self._journal.all_are_newest = self._form is not None or not self.exists
+        self._journal.is_strict = self._has_strict_notice or self._edition >= Edition.EFFECTS
+        self._journal.edition = self._edition
+        self._journal.sizes = {} if self._form is None else self._form.sizes()
+
+    @property
+    def has_form(self) -> bool:
+        """Whether the log says the form of the class."""
+        return self._form is not None
+
+    def is_own_form(self, number: int) -> bool:
+        """Whether a hash of a form is that of this class, in any edition."""
+        return number == self._own.number or any(each.number == number for each in self._earlier_forms())
+
+    def _earlier_forms(self) -> list[ClassForm]:
+        from paxos_rsm.objects.replay.old_calls import earlier_form
+
+        editions = () if self._definition.has_records else (Edition.FIRST, Edition.PLAIN_PYTHON)
+        return [earlier_form(self._definition, each) for each in editions]
+
+    @property
+    def exists(self) -> bool:
+        """Whether the log says that all members have the class."""
+        return self._log_version > NO_VERSION
+
+    def clear(self) -> None:
+        """Resets the state, as if the object had never been created."""
+        self._activate(NO_VERSION)
+        self._has_strict_notice = False
+        self._replace(type(self.object)())
+        self._journal.checksum = 0
+
+    def _replace(self, other: Replicated) -> None:
+        """Gives the object the state of another one. Values that its methods have cached are removed."""
+        state, new = vars(self.object), vars(other)
+        state.update(new)
+        for cached in state.keys() - new.keys():
+            del state[cached]
+        self._caches.clear(self.object)
+        self._take(self.object)
+
+    def _check_timers(self, calls: Iterable[bytes]) -> None:
+        """Reports timers of an earlier edition that call a missing command, or raises MachineFailed."""
+        names = set() if self.has_effects else set(map(name_in, calls))
+        for name in sorted(names - self._calls.commands.keys()):
+            told = f"a timer calls {self._name}.{name.decode()}, which this class does not have"
+            if not self.accepts_changes and (self._form is None or name.decode() in self._form.commands):
+                raise MachineFailed(
+                    f"{told}. Keep the command until the timer has run out. If it has another name now, declare it "
+                    f"with @command(name={name.decode()!r})"
+                )
+            log.error("%s. Nothing is executed", told)
+
+    # ---- forms ----------------------------------------------------------------------------------------------
+
+    def _activate(self, version: int, form: Form | None = None, forms_begun: int = 0) -> None:
+        """Begins to do what all servers with a form can do. Without one, they have at least this version."""
+        definition, own = self._definition, self._own
+        if form is not None and form.edition > NEWEST:
+            raise MachineFailed(f"the cluster runs {self._name} with a newer paxos_rsm; upgrade this server")
+        if form is None and version > self.version:
+            raise MachineFailed(
+                f"the cluster uses version {version} of {self._name}, and this server has version {self.version}; "
+                "install the newer code on it"
+            )
+        if form is None and version != NO_VERSION and (changed := self.changed()):
+            raise MachineFailed(changed)
+        edition = Edition(form.edition) if form else NEWEST if version == NO_VERSION else Edition.FIRST
+        if edition < Edition.EFFECTS:
+            from paxos_rsm.objects.replay.old_calls import OldCalls, checked_form
+
+            own = checked_form(definition, form, accepts_changes=self.accepts_changes)
+        elif form is not None and (wrong := "; ".join(own.changed_types(form))):
+            raise MachineFailed(
+                f"this class does not fit the stored data: {wrong}. To change a type, start the earlier class, dump "
+                f"the object, and load it again {MANUAL}"
+            )
+        self._lacking = self._check_lacking(own.lacking(form) if form else ())
+        """The attributes and fields of the form that the class lacks. This server drops them."""
+        self._form = form
+        self._edition = edition
+        self.is_deleted = False
+        """Whether this server has applied a delete, and has had no command since. Not part of the state."""
+        self.has_effects = form is not None and edition >= Edition.EFFECTS
+        """Whether the log has the effects of this object's commands."""
+        self.state_version = 0, 0, 0
+        self.parts: list[EffectPart] = []
+        """The first parts of a large effect."""
+        self._narrowing = None if form is None else own.narrowing(form)
+        self._constants = {} if form is None else own.other_constants(form)
+        """The values that the log has for constants, where the class has others."""
+        self._forms_begun = forms_begun
+        """Number of forms that the log has begun. A NewForm counts only if it has the next number."""
+        self._is_current = form == self._own.content
+        self.accepts_changes &= not self._is_current
+        self._log_version = version
+        """The version that all servers had when the last command was sent. NO_VERSION before the first notice."""
+        self._shapes = {
+            name: shape for name, shape in definition.shapes.items() if not form or name in form.attributes
+        }
+        """The attributes that all servers have."""
+        self._not_in_form = {name.encode() for name in definition.shapes.keys() - self._shapes.keys()}
+        arguments = definition, self._caches, self._decimal_context, self._constants
+        if edition < Edition.EFFECTS:
+            self._calls: MethodCalls = OldCalls(*arguments, form, version, self.withheld)
+        else:
+            self._caches.watch_near_class(has_other_constants=bool(self._constants))
+            self._calls = MethodCalls(*arguments)
+
+    def _check_lacking(self, names: Collection[str]) -> set[bytes]:
+        """Raises MachineFailed if stored attributes or fields that the class lacks would be lost unintentionally."""
+        if lost := sorted(set(names) - self._definition.retired):
+            told = f"the stored {self._name} has {', '.join(lost)}, which this class lacks"
+            if not self.may_drop_data:
+                raise MachineFailed(
+                    f"{told}. To drop the data, declare Retired({', '.join(map(repr, lost))}) in the class. To rename "
+                    f"it, start the earlier class, dump the object, and load it again {MANUAL}"
+                )
+            log.warning("%s. The data is dropped", told)
+        return {name.encode() for name in names}
+
+    def _check_members(self) -> None:
+        """Raises MachineFailed if a mutable record has a retired enum member. Only decoding the record shows that."""
+        members = self._own.lacking_members(self._form) if self._form and self.has_effects else []
+
+        def decoded(name: str, value: Any) -> Any:
+            self._shapes[name].parts(value, Narrowing({}, {}))
+            return value
+
+        try:
+            if members:
+                self._convert(self._shapes, decoded)
+        except (TypeError, ValueError):
+            raise MachineFailed(
+                f"the stored {self._name} still uses a retired enum member ({', '.join(members)}). Start the class "
+                f"that has it, and change those values first {MANUAL}"
+            ) from None
+
+    def _begin_form(self, data: bytes, slot: int) -> None:
+        """Begins to execute another form of the class, unless another server was faster."""
+        number, form, first = DECODE_NEW_FORM(data)
+        if number != self._forms_begun + 1:
+            return
+        known = self._shapes if self.exists else {}
+        edition, constants = self._edition, self._constants
+        variants, types = ({}, {}) if self._form is None else (self._form.variants, self._form.types)
+        if self.exists and form.edition >= Edition.EFFECTS:
+            self.changed_form_at = slot
+        self._activate(form.version, form, number)
+        self.state_version = 0, slot, number  # no ballot has the round 0
+        self._tell_journal()
+        shapes, journal = self._definition.shapes, self._journal
+        new = self._shapes.keys() - known.keys()
+        # 1. The values change to the edition of the form.
+        if self._edition == Edition.FIRST:
+            self._downgrade(new)
+        elif edition == Edition.FIRST:
+            self._convert(shapes, lambda name, value: shapes[name].upgrade(value))
+        # 2. New attributes get the first values of the log, because this server may have newer code. Retired ones get
+        # those of the class, as on a server that restores a later snapshot.
+        own = self._first_values(new & first.keys(), NEWEST)
+        parts = {name: first[name] for name in own if own[name] != first[name]}
+        if ended := known.keys() - self._shapes.keys():
+            declared = vars(type(self.object)())
+            parts |= {name: shapes[name].parts(declared[name]) for name in ended}
+        self._convert(parts, lambda name, _: shapes[name].read(parts[name], journal))
+        if TIMERS in parts:
+            journal.armed = list(vars(self.object)[TIMERS])
+        # 3. Collections get the `maxlen` or the default that the class now declares.
+        self._convert(
+            [name for name in self._shapes if form.variants.get(name) != variants.get(name)],
+            lambda name, value: with_variant(form.variants.get(name), shapes[name], value, journal),
+        )
+        # 4. Values lose retired fields, which a later class could declare again.
+        if self.has_effects and any(
+            dict(each.fields).keys() - dict(form.types.get(name, each).fields).keys()
+            for name, each in types.items()
+        ):
+            narrowing = self._narrowing or Narrowing({}, {})
+            self._convert(
+                self._shapes.keys() - {TIMERS, LEASES, "_timers_made"},
+                lambda name, value: shapes[name].read(shapes[name].parts(value, narrowing), journal),
+            )
+        self._caches.end_queries()
+        if (edition, constants, variants) != (self._edition, self._constants, form.variants):
+            self._seen, self._queries_changed = None, number
+        log.info("the servers agree on a class", extra={"class": self._name, "number": number})
+
+    def _convert(self, attributes: Collection[str], convert: Callable[[str, Any], Any]) -> None:
+        """Replaces the values of attributes. ``convert`` gets the name and the value."""
+        state = vars(self.object)
+        state |= {name: convert(name, state[name]) for name in attributes}
+
+    def _downgrade(self, attributes: Collection[str]) -> None:
+        self._convert(attributes, lambda name, value: self._shapes[name].downgrade(value, self._journal))
+
+    def _first_values(self, attributes: Iterable[str], edition: int) -> dict[str, list[bytes]]:
+        """Returns the encoded values of attributes that no command has changed yet."""
+        state, shapes = vars(self.object), self._definition.shapes
+        values = {
+            name: state[name] if edition else shapes[name].downgrade(state[name], self._journal)
+            for name in attributes
+        }
+        return {name: shapes[name].parts(value, self._narrowing) for name, value in values.items()}
+
+    def announcements(
+        self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
+    ) -> Sequence[Timeout]:
+        """See FormedStateMachine."""
+        return [self.announcement(VERSION, versions[VERSION], others)]
+
+    def announcement(
+        self,
+        timer: int,
+        version: int,
+        others: Callable[[], Mapping[int, Collection[int | None]]],
+        *,
+        is_alone: bool = True,
+    ) -> Timeout:
+        """Returns what to put before commands: the version, or the form of this class if all members have it.
+
+        A machine that is alone must work from the beginning. So its first form is that of the first caller, and members
+        with another one stop. Beside a store, an object begins to exist when all members have the same form.
+        """
+        if self.is_deleted or (self.has_effects and not is_alone):
+            version = NO_VERSION  # a deposed leader's notice must not create a deleted object again
+        if self._is_current or self.is_deleted:
+            return Timeout(timer, version)
+        hashes = set(others()[timer])
+        is_first = not self.exists and NO_FORM not in hashes
+        offered = self._own
+        agreeing = {offered.number}
+        if not self.exists and hashes - {offered.number, NO_FORM, None}:
+            # A new object need not wait for the end of a rolling upgrade.
+            earlier = [each for each in self._earlier_forms() if each.number in hashes]
+            offered, agreeing = [*earlier, offered][0], {*agreeing, *(each.number for each in earlier)}
+        if hashes <= agreeing or (is_first and is_alone):
+            self._check_members()  # otherwise this form would stop every server, also in each replay
+            own = offered.content
+            new = own.attributes.keys() - (self._shapes.keys() if self.exists else ())
+            first = {
+                name: parts
+                for name, parts in self._first_values(new, own.edition).items()
+                if _size(parts) < FIRST_BYTES_MAX
+            }
+            return NewForm(timer, FORMED + own.version, ENCODE((self._forms_begun + 1, own, first)))
+        return Timeout(timer, NO_VERSION if is_first else version)
+
+    # ---- snapshots -----------------------------------------------------------------------------------------
+
+    def snapshot(self) -> Iterator[bytes]:
+        """Returns the state as of this call, in parts."""
+        packing, header = self._definition.packing, self._header()
+        self.packing_error = ""
+        computed: Collection[str] | None = packing.computed
+        if self._form is not None:
+            computed = self._form.computed and [
+                name for name in self._form.computed if name in packing.computed
+            ]
+        elif packing.since > (self._log_version if self.exists else self.version):
+            computed = None
+        if packing.only_read or computed is None:
+            return self._parts(self._view(), header)
+        nothing: dict[str, bytes] = {}
+        header["left_out"] = self._unless_wrong(
+            nothing, self._with_constants(packing.leave_out), self.object, self._shapes, computed
+        )
+        return self._parts(self._view(), header, lambda part: self._unless_wrong(part, packing.pack, part))
+
+    def _header(self) -> dict[str, Any]:
+        journal = self._journal
+        header: dict[str, Any] = {
+            "version": self._log_version,
+            "time_ms": journal.time_ms,
+            "checksum": journal.checksum,
+        }
+        if self._has_strict_notice:
+            header["strict"] = True
+        if self.has_effects:
+            header |= {
+                "state_version": self.state_version,
+                "parts": [*self.parts],
+                "lacking": sorted(self._lacking),
+            }
+        if self._form is None:
+            return header
+        return header | {
+            "version": FORMED + self._log_version,
+            "form": self._form,
+            "number": self._forms_begun,
+        }
+
+    def _unless_wrong(self, automatic: T, pack: Callable[..., T], *arguments: Any) -> T:
+        """Returns the result of ``pack``, or ``automatic`` if the author of the class has made a mistake."""
+        try:
+            return pack(*arguments)
+        except PackingFailed as error:
+            if not self.packing_error:
+                log.error("%s. The snapshot has the automatic form", error)
+            self.packing_error = str(error)
+            return automatic
+
+    def _view(self) -> View:
+        state, narrowing = vars(self.object), self._narrowing
+        return self._journal.view(
+            {name: encodable(state[name], shape, narrowing) for name, shape in self._shapes.items()}
+        )
+
+    def _parts(
+        self, view: View, header: dict[str, Any], pack: Callable[[bytes], bytes] = bytes
+    ) -> Iterator[bytes]:
+        yield framed(ENCODE(header | {"attributes": list(view.fields)}))
+        for name, value in view.fields.items():
+            is_left_out = name in header.get("left_out", ())
+            for part in [LEFT_OUT] if is_left_out else map(pack, encoded(value, view)):
+                yield framed(part)
+                yield b""  # lets the server do other work
+            yield framed(b"")
+
+    def restore(self, chunks: Iterable[bytes]) -> None:
+        """Replaces the state. Attributes that the snapshot does not have get their first values.
+
+        Raises MachineFailed if the snapshot is damaged, or if its types are not those of the class.
+        """
+        restored = type(self.object)()
+        store_loans(vars(restored), self._definition.shapes)
+        try:
+            without_filling(partial(self._read, unframed(chunks), restored))
+        except PackingFailed as error:
+            raise MachineFailed(
+                f"{error}. If the class has changed, first start this server with the earlier code and only_read=True "
+                "(docs/build/objects.md, Smaller snapshots)"
+            ) from None
+        except (TypeError, ValueError, LookupError, RecursionError) as error:
+            raise self._other_state(error) from None
+        self._replace(restored)
+        self._check_timers(self._timer_calls())
+        self._check_members()
+
+    def _timer_calls(self) -> Iterable[bytes]:
+        return [scheduled.call for scheduled in vars(self.object)[TIMERS].values()]
+
+    def _other_state(self, error: Exception) -> MachineFailed:
+        return MachineFailed(
+            f"the snapshot does not have the state of this {self._name}: {type(error).__name__}: {str(error)[:200]}"
+        )
+
+    def _read(self, parts: Iterator[bytes], restored: Replicated) -> None:
+        """Reads all parts into a new object."""
+        packing, state = self._definition.packing, vars(restored)
+        journal: Journal = state["_journal"]
+        header: dict[str, Any] = msgspec.msgpack.decode(next(parts, b""), type=dict[str, Any])
+        if "form" in header:
+            form = msgspec.convert(header["form"], Form)
+            self._activate(form.version, form, int(header["number"]))
+        else:
+            self._activate(int(header["version"]))
+        self._has_strict_notice = "strict" in header
+        if self._form is None:
+            self._check_lacking(set(header["attributes"]) - self._shapes.keys())
+        elif self.has_effects:
+            self.state_version = msgspec.convert(header["state_version"], StateVersion)
+            self.parts = msgspec.convert(header["parts"], list[EffectPart])
+            if dropped := set(header["lacking"]) - self._lacking:
+                raise MachineFailed(
+                    f"the snapshot is of a server that has retired {min(dropped).decode()} of {self._name} and dropped "
+                    f"its data. Finish that deployment on all servers {MANUAL}"
+                )
+        journal.narrowing, journal.edition, shapes = self._narrowing, self._edition, self._shapes
+        left_out: dict[str, bytes] = dict(header.get("left_out", {}))
+        for name in shapes.keys() - header["attributes"] if self._edition == Edition.FIRST else ():
+            state[name] = shapes[name].downgrade(state[name], journal)
+        for name in header["attributes"]:
+            content = iter(partial(next, parts, b""), b"")
+            if name in shapes and name not in left_out:
+                state[name] = shapes[name].read(map(packing.unpack, content), journal)
+            for _ in content:
+                pass
+        for _ in parts:
+            pass
+        journal.time_ms, journal.checksum = header["time_ms"], header["checksum"]
+        journal.armed = list(state["_timers"])
+        journal.lock()
+        compute = self._with_constants(packing.compute)
+        state |= {
+            name: shapes[name].read(compute(name, shapes[name], restored, expected), journal)
+            for name, expected in left_out.items()
+            if name in shapes
+        }
+
+    def size(self) -> tuple[int, int]:
+        """Returns the number of objects, and an estimate of their memory in bytes."""
+        return 1, sum(estimated_bytes(vars(self.object)[name]) for name in self._shapes)
+
+    def digest(self) -> bytes:
+        """Returns a hash of the state, 16 bytes."""
+        digest = blake2b(digest_size=16)
+        for part in self._parts(self._view(), {}):
+            digest.update(part)
+        return digest.digest()
+
+    def running_digest(self) -> bytes:
+        """Returns a hash of the answers and of the values that were stored since the last call."""
+        checksum, self._journal.checksum = self._journal.checksum, 0
+        return checksum.to_bytes(4, "big")
+
+
+def name_in(call: bytes) -> bytes:
+    """Returns the name of the method in a call."""
+    return call.partition(b"\0")[0]
+
+
+def _size(parts: Iterable[bytes]) -> int:
+    return sum(map(len, parts))
+
+
+def framed(part: bytes) -> bytes:
+    return len(part).to_bytes(LENGTH_BYTES, "big") + part
+
+
+def unframed(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    waiting = b""
+    for chunk in chunks:
+        waiting += chunk
+        at = 0
+        while len(waiting) >= (start := at + LENGTH_BYTES):
+            end = start + int.from_bytes(waiting[at:start], "big")
+            if end > len(waiting):
+                break
+            yield waiting[start:end]
+            at = end
+        waiting = waiting[at:]
