@@ -83,6 +83,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has too little memory for a store of {{ $value | humanize1024 }}B"
+      - alert: PaxosObjectsFail
+        expr: >
+          increase(paxos_rsm_object_timer_failures_total{job=~".*paxos.*"}[10m]) > 0
+          or increase(paxos_rsm_executor_restarts_total{job=~".*paxos.*"}[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "on {{ $labels.instance }}, a timer of an object has failed or the executor has restarted"
       - alert: PaxosClocksDiffer
         expr: >
           max by (job) (paxos_rsm_time_seconds{job=~".*paxos.*"} - timestamp(paxos_rsm_time_seconds))

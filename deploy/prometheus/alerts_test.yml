@@ -28,6 +28,8 @@ tests:
       - {series: 'process_start_time_seconds{job="paxos", instance="n1"}', values: "0x60"}
       - {series: 'paxos_rsm_backup_timestamp_seconds{job="paxos", instance="n1"}', values: "0x60"}
       - {series: 'paxos_rsm_certificate_expiry_timestamp_seconds{job="paxos", instance="n1", file="a"}', values: "9e9x60"}
+      - {series: 'paxos_rsm_object_timer_failures_total{job="paxos", instance="n1", object="shop"}', values: "3x60"}
+      - {series: 'paxos_rsm_executor_restarts_total{job="paxos", instance="n1"}', values: "3x60"}
       - {series: 'paxos_rsm_divergent_members{job="paxos", instance="n1"}', values: "0x60"}
       - {series: 'paxos_rsm_file_lost_timestamp_seconds{job="paxos", instance="n1"}', values: "0x60"}
     promql_expr_test:
@@ -60,6 +62,8 @@ tests:
       - {series: 'process_start_time_seconds{job="paxos", instance="n1"}', values: "-200000x60"}
       - {series: 'paxos_rsm_backup_timestamp_seconds{job="paxos", instance="n1"}', values: "0x60"}
       - {series: 'paxos_rsm_certificate_expiry_timestamp_seconds{job="paxos", instance="n1", file="a"}', values: "90000x60"}
+      - {series: 'paxos_rsm_object_timer_failures_total{job="paxos", instance="n1", object="shop"}', values: "0+1x60"}
+      - {series: 'paxos_rsm_executor_restarts_total{job="paxos", instance="n1"}', values: "0+1x60"}
       - {series: 'paxos_rsm_divergent_members{job="paxos", instance="n1"}', values: "1x60"}
       - {series: 'paxos_rsm_file_lost_timestamp_seconds{job="paxos", instance="n1"}', values: "1x60"}
     promql_expr_test:
@@ -83,3 +87,4 @@ tests:
           - {labels: '{alertname="PaxosBackupOld"}', value: 1}
           - {labels: '{alertname="PaxosReplicasDiffer"}', value: 1}
           - {labels: '{alertname="PaxosFilesLost"}', value: 1}
+          - {labels: '{alertname="PaxosObjectsFail"}', value: 2}

@@ -10,8 +10,9 @@ OVERHEAD_BYTES = 512 << 20
 REPORT_TIMEOUT_S = 1.0
 
 
-def fitting_quota_bytes(memory_bytes: int) -> int:
+def fitting_quota_bytes(memory_bytes: int, objects_bytes: int = 0) -> int:
     """Returns the largest quota that is safe under a memory limit. The log and snapshots need as much as the store."""
+    memory_bytes = max(memory_bytes - 2 * objects_bytes, 0)  # the leader's executor has a copy of the objects
     return max((memory_bytes - OVERHEAD_BYTES) // 2, memory_bytes // 8)
 
 

@@ -333,7 +333,7 @@ class Server:
         def make_metrics() -> "Metrics":
             from paxos_rsm.server.monitoring.metrics import Metrics
 
-            return Metrics(config, replica, server, etcd, self._certificate_ends)
+            return Metrics(config, replica, server, etcd, self._certificate_ends, samples.objects)
 
         def open_channel(peer: object, certificate: Mapping[str, Any] | None) -> InnerChannel:
             return InnerChannel(server, peer, certificate)

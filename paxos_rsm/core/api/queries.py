@@ -41,6 +41,7 @@ class Queries:
     def __init__(self, replica: ReplicaHandle, machine: StateMachine, identities: Identities) -> None:
         self.loop = asyncio.get_running_loop()
         self.replica = replica
+        self.machine = machine
         self.identities = identities
         self.waiting = WaitingQueries(replica, machine)
         self.large = LargeAnswers()

@@ -22,6 +22,7 @@ from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.default_quota import fitting_quota_bytes
 from paxos_rsm.etcd.maintenance_service import ETCD_VERSION
 from paxos_rsm.etcd.services import EtcdServices
+from paxos_rsm.server.monitoring.object_figures import ObjectFigures
 from paxos_rsm.server.monitoring.slow_requests import WAITING, WITHOUT_RESULT
 from paxos_rsm.util.histogram import Histogram
 from paxos_rsm.util.memory_limit import memory_limit_bytes
@@ -54,6 +55,7 @@ class Metrics(Collector):
         clients: RpcServer,
         etcd: EtcdServices,
         certificate_ends: Mapping[str, float],
+        objects: ObjectFigures,
     ) -> None:
         """``certificate_ends`` has the expiry time of each certificate, by its file."""
         self._directory = config.directory
@@ -61,6 +63,8 @@ class Metrics(Collector):
         self._clients = clients
         self._etcd = etcd
         self._certificate_ends = certificate_ends
+        self._objects = objects
+        self._objects_bytes = 0
         self._on_loop: list[Metric] = []
         self._registry = CollectorRegistry()
         ProcessCollector(registry=self._registry)
@@ -69,6 +73,8 @@ class Metrics(Collector):
     async def text(self) -> bytes:
         """Returns all metrics."""
         self._on_loop = [*self._gauges(), *self._counters(), *self._calls(), *self._account(), *self._peers()]
+        self._objects_bytes = self._objects.memory_bytes()
+        self._on_loop += self._of_objects()
         return await asyncio.to_thread(generate_latest, self._registry)
 
     def collect(self) -> Iterator[Metric]:
@@ -82,8 +88,8 @@ class Metrics(Collector):
         )
         yield GaugeMetricFamily(
             "paxos_rsm_fitting_quota_bytes",
-            "Largest store quota that fits within the memory limit.",
-            fitting_quota_bytes(limit),
+            "Largest store quota that fits within the memory limit, beside two copies of the objects.",
+            fitting_quota_bytes(limit, self._objects_bytes),
         )
         try:
             disk = shutil.disk_usage(self._directory)
@@ -249,6 +255,34 @@ class Metrics(Collector):
             if method.started and not path.endswith(tuple(WAITING)):
                 _add(seconds, values, method.seconds)
         yield from (started, handled, seconds)
+
+    def _of_objects(self) -> Iterator[Metric]:
+        seconds = HistogramMetricFamily(
+            "paxos_rsm_object_call_seconds",
+            "Number and duration of the commands and timers that this server has run as the leader.",
+            labels=["object"],
+        )
+        failures = CounterMetricFamily(
+            "paxos_rsm_object_failures",
+            "Commands that raised an undeclared exception or exceeded a limit.",
+            labels=["object"],
+        )
+        timer_failures = CounterMetricFamily(
+            "paxos_rsm_object_timer_failures", "Timers that failed or could not run.", labels=["object"]
+        )
+        for name, counts in self._objects.call_counts().items():
+            _add(seconds, [name], counts.seconds)
+            failures.add_metric([name], counts.failures)
+            timer_failures.add_metric([name], counts.timer_failures)
+        yield from (seconds, failures, timer_failures)
+        yield CounterMetricFamily(
+            "paxos_rsm_executor_restarts",
+            "Times that the process which runs the commands of objects crashed or was killed.",
+            self._objects.restarts(),
+        )
+        yield GaugeMetricFamily(
+            "paxos_rsm_objects_bytes", "Estimated memory of the objects.", self._objects_bytes
+        )
 
     def _account(self) -> Iterator[Metric]:
         held = GaugeMetricFamily(

@@ -90,6 +90,7 @@ class OverviewBuilder:
         ends_at, certificate = min(
             ((at, file) for file, at in self._certificate_ends.items()), default=(0, "")
         )
+        timer_failures, executor_restarts = samples.objects.recent_failures()
         return pb.ServerOverview(
             status=self._admin.status(),
             samples=samples.columns(),
@@ -109,6 +110,9 @@ class OverviewBuilder:
             quota_bytes=0 if store is None else store.quota_bytes,
             quota_backend_bytes=self._tuning.quota_backend_bytes,
             memory_limit_bytes=samples.memory_limit_bytes,
+            objects_bytes=samples.objects.memory_bytes(),
+            timer_failures=timer_failures,
+            executor_restarts=executor_restarts,
             disk_free_bytes=samples.disk_free_bytes,
             disk_bytes=samples.disk_bytes,
             disk_full=state.disk_full,

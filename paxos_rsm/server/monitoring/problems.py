@@ -34,6 +34,8 @@ REMEDIES = {
     "PaxosQuotaReached": "Compact the history or delete keys, or raise the quota (`--quota-backend-bytes`)",
     "PaxosQuotaNearlyReached": "Delete keys and compact the history, or raise the quota",
     "PaxosQuotaExceedsMemory": "Give the member more memory, or restart the servers with a smaller quota",
+    "PaxosObjectsFail": "The server's log names the method and the cause. Fix the class, or raise "
+    "`--object-timeout` or `--object-memory-bytes`",
     "PaxosMemberBehind": "The member cannot keep up with the writes. Compare its CPU and disk with those of the "
     "others",
     "PaxosSlowSyncs": "Each write waits for a majority of disks. Move other work off this disk, or use a faster one",
@@ -475,15 +477,24 @@ def _of_quota(answering: Iterable[pb.ServerOverview]) -> Iterator[tuple[str, ...
         yield "PaxosQuotaNearlyReached", "", text, remedy
 
 
+def _fitting_bytes(server: pb.ServerOverview) -> int:
+    return fitting_quota_bytes(server.memory_limit_bytes, server.objects_bytes)
+
+
 def _of_memory(answering: Iterable[pb.ServerOverview]) -> Iterator[tuple[str, ...]]:
     known = (server for server in answering if server.memory_limit_bytes)
-    for server in sorted(known, key=lambda server: server.memory_limit_bytes):
-        name, fitting = server.status.name, fitting_quota_bytes(server.memory_limit_bytes)
+    for server in sorted(known, key=_fitting_bytes):
+        name, fitting = server.status.name, _fitting_bytes(server)
+        objects = f"two copies of the objects ({human_bytes(server.objects_bytes)} each)"
+        if server.objects_bytes and not fitting >> 20:
+            text = f"{name} has too little memory for {objects}, which it needs as the leader"
+            yield "PaxosQuotaExceedsMemory", name, text, "Give the member more memory, or shrink the objects"
+            return
         if (size := server.quota_bytes or server.state_bytes) > fitting:
             text = (
                 f"the {'quota' if server.quota_bytes else 'store'} of {human_bytes(size)} is too large for {name}, "
                 f"which has {human_bytes(server.memory_limit_bytes)} of memory and may be killed for lack of it"
-            )
+            ) + f". The leader also holds {objects}" * bool(server.objects_bytes)
             remedy = f"{REMEDIES['PaxosQuotaExceedsMemory']}: `--quota-backend-bytes {fitting >> 20}MiB` fits"
             yield "PaxosQuotaExceedsMemory", name, text, remedy
             return  # the remedy for the smallest member suits all
@@ -508,6 +519,11 @@ def _of_server(server: pb.ServerOverview, now_ms: int) -> Iterator[tuple[str, ..
     elif server.disk_bytes and server.disk_free_bytes < 2 * server.status.log_bytes + spare_bytes:
         left = human_bytes(server.disk_free_bytes)
         yield "PaxosDiskFillsUp", name, f"{name} has little space left on its disk: {left}"
+    if server.timer_failures or server.executor_restarts:
+        counts = (
+            f"failed timers: {server.timer_failures}, restarts of the executor: {server.executor_restarts}"
+        )
+        yield "PaxosObjectsFail", name, f"objects have failed on {name} in the last ten minutes ({counts})"
     if server.descriptors_max and server.descriptors > SHARE_MAX * server.descriptors_max:
         share = f"{100 * server.descriptors / server.descriptors_max:.0f} %"
         yield "PaxosFewDescriptors", name, f"{name} uses {share} of its file descriptors"

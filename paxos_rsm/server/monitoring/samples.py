@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm.core.api.queries import Queries
+from paxos_rsm.server.monitoring.object_figures import ObjectFigures
 from paxos_rsm.util import system
 from paxos_rsm.util.heap import return_free_memory
 from paxos_rsm.util.histogram import Histogram
@@ -57,6 +58,7 @@ class Sampler:
         self._released_bytes = self._returned_bytes = 0
         """What had left the account at the last look, and when memory was last given back."""
         self._queries, self._replica = queries, queries.replica
+        self.objects = ObjectFigures(queries.machine, queries.replica)
         self._ranges = [method for path, method in methods.items() if path.endswith(".KV/Range")]
         self._directory = directory
         self._samples: deque[dict[str, float]] = deque(maxlen=SAMPLES_MAX)
@@ -153,6 +155,7 @@ class Sampler:
             }
         )
         self._minute.append(before)
+        self.objects.take_sample()
         return now
 
 

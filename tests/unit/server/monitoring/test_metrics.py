@@ -2,8 +2,13 @@
 
 import asyncio
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from paxos_rsm.errors import CommandFailed
+from paxos_rsm.objects import Replicated, command
+from paxos_rsm.server.bootstrap.machine_loading import load_store
+from paxos_rsm.server.monitoring import object_figures
 from paxos_rsm.util.addresses import host_and_port
 from tests.stage import simulated, staged, staged_cluster
 from tests.unit.server.http_stage import LAST
@@ -56,3 +61,48 @@ async def test_a_missing_data_directory_costs_only_the_metrics_of_its_disk(tmp_p
         directory.rmdir()
         after = {sample.name for sample in await scrape(stage)}
     assert before - after == {"paxos_rsm_disk_bytes", "paxos_rsm_disk_free_bytes"}
+
+
+class Fragile(Replicated):
+    data: bytes = b""
+
+    @command
+    def fail(self) -> None:
+        raise KeyError
+
+    @command
+    def fail_later(self) -> None:
+        self.data = bytes(1_000_000)
+        self.after(0.1, self.fail)
+
+
+async def test_failures_of_objects_are_counted_and_are_a_problem_for_a_while(monkeypatch):
+    async def alerts():
+        return [each.alert for each in (await client.overview()).problems if "Objects" in each.alert]
+
+    async def values():
+        return {
+            (each.name.removeprefix("paxos_rsm_"), each.labels.get("object")): each.value
+            for each in await scrape(stage)
+        }
+
+    monkeypatch.setattr(object_figures, "RECENT_SAMPLES", 2)
+    async with staged(load_store({"a": Fragile, "b/": Fragile})) as stage, stage.client() as client:
+        before = await values()
+        with pytest.raises(CommandFailed):
+            await client.object(Fragile, "a").call(Fragile.fail)
+        assert await alerts() == []
+        await client.object(Fragile, "b/1").call(Fragile.fail_later)
+        await asyncio.sleep(1)
+        assert await alerts() == ["PaxosObjectsFail"]
+        await asyncio.sleep(11)
+        assert await alerts() == []
+        stage.machine.executor.restarts += 1
+        assert await alerts() == ["PaxosObjectsFail"]
+        after = await values()
+    names = "object_call_seconds_count", "object_failures_total", "object_timer_failures_total"
+    assert [[after[name, each] for name in names] for each in ("a", "b/")] == [[1, 1, 0], [2, 0, 1]]
+    assert after["executor_restarts_total", None] == 1
+    assert after["objects_bytes", None] == pytest.approx(1_000_000, rel=0.01)
+    lost_bytes = before["fitting_quota_bytes", None] - after["fitting_quota_bytes", None]
+    assert lost_bytes == pytest.approx(1_000_000, rel=0.01)

@@ -376,3 +376,17 @@ def test_a_quota_must_fit_the_smallest_member():
         [problem] = found(*sizes, 4096, 2048, 0)
         assert (problem.alert, problem.member) == ("PaxosQuotaExceedsMemory", "n2")
         assert "--quota-backend-bytes 768MiB" in problem.remedy
+
+
+def test_the_objects_count_twice_toward_the_memory():
+    def remedies(objects_mib):
+        sizes = {
+            "quota_bytes": 512 << 20,
+            "memory_limit_bytes": 2048 << 20,
+            "objects_bytes": objects_mib << 20,
+        }
+        return [each.remedy for each in problems_of([server(number, **sizes) for number in (1, 2, 3)], NOW)]
+
+    assert remedies(256) == []
+    assert "--quota-backend-bytes 511MiB" in remedies(257)[0]
+    assert "shrink the objects" in remedies(1024)[0]
