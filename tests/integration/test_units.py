@@ -7,10 +7,12 @@ import signal
 import sys
 import urllib.request
 from contextlib import closing
+from types import ModuleType
 
 import pytest
 
 from paxos_rsm import Client, Tls
+from paxos_rsm.errors import CommandFailed
 from paxos_rsm.testing import PortHolder
 from paxos_rsm.util import system
 from paxos_rsm.util.tls.certificates import issue, make_authority
@@ -40,6 +42,16 @@ HARDENED = KILLING.replace(
     "=@system-service\n", "=@system-service\nSystemCallFilter=~@privileged @resources\n"
 )
 """The same with what `systemd-analyze security` advises."""
+HOG = """
+from pathlib import Path
+from paxos_rsm import Replicated, command
+
+class Hog(Replicated):
+    @command
+    def allocate(self, size: int) -> str:
+        bytes(size)
+        return Path("/proc/self/oom_score_adj").read_text()
+"""
 
 
 @pytest.fixture
@@ -64,6 +76,23 @@ def alone(ports, scheme="http"):
     """Returns the settings of a cluster of one."""
     clients, peers = f"{scheme}://127.0.0.1:{ports[0]}", f"http://127.0.0.1:{ports[1]}"
     return variables(listen_client_urls=clients, listen_peer_urls=peers, initial_cluster=f"default={peers}")
+
+
+def with_hog(host):
+    """Installs a class. Returns the settings of its object."""
+    host.write("/opt/hog/hog.py", HOG)
+    return "PYTHONPATH=/opt/hog\n" + variables(object="hog=hog:Hog", object_memory_bytes=200 << 20)
+
+
+def check_containment(endpoint):
+    """A command runs in another process, which has its limits and is replaced when it ends."""
+    hog = ModuleType("hog")
+    exec(HOG, vars(hog))
+    with Client(endpoint, timeout_s=TIMEOUT_S) as client:
+        found = client.object(hog.Hog, "hog")
+        with pytest.raises(CommandFailed, match="--object-memory-bytes"):
+            found.call(hog.Hog.allocate, 1 << 30)
+        assert found.call(hog.Hog.allocate, 1) == "1000\n"
 
 
 def look_at_machine(service, client):
@@ -121,12 +150,22 @@ def test_a_server_does_all_its_work_and_is_backed_up(host, ports):
 
 @pytest.mark.parametrize("unit", [KILLING, HARDENED], ids=["copied", "hardened"])
 def test_a_server_survives_a_filter_that_kills(host, ports, unit):
-    host.write("/etc/default/paxos-rsm", alone(ports))
+    host.write("/etc/default/paxos-rsm", alone(ports) + with_hog(host))
     server = host.service(unit)
     server.start()
+    check_containment(f"127.0.0.1:{ports[0]}")
     with Client(f"127.0.0.1:{ports[0]}", timeout_s=TIMEOUT_S) as client:
         client.put("greeting", "hello")
         assert not look_at_machine(server, client).clock_is_synchronised
+    assert server.stop() == 0
+
+
+def test_the_unit_lets_a_server_contain_its_objects(host, ports):
+    assert settings_of(SERVER)["OOMPolicy"] == ["continue"], "or systemd stops the server with its executor"
+    host.write("/etc/default/paxos-rsm", alone(ports) + with_hog(host))
+    server = host.service(SERVER)
+    server.start()
+    check_containment(f"127.0.0.1:{ports[0]}")
     assert server.stop() == 0
 
 
@@ -194,7 +233,7 @@ def test_the_command_of_the_container(host, ports):
     uid, _ = steps["USER"].split(":")
     host.add_user("container", "--non-unique", "--uid", uid)
     entry, *arguments = json.loads(steps["ENTRYPOINT"]) + json.loads(steps["CMD"])
-    host.write("/etc/default/container", alone(ports))
+    host.write("/etc/default/container", alone(ports) + with_hog(host))
     unit = f"""[Service]
 User=container
 Environment={steps["ENV"].replace("$PATH", "/usr/bin:/bin").replace("2381", str(ports[2]))}
@@ -210,6 +249,7 @@ SystemCallErrorNumber=EPERM
     container = host.service(unit)
     container.start()
     container.wait_until(lambda: "serving" in container.log(), "start")
+    check_containment(f"127.0.0.1:{ports[0]}")
     with Client(f"127.0.0.1:{ports[0]}", timeout_s=TIMEOUT_S) as client:
         client.put("greeting", "hello")
         look_at_machine(container, client)
