@@ -1,4 +1,4 @@
-"""The commands in docs/operate/ work, with addresses and folders of this machine."""
+"""The commands in docs/operate/ work, with local addresses and folders, on a cluster with objects, users and TLS."""
 
 import re
 import sys
@@ -25,6 +25,20 @@ export PAXOS_RSM_ENDPOINTS=127.0.0.1:2379 PAXOS_RSM_LISTEN_CLIENT_URLS=http://12
     PAXOS_RSM_LISTEN_PEER_URLS=http://127.0.0.1:2380 PAXOS_RSM_INITIAL_ADVERTISE_PEER_URLS=http://127.0.0.1:2380
 """
 """For commands that use the default ports, which may not be free here."""
+HOSTS = "127.0.0.1,127.0.1.1,127.0.1.2,127.0.1.3,127.0.1.4"
+TLS = {"cert_file": "pki/127.0.0.1.crt", "key_file": "pki/127.0.0.1.key", "trusted_ca_file": "pki/ca.crt"}
+SHOP = """
+from paxos_rsm import Replicated, command
+
+class Inventory(Replicated):
+    stock: dict[str, int]
+
+    @command
+    def add(self, item: str, count: int) -> int:
+        self.stock[item] = self.stock.get(item, 0) + count
+        return self.stock[item]
+"""
+COUNT = "paxos-rsm call shop add bolt 0; paxos-rsm call carts/42 add bolt 0"
 
 
 @pytest.fixture
@@ -37,6 +51,7 @@ def here(tmp_path):
             text = (
                 text.replace("10.0.0.", "127.0.1.").replace("2379", str(clients)).replace("2380", str(peers))
             )
+            text = text.replace("http://", "https://")
             return re.sub(r"(?<=[ \"])/(?=var/|tmp/)", f"{tmp_path}/", text)
 
         yield replaced
@@ -49,12 +64,20 @@ def terminal(tmp_path, here):
         endpoints=here("127.0.1.1:2379"),
         dial_timeout="1m",
         command_timeout="1m",
+        object="shop=shop:Inventory,carts/=carts:Inventory",
+        client_cert_auth="true",
+        **TLS,
+        **{f"peer_{name}": file for name, file in TLS.items()},
+        cacert="pki/ca.crt",
+        cert="pki/root.crt",
+        key="pki/root.key",
     )
     yield one
     one.close()
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has 127.0.1.1 without a setting")
+@pytest.mark.timeout(600)
 def test_the_operations_page(terminal, here, tmp_path):
     def start(name):
         log = here(f" /var/log/paxos/{name}.log").strip()
@@ -67,8 +90,8 @@ def test_the_operations_page(terminal, here, tmp_path):
         return [typed(here(block.text)) for block in blocks(name) if not block.language]
 
     # The other blocks need systemd; tests/interop/test_three_machines_page.py runs them.
-    (doctor,), _, (verify,), (force,), (force_for_good,), _, _, (undelete,), (bundle,) = page(
-        "docs/operate/runbook.md"
+    (doctor,), _, (verify,), (force,), (force_for_good,), _, _, (undelete,), (remove,), (load,), (bundle,) = (
+        page("docs/operate/runbook.md")
     )
     ((top,),) = page("docs/operate/monitoring.md")
     (regular,), (save,), (status,), trial, (restore,), (bumped,) = page("docs/operate/backup.md")
@@ -79,8 +102,26 @@ def test_the_operations_page(terminal, here, tmp_path):
     (tmp_path / "var/log/paxos").mkdir(parents=True)
     for number, name in enumerate(NAMES, 1):
         (tmp_path / f"{name}.toml").write_text(here(SERVER.format(name=name, number=number)))
+    for module in ("shop.py", "carts.py"):
+        (tmp_path / module).write_text(SHOP)
+    terminal.type(
+        f"env -u PAXOS_RSM_CACERT -u PAXOS_RSM_CERT -u PAXOS_RSM_KEY paxos-rsm cert {HOSTS} --user root --to pki"
+    )
     servers = {name: start(name) for name in NAMES}
     terminal.type("paxos-rsm put greeting hello")
+    terminal.type(
+        "paxos-rsm user add root --no-password; paxos-rsm user grant-role root root; paxos-rsm auth enable"
+    )
+    eventually(lambda: terminal.run("paxos-rsm call shop add bolt 3")[0] == 0, "the objects")
+    terminal.type("paxos-rsm call carts/42 add bolt 5")
+
+    assert "Warning" not in terminal.type(remove)
+    (tmp_path / "shop.py").write_text(SHOP.replace("stock", "items") + "\n")  # Python notices another size
+    for name in NAMES:
+        terminal.kill(servers[name])
+        servers[name] = start(name)
+    eventually(lambda: terminal.run(load)[0] == 0, "the new class")
+    assert terminal.type(COUNT) == "3\n5\n"
 
     eventually(lambda: "Everything is well" in terminal.run(doctor)[1], "a healthy cluster")
     terminal.type(bundle)
@@ -94,11 +135,15 @@ def test_the_operations_page(terminal, here, tmp_path):
     assert ", 1, " in terminal.type(status), "one key"
     trying, output = terminal.start("\n".join((here(DEFAULTS), *trial)))
     logged(output, "\n1\n")
+    assert terminal.type(here(DEFAULTS), COUNT) == "3\n5\n"
     terminal.kill(trying)
     new = "var/lib/paxos/n1", "var/lib/new/n1"
     terminal.type(restore.replace(*new))
     assert "sound" in terminal.type(verify.replace(*new))
-    terminal.type(bumped.replace("...", "--data-dir bumped"))
+    terminal.type(here(DEFAULTS), bumped.replace("...", "--data-dir bumped"))
+    trying, _ = terminal.start(f"{here(DEFAULTS)}paxos-rsm server --data-dir bumped")
+    assert terminal.type(here(DEFAULTS), COUNT) == "3\n5\n"
+    terminal.kill(trying)
 
     terminal.kill(servers["n2"])
     terminal.type("rm -r var/lib/paxos/n2")
@@ -111,6 +156,7 @@ def test_the_operations_page(terminal, here, tmp_path):
 
     terminal.type("paxos-rsm put app/mode fast", "paxos-rsm del --prefix app/")
     assert "to bring back: 1" in terminal.type(undelete)
+    assert terminal.type(f"export PAXOS_RSM_ENDPOINTS={here('127.0.1.4:2379')}", COUNT) == "3\n5\n"
 
     terminal.type("paxos-rsm cert db1", *make_authority, *trust_both)
     *make_keys, serve = tokens
@@ -125,3 +171,4 @@ def test_the_operations_page(terminal, here, tmp_path):
     assert "nothing was changed" in told
     terminal.start(force_for_good)
     assert terminal.type("paxos-rsm get greeting") == "greeting\nhello\n"
+    assert terminal.type(COUNT) == "3\n5\n"
