@@ -7,7 +7,13 @@ from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.core.api.session_service import READ_BYTES
 from paxos_rsm.core.api.signed_tokens import SignedTokens
-from paxos_rsm.core.codec.frames import commands_frame, expire_frame, register_frame, timeouts_frame
+from paxos_rsm.core.codec.frames import (
+    commands_frame,
+    effects_field,
+    expire_frame,
+    register_frame,
+    timeouts_frame,
+)
 from paxos_rsm.errors import Unavailable
 from paxos_rsm.machines.base import Caller, Timeout
 from paxos_rsm.wire.account import Ledger
@@ -459,7 +465,8 @@ def frames(session):
         (commands_frame(session, 2**64 - 1, 0, [command]), "sequence numbers"),
         (commands_frame(session, 1, 9, [command]), "beyond it"),
         (commands_frame(session, 1, 0, [b"x" * FRAME_BYTES_MAX]), f"larger than {FRAME_BYTES_MAX}"),
-        (commands_frame(session, 1, 0, [command], Caller("root", 9)), "must not name a caller"),
+        (commands_frame(session, 1, 0, [command], Caller("root", 9)), "a caller"),
+        (commands_frame(session, 1, 0, [command]) + effects_field([b"forged"]), "effects"),
         (both, "commands only"),
         (both.replace(register_frame(1, 1000), b"") + expire_frame(session, 0), "commands only"),
         (both.replace(register_frame(1, 1000), b"") + timeouts_frame([Timeout(1, 1)]), "commands only"),

@@ -1,0 +1,241 @@
+"""What the gate holds, runs and repeats."""
+
+from collections import defaultdict
+from functools import partial
+from types import SimpleNamespace
+
+import msgspec
+
+from paxos_rsm.core.codec.frames import (
+    commands_frame,
+    decode_frame,
+    encode_frame,
+    register_frame,
+    timeouts_frame,
+)
+from paxos_rsm.core.codec.kv import KvCodec, encode_command
+from paxos_rsm.core.replica.gate import Gate
+from paxos_rsm.core.replica.notices import Notices
+from paxos_rsm.core.replica.replica_settings import ReplicaSettings
+from paxos_rsm.machines.base import CLOCK, Timeout
+from paxos_rsm.machines.frames import Stale
+from paxos_rsm.machines.kv.types import CompareTarget, DeleteRange, KvCompare, Put, Txn
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.objects import Replicated, Retired, command
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.executor import Executor
+from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.with_objects import StoreWithObjects
+
+JOBS_PER_ROUND = 2
+LATER_MS = 1_800_000_000_000
+
+
+class Clockwork(Replicated):
+    count: int = 0
+    text: str = ""
+    gone: int = 0
+    old = Retired("gone")
+
+    @command
+    def add(self) -> None:
+        self.count += 1
+
+    @command
+    def write(self, length: int) -> None:
+        self.text = "x" * length
+
+    @command
+    def set_timer(self) -> None:
+        self.after(0, self.stay_pending)
+
+    @command
+    def stay_pending(self) -> None:
+        self.gone += 1
+
+
+class ShortRounds(Executor):
+    """Ends its rounds early, as a worker does after 50 ms. While ``late`` is a list, its answers wait there."""
+
+    late = None
+
+    def run(self, objects, jobs, start, done):
+        answer = done if self.late is None else lambda ran: self.late.append(partial(done, ran))
+        super().run(objects, jobs[:JOBS_PER_ROUND], start, answer)
+
+    def answer(self):
+        [done], self.late = self.late, None
+        done()
+
+
+def call(name, *arguments):
+    return b"\0clock\0" + definition_of(Clockwork).methods[name].call(arguments, {})
+
+
+ADD, PUT = call("add"), encode_command(Put(b"key", b"value"))
+
+
+class Leader:
+    """A gate whose queue is applied at once, with the sessions ``session`` and ``other``."""
+
+    ballot = (1, 1)
+
+    def __init__(self, recovery_end=1):
+        self.recovery_end = recovery_end
+        self.machine = StoreWithObjects(KvCodec(), {"clock": ObjectMachine(Clockwork())})
+        self.object = self.machine.objects["clock"].object
+        self.executor = ShortRounds()
+        self.machine.use_executor(self.executor)
+        self.sessions = SessionMachine(self.machine, decode_frame)
+        versions = self.machine.versions
+        peers = SimpleNamespace(
+            least_versions=lambda: versions,
+            other_forms=lambda: dict.fromkeys(versions, ()),
+            all_know=lambda _: False,
+        )
+        notices = Notices(self.machine, peers, SimpleNamespace(tick=1, now=int, day_ms=lambda: 5), 1)
+        first = [timeouts_frame(notices.make()), register_frame(1, 1_000), register_frame(2, 1_000)]
+        self.session, self.other = (each.session for each in self.sessions.apply_slot(1, first)[1:])
+        self.gate = Gate(
+            self, self.sessions, self.machine, notices, ReplicaSettings(frame_bytes_max=4_000), int, int
+        )
+        self.queue, self.logged = [], []
+        self.queued_count = self.dequeued_count = 0
+        self.next_slot, self.next_seq = 2, defaultdict(lambda: 1)
+
+    def offer(self, frames):
+        self.queue += frames
+        self.queued_count += len(frames)
+        return len(frames)
+
+    def send(self, *commands, session=None):
+        session = session or self.session
+        frame = commands_frame(session, self.next_seq[session], 1, commands)
+        self.gate.offer([frame])
+        self.next_seq[session] += len(commands)
+        return frame
+
+    def run(self, rounds):
+        for _ in range(rounds):
+            self.gate.pump()
+            frames, self.queue, self.dequeued_count = self.queue, [], self.queued_count
+            self.next_slot += 1
+            self.gate.note_slots()
+            self.logged += map(decode_frame, frames)
+            for outcome in self.sessions.apply_slot(self.next_slot - 1, frames):
+                if type(outcome) is Stale:
+                    self.gate.note_stale(outcome.session)
+
+    @property
+    def commands(self):
+        """The logged commands, with their sessions."""
+        return [(frame.session, each) for frame in self.logged for each in frame.commands]
+
+    @property
+    def runs(self):
+        """How often the executor has run a command."""
+        return sum(self.machine.call_counts["clock"].seconds.counts)
+
+
+def test_a_slow_call_delays_its_own_session_but_no_other():
+    leader = Leader()
+    leader.executor.late = []
+    leader.send(ADD)
+    leader.send(PUT)
+    leader.send(PUT, session=leader.other)
+    leader.run(2)
+    assert leader.commands == [(leader.other, PUT)]
+    assert leader.gate.held_sessions == {leader.session}
+    leader.executor.answer()
+    leader.run(2)
+    assert leader.commands[1:] == [(leader.session, ADD), (leader.session, PUT)]
+    assert (leader.object.count, leader.gate.held_sessions) == (1, set())
+
+
+def test_the_first_round_waits_for_the_recovery():
+    leader = Leader(recovery_end=3)
+    leader.send(ADD)
+    leader.run(2)
+    assert leader.runs == 0
+    leader.run(1)
+    assert leader.object.count == 1
+
+
+def test_the_time_does_not_overtake_a_running_call():
+    leader = Leader()
+    leader.executor.late = []
+    leader.send(ADD)
+    leader.run(1)
+    leader.gate.offer([timeouts_frame([Timeout(CLOCK, LATER_MS)])])
+    leader.run(2)
+    assert leader.machine.time_ms < LATER_MS
+    leader.executor.answer()
+    leader.run(2)
+    assert (leader.object.count, leader.runs, leader.machine.time_ms) == (1, 1, LATER_MS)
+
+
+def test_a_repeated_frame_and_a_frame_behind_a_gap_run_nothing():
+    leader = Leader()
+    frame = leader.send(ADD)
+    leader.gate.offer([frame, commands_frame(leader.session, 3, 1, [ADD])])
+    leader.run(2)
+    leader.gate.offer([frame])
+    leader.run(2)
+    assert len(leader.commands) == 4  # their senders learn the outcomes from the log
+    assert (leader.object.count, leader.runs) == (1, 1)
+
+
+def test_after_a_wrong_prediction_the_gate_repeats_the_stale_call_in_order():
+    leader = Leader()
+    leader.executor.late = []
+    if_absent = encode_command(Txn((KvCompare(b"key", CompareTarget.VERSION, operand=0),)))
+    leader.send(b"\0\0" + msgspec.msgpack.encode((if_absent, [ADD])), ADD)
+    leader.send(encode_command(DeleteRange(b"key")))
+    leader.run(1)
+    leader.send(PUT, session=leader.other)  # passes, and makes the condition fail
+    leader.run(1)
+    leader.executor.answer()
+    leader.run(1)
+    assert (leader.object.count, leader.sessions.session(leader.session).last_seq) == (0, 1)
+    leader.run(1)
+    assert (leader.object.count, leader.sessions.session(leader.session).last_seq) == (1, 3)
+
+
+def test_a_large_effect_is_logged_in_parts():
+    leader = Leader()
+    leader.send(call("write", 10_000))
+    leader.run(1)
+    assert leader.object.text == "x" * 10_000
+    assert max(len(effect) for frame in leader.logged for effect in frame.effects) < 2_000
+
+
+def test_a_frame_that_already_has_effects_is_dropped():
+    leader, other = Leader(), Leader()
+    other.send(ADD)
+    other.run(1)
+    leader.gate.offer([encode_frame(other.logged[-1])])
+    leader.run(2)
+    assert (leader.commands, leader.object.count, other.object.count) == ([], 0, 1)
+
+
+def test_timers_that_stay_pending_run_once_each_and_let_calls_pass():
+    leader = Leader()
+    leader.send(*[call("set_timer")] * 6)
+    leader.run(4)
+    timeouts = [Timeout(each.timer, each.armed) for each in leader.machine.take_timers()]
+    for _ in range(3):  # the leader repeats timeouts every second
+        leader.gate.offer([timeouts_frame(timeouts)])
+    leader.send(ADD)
+    leader.run(20)
+    assert leader.object.count == 1
+    assert leader.machine.call_counts["clock"].timer_failures == 6
+
+
+def test_a_frame_that_is_applied_is_not_logged_again():
+    leader = Leader()
+    leader.send(ADD)
+    for _ in range(20):  # every round ends inside a frame
+        leader.send(*[ADD] * JOBS_PER_ROUND)
+    leader.run(30)
+    assert leader.object.count == 41
+    assert sum(frame.first_seq == 1 for frame in leader.logged) == 1
