@@ -163,16 +163,23 @@ SAFE = {
 }
 """Changes that need nothing else."""
 
+REFUSED_TYPES = {
+    "Jobs.last has another type": {"last": "dict[int, Job | None]"},
+    "Job.number": {"number": "float"},
+    "Place has other fields": {"column": "column: int = 0"},
+}
+"""Changes that would give servers other states, by the words with which a server refuses them."""
+
 REFUSED = {
     "Jobs._ring changed": {"rings": "2"},
     "LIMIT changed, which Jobs.add uses": {"limit": "4"},
     "Jobs.forget is missing": {"forget": ""},
     "Jobs._ring is missing": {"ring": "_sound"},
-    "Jobs.last has another type": {"last": "dict[int, Job | None]"},
-    "Job.number changed": {"number": "float"},
-    "Place.column is new, and only dataclasses": {"column": "column: int = 0"},
+    "Jobs.last has another type": REFUSED_TYPES["Jobs.last has another type"],
+    "Job.number changed": REFUSED_TYPES["Job.number"],
+    "Place.column is new, and only dataclasses": REFUSED_TYPES["Place has other fields"],
 }
-"""Changes that would give servers other states, by the words with which a server refuses them."""
+"""The same for a log of 0.2.0, in which changed code is refused, too."""
 
 NUMBERS = count()
 
@@ -199,7 +206,7 @@ def made(parts):
     return module.Jobs
 
 
-def draw_versions(rnd):
+def draw_versions(rnd, refused=REFUSED):
     """Draws three good versions and a wrong one."""
     waiting = rnd.sample(list(SAFE), len(SAFE))
     parts, good, changes = dict(UNION), [], []
@@ -208,7 +215,7 @@ def draw_versions(rnd):
         for change in changes[-1]:
             parts |= SAFE[change]
         good.append(made(parts))
-    refusal = rnd.choice([each for each in REFUSED if "forget" not in each or not parts.get("retired")])
+    refusal = rnd.choice([each for each in refused if "forget" not in each or not parts.get("retired")])
     if "_ring is" in refusal:  # which the changed command calls
         parts = {name: part for name, part in parts.items() if name not in ("changed", "old", "suffix")}
-    return Versions(good, made(parts | REFUSED[refusal]), refusal, changes)
+    return Versions(good, made(parts | refused[refusal]), refusal, changes)

@@ -6,7 +6,7 @@ import re
 from paxos_rsm.errors import InvalidArgument, MachineFailed
 from paxos_rsm.lab.engine.loop import here
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
-from tests.campaigns.class_versions import draw_versions
+from tests.campaigns.class_versions import REFUSED_TYPES, draw_versions
 from tests.campaigns.store import CLIENT_TIMEOUT_S, until
 
 CLIENTS = 3
@@ -21,7 +21,7 @@ class Upgrade:
     def __init__(self, world):
         self.world = world
         self.place = world.random.choice(list(PLACES))
-        self.versions = draw_versions(world.random)
+        self.versions = draw_versions(world.random, REFUSED_TYPES)
         self.installed = {}
         """The class of each server."""
         self.machines = {}
@@ -50,7 +50,7 @@ class Upgrade:
         """Checks why a server refuses its version, and gives it the newest one."""
 
         def ended(error):
-            told = re.match(r"(Jobs?|Colour|Note|Place)\.|LIMIT|a timer calls Jobs\.", str(error))
+            told = re.match(r"(Jobs?|Colour|Note|Place)\b|the stored Jobs has", str(error))
             is_wrong = self.installed[server.name] is self.versions.wrong
             if not isinstance(error, MachineFailed) or not told:
                 self.world.fail(error)

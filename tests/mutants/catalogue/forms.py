@@ -3,17 +3,18 @@
 from tests.mutants.mutant import Mutant
 
 LOG_TESTS = "tests/unit/objects/machine/test_forms_in_log.py"
+OLD_LOG_TESTS = "tests/unit/objects/replay/test_old_forms_in_log.py"
 ANY_UPGRADE = "tests/unit/objects/machine/test_any_upgrade.py::test_servers_agree"
 
 FORMS = (
     Mutant(
         name="new-commands-before-all-have-them",
-        at="objects.machine.stored_object:StoredObject._activate",
-        old="{name.encode() for name in form.commands}",
-        new="set(definition.calls)",
+        at="objects.replay.old_calls:OldCalls._commands",
+        old="and each.sent_as in self._names",
+        new="",
         rule="a call is executed only in a form that all members have",
         why="a server executes commands that only its own class has",
-        program="upgrades",
+        tests=(f"{OLD_LOG_TESTS}::test_new_code_does_the_same_as_old_code_until_all_servers_have_it",),
     ),
     Mutant(
         name="new-attributes-before-all-have-them",
@@ -27,7 +28,7 @@ FORMS = (
     Mutant(
         name="new-fields-before-all-have-them",
         at="objects.machine.stored_object:StoredObject._activate",
-        old="own_form(definition, edition).narrowing(form)",
+        old="own.narrowing(form)",
         new="None",
         rule="snapshots and digests have the active form",
         why="a server stores new fields of dataclasses while the others do not",
@@ -72,7 +73,7 @@ FORMS = (
     Mutant(
         name="a-form-begins-while-a-member-lacks-it",
         at="objects.machine.stored_object:StoredObject.announcement",
-        old="hashes <= {self._own.number, offered.number} or (is_first and is_alone)",
+        old="hashes <= agreeing or (is_first and is_alone)",
         new="True",
         rule="a form begins when all members have it",
         why="the first server with a new class makes the others stop",

@@ -13,8 +13,8 @@ LEASES = (
     ),
     Mutant(
         name="time-out-that-a-renewal-of-an-object-has-overtaken",
-        at="objects.machine.object_machine:ObjectMachine.time_out",
-        old="and armed == self._arming(timer)",
+        at="objects.machine.object_machine:ObjectMachine._is_due",
+        old="and timeout.armed == self._arming(timer)",
         new="",
         rule="a renewed lease lives",
         why="a lease of an object expires although it was renewed after its expiry was proposed",
@@ -60,7 +60,7 @@ LEASES = (
     ),
     Mutant(
         name="moment-without-its-time",
-        at="objects.machine.object_machine:ObjectMachine.time_out",
+        at="objects.machine.object_machine:ObjectMachine._is_due",
         old="and not self._is_early(timer)",
         new="",
         rule="a command sees the time for which it was called",

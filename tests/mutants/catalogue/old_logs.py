@@ -55,7 +55,7 @@ OLD_LOGS = (
     ),
     Removed(
         name="replay-has-no-depth-limit",
-        at="objects.state.stack:counted",
+        at="objects.replay.depth:counted",
         old="depth > CALLS_MAX",
         new="False",
         why="a command that was too deep succeeds in the replay",
@@ -76,16 +76,16 @@ OLD_LOGS = (
     ),
     Removed(
         name="replay-runs-skipped-decorators",
-        at="objects.replay.determinism:object_to_differences",
+        at="objects.replay.determinism:leave_out_differences",
         old="method.decorated = None",
         new="pass",
         why="the replay runs a decorator that the release skipped",
     ),
     Removed(
         name="replay-runs-refused-setters",
-        at="objects.replay.determinism:object_to_differences",
-        old="del definition.properties[name]",
-        new="pass",
+        at="objects.replay.determinism:leave_out_differences",
+        old="differs([each.fset, each.fdel])",
+        new="False",
         why="the replay runs a setter that the release refused",
     ),
 )

@@ -4,7 +4,7 @@ from tests.mutants.mutant import Mutant
 
 STACK = "tests/unit/objects/state/test_stack.py"
 NESTING = "tests/unit/objects/state/test_nesting.py"
-ACCIDENTS = "tests/unit/objects/state/test_nondeterministic_exceptions.py"
+ACCIDENTS = "tests/unit/objects/replay/test_nondeterministic_exceptions.py"
 CACHES = "tests/unit/objects/machine/test_caches.py"
 VALUE_CACHES = "tests/unit/objects/state/test_value_caches.py"
 NOTICES = "tests/unit/core/replica/test_notices.py"
@@ -24,7 +24,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-high-limit-lets-a-command-go-deeper",
-        at="objects.machine.object_machine:ObjectMachine._execute",
+        at="objects.replay.old_calls:OldCalls.execute",
         old="getrecursionlimit() <= CALLS_MAX",
         new="True",
         rule=ANY_PLACE,
@@ -33,7 +33,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-command-catches-the-end-of-the-stack",
-        at="objects.machine.object_machine:ObjectMachine._guarded",
+        at="objects.replay.old_calls:OldCalls._commands",
         old="noticing(made.run, has_caches=self._caches.exist)",
         new="made.run",
         rule=ANY_PLACE,
@@ -42,7 +42,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-repetition-draws-other-numbers",
-        at="objects.machine.object_machine:ObjectMachine._conclude",
+        at="objects.replay.old_calls:OldCalls._conclude",
         old="journal.rewind_random()",
         new="pass",
         rule=ANY_PLACE,
@@ -78,7 +78,7 @@ PROCESSES = (
     ),
     Mutant(
         name="a-command-catches-a-lack-of-memory",
-        at="objects.state.stack:counted",
+        at="objects.replay.depth:counted",
         old="fatal.append(argument[1])",
         new="pass",
         rule=ANY_PLACE,
@@ -114,8 +114,8 @@ PROCESSES = (
     ),
     Mutant(
         name="old-logs-get-the-strict-rules",
-        at="objects.machine.object_machine:ObjectMachine._is_strict",
-        old="self._has_strict_notice or not self.exists",
+        at="objects.machine.stored_object:StoredObject._tell_journal",
+        old="self._has_strict_notice or self._edition >= Edition.EFFECTS",
         new="True",
         rule=THROUGH_LOG,
         why="the log of an earlier release replays to other results",

@@ -36,7 +36,7 @@ SESSIONS = (
     Mutant(
         name="frame-cut-differently-executed-again",
         at="machines.sessions:SessionMachine._execute",
-        old="self._run( commands[known:] if known else commands, Position(slot, index + known), caller )",
+        old="self._run(new, at, caller)",
         new="self._run(commands, Position(slot, index), caller)[known:]",
         rule="rule 11",
         why="if a retried frame also has new commands, its old ones are executed again",
@@ -75,11 +75,12 @@ SESSIONS = (
     Mutant(
         name="expired-session-comes-back",
         at="machines.sessions:SessionMachine._execute",
-        old="if session is None: return Expired(frame.session, first_seq)",
+        old="if session is None:",
         new="""
             if session is None:
                 session = self._sessions[frame.session] = SessionState(60_000, slot, self._views_made)
                 session.next_seq = session.received_below = max(1, first_seq)
+            if session is None:
         """,
         rule="rule 11",
         why="a frame of an expired session opens it again, without a record of the executed commands",

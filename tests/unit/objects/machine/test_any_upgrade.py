@@ -12,7 +12,7 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import CLOCK, Timeout
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.server.bootstrap.machine_loading import as_machine, load_store
-from tests.campaigns.class_versions import draw_versions
+from tests.campaigns.class_versions import REFUSED, REFUSED_TYPES, draw_versions
 from tests.forms import of_form
 from tests.unit.objects.rounds import EffectMember, as_released
 
@@ -22,8 +22,6 @@ DAY_MS = 1_800_000_000_000
 SLOTS = 60
 PLACES = {"": b"", "jobs": b"\0jobs\0", "jobs/": b"\0jobs/%d\0"}
 """How the servers have the object, and how its calls begin."""
-OF_TYPES = r"another type|Job\.number|Place"
-"""Finds the changes that servers also refuse with effects."""
 
 
 class Server(EffectMember):
@@ -48,9 +46,7 @@ class Cluster:
         self.has_effects = has_effects
         self.rnd = Random(seed)
         self.place = self.rnd.choice(list(PLACES))
-        self.versions = draw_versions(self.rnd)
-        while has_effects and not re.search(OF_TYPES, self.versions.refusal):
-            self.versions = draw_versions(self.rnd)
+        self.versions = draw_versions(self.rnd, REFUSED_TYPES if has_effects else REFUSED)
         self.servers = [Server(self.place, self.versions.good[0], has_effects) for _ in range(3)]
         self.log = []
         self.timers = {}
@@ -130,10 +126,7 @@ class Cluster:
     def check_refusal(self, cls, told):
         assert cls is not self.versions.good[-1], told
         assert re.match(r"(Jobs?|Colour|Note|Place)\.|LIMIT|a timer calls|the stored|this class", told), told
-        refusal = self.versions.refusal
-        if self.has_effects and "Place" in refusal:
-            refusal = "Place has other fields"
-        assert cls is not self.versions.wrong or refusal in told, told
+        assert cls is not self.versions.wrong or self.versions.refusal in told, told
 
 
 @pytest.mark.parametrize("first", range(0, of_form(10, 500), 10))
