@@ -274,8 +274,9 @@ class Replica:
             # While the state is being replaced, the machine must not be used. Timers only run longer.
             has_recovered = leading is not None and self.machine.applied_slot >= leading.recovery_end
             run_out = self.timers.tick(route.ballot if route else None, has_recovered, self.machine)
-            if has_recovered and is_time_to_compare and self._has_new_form():
-                # not simulated: the store has no versions
+            if (
+                has_recovered and is_time_to_compare and self._has_new_form()
+            ):  # not simulated: no class changes
                 self.propose_time()  # so that it begins without a command, too
         if run_out and leading is not None:
             self._padding.changed(leading.next_slot)
@@ -344,7 +345,7 @@ class Replica:
         """Calls ``done`` with the applied slot once that is as new as this call (rule 8). None: there is no leader."""
         self._new_reads.append(done)
 
-    def propose_time(self) -> None:  # not simulated: only services use it
+    def propose_time(self) -> None:  # not simulated: only services and changed classes use it
         """Puts a notice into the log with the next turn, which it requests. It may be lost."""
         self._time_is_due = self._again = True
 
@@ -430,7 +431,7 @@ class Replica:
             return
         self._time_is_due = False
         # With a full queue, these frames are left from an earlier turn, which has put a notice before them.
-        if self.notices is not None and not self._full:  # not simulated: the store has no versions
+        if self.notices is not None and not self._full:
             local.outgoing.insert(0, timeouts_frame(self.notices.make()))
         taken = self._propose(local.outgoing)
         self._full = taken < len(local.outgoing)
@@ -456,7 +457,7 @@ class Replica:
             )
         return self._gate
 
-    def _may_notify(self) -> bool:  # not simulated: the store has no versions
+    def _may_notify(self) -> bool:
         """Whether this server can make a notice.
 
         The first one in a cluster begins a form of a class, and stops servers that do not have it. So a server that
@@ -518,7 +519,7 @@ class Replica:
                 if not self.has_caught_up:
                     self.has_caught_up = True
                     self.log_samples.keep()  # a fork after a restore begins shortly before this slot
-                    if self.notices is not None:  # not simulated: the store has no versions
+                    if self.notices is not None:
                         self._frames_sent_by, self._again = None, True  # sends the frames that wait
                 for done in waiting:
                     done(at)
@@ -531,7 +532,7 @@ class Replica:
         transfer = self.transfer
         if self.node.log.waits_for_state or transfer.fetching or self.machine.applied_slot <= transfer.newest:
             return False
-        if transfer.newest < self._snapshot_wanted:
+        if transfer.newest < self._snapshot_wanted:  # not simulated: no class changes
             return True
         if transfer.newest < transfer.wanted_from <= self.machine.applied_slot:  # not simulated: rare
             return True

@@ -100,7 +100,7 @@ class Timers:
         that, it may have lost the leadership without knowing, and have learned of armings by its successor.
         """
         self._by_ticks.now = self.ticks.now
-        if self._read_day_ms is not None:  # not simulated: the store sets only leases
+        if self._read_day_ms is not None:
             self._by_day.now = self._read_day_ms()
         if ballot != self._ballot:
             self._ballot = ballot
@@ -133,9 +133,9 @@ class Timers:
                     if leading:
                         run_out += self._timeouts(number, watched.armed, machine)
                         watched.restartable_in = None
-                        if watched.once is not None:  # not simulated: the store sets only leases
+                        if watched.once is not None:
                             day_ms = max(day_ms, min(watched.once.due_ms, self._by_day.now + CLOCKS_MS))
-                    elif watched.once is not None:  # not simulated: the store sets only leases
+                    elif watched.once is not None:
                         due = ticks_now + 1  # it ends as soon as this server leads
                     else:
                         # The next leader will give it its whole time. Until then, only the present one knows of
@@ -151,7 +151,7 @@ class Timers:
     def _timeouts(self, number: int, armed: int, machine: SessionMachine) -> list[Timeout]:
         """Returns the time-out of a timer, or none while an older member would also apply it to another timer."""
         is_twin = number >= TWIN // 2
-        if is_twin or number + TWIN in self._watched:  # not simulated: the store has no objects
+        if is_twin or number + TWIN in self._watched:  # not simulated: no lease has a negative number
             number, other = (number - TWIN, number - TWIN) if is_twin else (number, number + TWIN)
             rival = self._watched.get(other)
             if self._all_know_twins():

@@ -365,6 +365,10 @@ class Oracle:
                     "5", f"{other} proposed {_said(proposed)} in slot {slot}, {ballot} chose {_said(entry)}"
                 )
 
+    def author_of(self, slot: Slot) -> Ballot:
+        """Returns the first ballot in which the chosen entry of a slot got a vote."""
+        return min(ballot for ballot, votes in self._votes[slot].items() if votes.entry == self.chosen[slot])
+
     def _changes_to(self, slot: Slot, after: Configuration) -> None:
         """Checks a change: it may affect only one voter and must not reuse or exchange members (rules 9 and 10)."""
         voters = frozenset(m.incarnation for m in after.members if not m.learner)

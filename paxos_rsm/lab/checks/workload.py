@@ -94,6 +94,14 @@ class KvWorkload:
     def leases(self) -> int:
         return len(self._reference.leases)
 
+    def has_timers(self, _machine: StateMachine) -> bool:
+        """Whether anything has yet to expire, in the model or in the machine of a server."""
+        return bool(self.leases)
+
+    def judge_objects(self, history: Sequence[Asked]) -> list[Asked]:
+        """Checks the calls of objects in a history. Returns the history of the store."""
+        return list(history)
+
     def machine(self) -> StateMachine:
         return KeyValueMachine(KvCodec())
 
@@ -195,15 +203,16 @@ class KvWorkload:
     def queried(self, request: bytes, result: bytes) -> None:
         self._compare(request, result)
 
-    def _compare(self, request: bytes, result: Any, caller: Caller | None = None) -> None:
+    def _compare(self, request: bytes, result: Any, caller: Caller | None = None) -> Any:
+        """Executes a request in the model, and checks its result. Returns the result, not encoded."""
         command = decode_command(request)
         if isinstance(command, KvError):
-            return
-        expected: Any = self.access.execute(caller, command)
-        if type(result) is bytes:
-            expected = encode_result(expected)
+            return command
+        modelled: Any = self.access.execute(caller, command)
+        expected = encode_result(modelled) if type(result) is bytes else modelled
         if expected != result:
             raise Broken("11", f"{command} of {caller} was answered {result!r}; it should be {expected!r}")
+        return modelled
 
     def _key(self, rnd: Random) -> bytes:
         return b"k%d" % rnd.randrange(KEYS)

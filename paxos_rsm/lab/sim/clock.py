@@ -24,7 +24,7 @@ class SimClock(Clock):
         self.now = stage.loop.time
         self._stage = stage
         self._day_random = stage.chance(f"time of day {number}")
-        self._ahead_ms = 0
+        self.ahead_ms = 0
         self._random = stage.chance(f"clock {number}")
         self._drift_percent = scenario.drift_percent
         self._begins_at = 0
@@ -37,11 +37,11 @@ class SimClock(Clock):
     def restart(self) -> None:
         """Makes the clocks start at random values, for a new process."""
         self._begins_at = self._random.getrandbits(40)
-        self._ahead_ms = self._day_random.choice(AHEAD_MS)
+        self.ahead_ms = self._day_random.choice(AHEAD_MS)
 
     def day_ms(self) -> int:
         """Returns the time of day. The servers' clocks differ."""
-        return BEGINS_MS + (self._stage.now * UNIT_US // 1000) + self._ahead_ms
+        return BEGINS_MS + (self._stage.now * UNIT_US // 1000) + self.ahead_ms
 
     def read_us(self) -> int:
         """Returns the present reading in microseconds."""

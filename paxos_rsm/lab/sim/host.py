@@ -4,6 +4,8 @@ An *armed* host loses its power after a given number of further effects or disk 
 and the message that depends on it.
 """
 
+from collections.abc import Callable
+
 from paxos_rsm.core.datadir.initial import INITIAL_NAME
 from paxos_rsm.core.datadir.snapshot_files import snapshot_slot
 from paxos_rsm.core.paxos.types import Slot
@@ -44,6 +46,8 @@ class Host:
         self.armed: int | None = None
         self.exposure: Exposure | None = None
         """Set from a deletion of its files until it has written them anew."""
+        self.on_round: Callable[[int], int] = lambda job_count: 0
+        """Called when its executor begins a round. Returns the minimum duration in units."""
 
     @property
     def files(self) -> MemoryFiles:

@@ -5,7 +5,7 @@ stream has broken. Messages may be lost, duplicated, delayed, reordered or repea
 scenario.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from paxos_rsm.core.codec.messages import decode_message, encode_message
 from paxos_rsm.core.paxos.membership import Configuration, Member
@@ -60,6 +60,8 @@ class MessageNetwork(PlayedLinks[int]):
         self._levels: dict[tuple[int, int], int] = {}
         """Highest message level that both ends of a stream know, by (sender, receiver)."""
         self._last_arrival: dict[tuple[int, int], int] = {}
+        self.loses: Callable[[SimServer, Message], bool] | None = None
+        """Decides by its sender and content whether a message is lost."""
 
     # ---- streams ---------------------------------------------------------------------------------------------
 
@@ -231,6 +233,8 @@ class MessageNetwork(PlayedLinks[int]):
             message = envelope.message
             if type(message) in LEVEL_OF and LEVEL_OF[type(message)] > self._levels[number, other]:
                 stage.fired["kept from an older version"] += 1
+                continue
+            if self.loses is not None and self.loses(sender, message):
                 continue
             size = _bytes_of(message)
             if size > scenario.message_bytes_max:

@@ -6,6 +6,7 @@ to find errors that only occur then. Times are in *units*. A tick of a server wi
 
 from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
+from importlib.util import find_spec
 from itertools import cycle, islice
 from random import Random
 from typing import Annotated, Any, TypeAlias, get_args, get_origin
@@ -36,6 +37,9 @@ SPARES = 5
 """Number of servers that may be added to a cluster whose members change."""
 
 COMPARED_SLOTS = 8
+
+OBJECTS_SHARE = 1 / 8 if find_spec("msgspec") else 0.0
+"""Share of the seeds with replicated objects, which need an optional package."""
 
 SNAPSHOT_LOG_BYTES = (1_500, 4_000, 4_000, 12_000, 1 << 40)
 """Log sizes at which a snapshot is due: small, because runs and their logs are short, or so large that none is due."""
@@ -129,6 +133,9 @@ class Scenario:
 
     distance_units: Annotated[int, 0, 4 * TICK_UNITS] = 0
     """Maximum time that the distance between two servers adds to each message (geography.py)."""
+
+    objects: bool = False
+    """Whether the store has replicated objects (object_workload.py)."""
 
     @classmethod
     def draw(cls, rnd: Random) -> "Scenario":
@@ -252,6 +259,41 @@ class Scenario:
         """Returns this scenario in one rack, in one region or on several continents, drawn from ``rnd``."""
         return replace(self, distance_units=rnd.choice((4, 4, 16, 16, 200, 1500)))
 
+    def with_objects(self, rnd: Random) -> "Scenario":
+        """Returns this scenario with objects.
+
+        Frames and entries are so small that effects need parts, and rounds several slots. Clusters are small and fast,
+        and faults are milder, so that a short run has many rounds.
+        """
+        servers = rnd.choice((1, 2, 5, *[3] * 21))
+        settings = replace(
+            self.settings, heartbeat_ticks=2, window_slots=rnd.choice((2, *[16] * 7)), pipeline_bytes=1
+        )
+        return replace(
+            self.but({"servers": servers, "phase2": 0}),
+            objects=True,
+            users=0.0,
+            settings=replace(
+                settings, entry_bytes_max=rnd.choice((SMALL_ENTRY_BYTES, SMALL_ENTRY_BYTES, 1_600))
+            ),
+            replica=replace(self.replica, frame_bytes_max=rnd.choice((1_600, 4_000))),
+            delay_units=min(self.delay_units, 100),
+            distance_units=min(self.distance_units, 16),
+            sync_units=min(self.sync_units, 100),
+            loss=self.loss / 4,
+            duplicate=self.duplicate / 4,
+            late=self.late / 4,
+            clients=3,
+            client_units=250,
+            in_flight_max=6,
+            frame_commands_max=rnd.choice((1, 3, 3)),
+            reads=0.05,
+            rates={name: rate / 4 for name, rate in self.rates.items()} | {"diverge": 0.0},
+            forms_first=True,
+            siege=0.0,
+            old_server=0,
+        )
+
     def settings_at_start(self, rnd: Random) -> Settings:
         """Returns the settings for a start of a server."""
         hold_ticks, by_quorum = self.hold_ticks, self.quorum_reads
@@ -273,7 +315,8 @@ class Scenario:
     @property
     def message_bytes_max(self) -> int:
         """Maximum size of a message that a peer accepts, computed as in ``server/app.py``."""
-        return 2 * self.settings.entry_bytes_max + self.settings.chunk_bytes_max
+        frame_bytes_max = self.replica.frame_bytes_max if self.objects else 0
+        return 2 * max(self.settings.entry_bytes_max, frame_bytes_max) + self.settings.chunk_bytes_max
 
     @property
     def quorum(self) -> QuorumSizes:

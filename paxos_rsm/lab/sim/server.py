@@ -217,7 +217,12 @@ class SimServer(Host):
 
     def _machine(self, node: NodeId, beginning: int = 0) -> Watched:
         marks = Marks(beginning) if self.scenario.is_marked else None
-        return Watched(node, self._workload.machine(), self._judges.executions, marks)
+        machine: Any = self._workload.machine()
+        if self.scenario.objects:
+            from paxos_rsm.lab.sim.slow_executor import SlowExecutor  # needs an optional package
+
+            machine.use_executor(SlowExecutor(self, self.boot_count))
+        return Watched(node, machine, self._judges.executions, marks)
 
     def _knows_the_members(self) -> bool:
         if not self.joins:

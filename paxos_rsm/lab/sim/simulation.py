@@ -2,9 +2,9 @@
 
 First, random faults happen until most of the events are over. Then all faults end, except for lost disks. Within
 ``HEAL_ELECTIONS`` election time-outs there must be one leader, every command in flight must have its result, a client
-at every server must have written and read, every lease must have expired, all members must have applied everything that
-was chosen, and removed members must have stopped. At the end, a checker judges the answers that clients of the
-key-value store got (``answer_checks.py``).
+at every server must have written and read, every lease and timer must have expired, all members must have applied
+everything that was chosen, and removed members must have stopped. At the end, a checker judges the answers that clients
+of the key-value store got (``answer_checks.py``).
 """
 
 import math
@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import Any
 
 from paxos_rsm.core.replica.comparison import StateVerdict
-from paxos_rsm.errors import InvariantViolation, MachineFailed
+from paxos_rsm.errors import ConfigError, InvariantViolation, MachineFailed
 from paxos_rsm.lab.checks.answer_checks import judge
 from paxos_rsm.lab.checks.executions import Executions
 from paxos_rsm.lab.checks.kv_reference import EndedLease
@@ -22,10 +22,18 @@ from paxos_rsm.lab.checks.workload import Asked, KvWorkload, Workload
 from paxos_rsm.lab.engine.failure import Broken, SimFailure, SimResult
 from paxos_rsm.lab.sim.checked_loop import Judges
 from paxos_rsm.lab.sim.client import SimClient
+from paxos_rsm.lab.sim.late_recovery import LateRecovery
 from paxos_rsm.lab.sim.nemesis import SimNemesis
 from paxos_rsm.lab.sim.network import MessageNetwork
 from paxos_rsm.lab.sim.read_lease_checks import ReadLeaseChecks
-from paxos_rsm.lab.sim.scenario import ELECTION_TICKS, ENTRY_BYTES, SPARES, TICK_UNITS, Scenario
+from paxos_rsm.lab.sim.scenario import (
+    ELECTION_TICKS,
+    ENTRY_BYTES,
+    OBJECTS_SHARE,
+    SPARES,
+    TICK_UNITS,
+    Scenario,
+)
 from paxos_rsm.lab.sim.server import SimServer, number_of
 from paxos_rsm.lab.sim.stage import Stage
 from paxos_rsm.lab.sim.targeted_partitions import TargetedPartitions
@@ -37,6 +45,8 @@ HEALING_EVENTS = 350
 """Number of events reserved for the recovery. If it needs fewer, the cluster continues without faults."""
 IDLE_TICKS_MAX = 200_000
 """Maximum ticks of a run, in case too few events happen."""
+PEACE_EVENTS = 100
+"""Minimum number of events after the recovery of a cluster with objects."""
 PROBE_COMMANDS = 2
 LOOK_UNITS = 370
 """Interval at which the recovery is checked. Not a multiple of a tick, when messages are always in flight."""
@@ -60,21 +70,27 @@ class Simulation:
         history: bool = False,
     ) -> None:
         self.stage = stage = Stage(seed, traced)
+        changes = changes or {}
         scenario = Scenario.draw(stage.chance("world")).with_reads(stage.chance("reads"))
         scenario = scenario.with_users(stage.chance("users"))
         if workload is None:
             scenario = scenario.with_unary_clients(stage.chance("unary clients"))
             # Not for the machine of a user, which would get fewer commands in the same number of events.
             scenario = scenario.with_distances(stage.chance("distances"))
+            objects = stage.chance("objects")
+            if changes.get("objects", objects.random() < OBJECTS_SHARE and not changes.get("users")):
+                scenario = scenario.with_objects(objects)
         else:
             scenario = replace(scenario, users=0.0)
             # A user's commands may have any size, but only our own fit into the small entries of some scenarios.
             scenario = replace(scenario, settings=replace(scenario.settings, entry_bytes_max=ENTRY_BYTES))
-        self.scenario = scenario.but(changes or {})
+        self.scenario = scenario.but(changes)
+        if self.scenario.objects and (workload is not None or self.scenario.users):
+            raise ConfigError("objects=true works only with the simulator's own workload, and without users")
         self.events_wanted = events
         self.oracle = Oracle()
         read_leases = ReadLeaseChecks(stage, self.scenario) if self.scenario.hold_ticks else None
-        self.workload = workload or KvWorkload()
+        self.workload = workload or self._own_workload()
         self.executions = Executions(self.workload)
         if isinstance(self.workload, KvWorkload):
             self.workload.has_users = self.scenario.users > 0
@@ -107,6 +123,14 @@ class Simulation:
         ]
         self.nemesis = SimNemesis(self.network, self.oracle)
         self.targeted_partitions = TargetedPartitions(self.network, self.oracle, self.nemesis)
+        self.late_recovery = LateRecovery(self.network, self.oracle, self.nemesis)
+
+    def _own_workload(self) -> KvWorkload:
+        if not self.scenario.objects:
+            return KvWorkload()
+        from paxos_rsm.lab.checks.object_workload import ObjectWorkload  # needs an optional package
+
+        return ObjectWorkload(self.stage.seed)
 
     def _client(self, number: int) -> SimClient:
         return SimClient(number, self.network, self.oracle, self.executions, self.history)
@@ -122,10 +146,12 @@ class Simulation:
         try:
             stage.perform(self._play)
             stage.perform(self._heal)
-            if self._is_judged and self.history is not None:
+            if self._is_judged and self.history is not None and isinstance(self.workload, KvWorkload):
                 for client in self.unary_clients:
                     client.judge()
-                verdict = judge(self.history, self.executions, stage.now, self.ended)
+                verdict = judge(
+                    self.workload.judge_objects(self.history), self.executions, stage.now, self.ended
+                )
                 stage.fired["lease ended"] += len(self.ended)
                 stage.fire(f"history {verdict.value}")
                 if not verdict:
@@ -143,6 +169,9 @@ class Simulation:
             failure = SimFailure("error", f"{type(error).__name__}: {error}", stage.events, stage.tick)
         if isinstance(self.workload, KvWorkload) and self.workload.access.refused:
             stage.fired["permission denied"] += self.workload.access.refused
+        if self.scenario.objects:
+            stage.fired["stale effect"] += self.executions.stale
+            stage.fired["effects recovered late"] += self.late_recovery.count()
         stage.fired["slots"] += self.oracle.chosen_through
         stage.fired["ballots"] += len(self.oracle.ballots)
         stage.fired["members changed"] += max(0, len(self.oracle.changes) - 1)
@@ -167,6 +196,7 @@ class Simulation:
             unary_client.start()
         self.nemesis.begin()
         self.targeted_partitions.begin()
+        self.late_recovery.begin()
         while self.nemesis.held_back and stage.tick < IDLE_TICKS_MAX:
             stage.next()
             self.nemesis.held_back = 1 not in self.oracle.chosen
@@ -239,6 +269,10 @@ class Simulation:
 
     def _go_on_in_peace(self, probes: list[SimClient]) -> None:
         stage = self.stage
+        if self.scenario.objects:
+            # Clients that move to another server would hide a frame that is stuck in the gate.
+            self.network.scenario = replace(self.network.scenario, patience_ticks=IDLE_TICKS_MAX, reads=0.1)
+            self.events_wanted = max(self.events_wanted, stage.events + PEACE_EVENTS)
         if stage.events >= self.events_wanted:
             return
         for probe in probes:
@@ -298,8 +332,12 @@ class Simulation:
         due, self._due = self._due, self.oracle.chosen_through
         applied = min((server.replica.machine.applied_slot for server in members), default=0)
         # No client renews a lease any more, so all of them must expire.
-        leases = self.workload.leases if isinstance(self.workload, KvWorkload) else 0
-        return not leases and len(leaders) == 1 and None not in leaders and 0 < due <= applied
+        workload = self.workload
+        if isinstance(workload, KvWorkload) and any(
+            workload.has_timers(s.loop.watched.machine) for s in members
+        ):
+            return False
+        return len(leaders) == 1 and None not in leaders and 0 < due <= applied
 
     def _story(self, probes: list[SimClient]) -> str:
         servers = "; ".join(server.describe() for server in self.servers.values())

@@ -32,6 +32,7 @@ from tests.mutants.catalogue.client import CLIENT
 from tests.mutants.catalogue.commands import COMMANDS
 from tests.mutants.catalogue.copies import COPIES
 from tests.mutants.catalogue.disk import DISK
+from tests.mutants.catalogue.effects import EFFECTS
 from tests.mutants.catalogue.forms import FORMS
 from tests.mutants.catalogue.holds import HOLDS
 from tests.mutants.catalogue.learning import LEARNING
@@ -74,6 +75,7 @@ MUTANTS = (
     *RUNNERS,
     *ACCESS,
     *SHARED_STATE,
+    *EFFECTS,
     *FORMS,
     *PROCESSES,
     *OLD_LOGS,

@@ -51,6 +51,7 @@ def quiet(servers=3, **changes):
         "forms_first": False,
         "digest_slots": 8,
         "drift_percent": 0,
+        "objects": False,
     }
     return calm | dict.fromkeys(MEMBER_FAULTS, 0.0) | changes
 

@@ -23,10 +23,11 @@ ROOT = Path(__file__).resolve().parents[4]
 RUNS = (
     (1, {}),
     (2, {}),
+    (2, {"objects": True}),
     (1, {"servers": 5, "loss": 0.1, "duplicate": 0.2, "late": 0.02, "streams_carry": True}),
     (1, {"servers": 3, "encoded": True, "crash": 0.02, "lazy": 0.4, "sleeps": 0.05}),
 )
-RUNS += of_form((), tuple((2, changes) for _, changes in RUNS[2:]))
+RUNS += of_form((), tuple((2, changes) for _, changes in RUNS[3:]))
 HASHES = f"""
 from paxos_rsm.lab.sim import run_seed
 for seed, changes in {RUNS}:
@@ -75,6 +76,14 @@ class TestGreen:
         until(simulation, lambda: is_whole(simulation), "all have applied the same")
         assert len({server.replica.machine.digest() for server in servers}) == 1
         assert not any(client.window.in_flight for client in simulation.clients)
+
+    def test_with_objects_until_a_deposed_leaders_effects_were_recovered_late(self):
+        missing = {"effects recovered late", "stale effect", "effect in parts", "round cut short"}
+        seeds = iter(range(1, 50))
+        while missing:
+            result = run_seed(next(seeds), events=850, changes={"objects": True})
+            assert result.failure is None
+            missing -= (+result.fired).keys()
 
 
 class TestFailing:
