@@ -8,6 +8,7 @@ import uuid
 import zlib
 from collections import deque
 from dataclasses import dataclass
+from functools import partial
 from random import Random
 
 import pytest
@@ -116,13 +117,20 @@ def next_version(cls):
     return type(cls.__name__, (cls,), body)
 
 
+def of_first_release(cls):
+    """Returns a machine that skips the new attributes in a peer's snapshot, as releases without forms did."""
+    machine = ObjectMachine(cls())
+    machine.may_drop_data = True
+    return machine
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(of_form(8, 25)))
 def test_every_object_survives_crashes_snapshots_and_an_upgrade(seed):
     rnd = Random(seed)
     old = class_with([*(drawn_type(rnd) for _ in range(rnd.randint(1, 4))), deque[Part]])
     new = next_version(old)
-    servers, log = [Member(lambda: ObjectMachine(old())) for _ in range(3)], []
+    servers, log = [Member(partial(of_first_release, old)) for _ in range(3)], []
     calls = DrawnCalls(new)
     for slot in range(40):
         if slot in (0, 25):  # all servers have the old or the new class
