@@ -397,6 +397,12 @@ class Method:
                     if in_detail:
                         return self.raised(error, is_strict)
                     what += " with arguments that cannot be sent"
+        if (
+            self._edition >= Edition.EFFECTS
+            and advice_in(error)
+            and not isinstance(error, NotImplementedError)
+        ):
+            what += f" ({advice_in(error)})"
         sentence = f"{self.title} raised {what}. The state has not changed. The logs of the servers say where"
         return bytes([Outcome.FAILED]) + sentence.encode()
 

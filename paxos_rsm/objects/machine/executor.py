@@ -23,6 +23,7 @@ class Speculated(Protocol):
 
     def begin(self) -> int: ...
     def end(self, mark: int, *, undo: bool) -> None: ...
+    def pause(self) -> Callable[[], None]: ...
     def compute(
         self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
     ) -> tuple[bytes, int]: ...
@@ -60,6 +61,7 @@ class Speculation:
         self._on_job = on_job
         self._marks: dict[str, dict[StateVersion, int]] = {}
         """By object: the mark to which its journal must return for each earlier version."""
+        self._resumes: list[Callable[[], None]] = []
 
     def run(self, jobs: Sequence[Job], start: RoundStart, seconds_max: float = float("inf")) -> list[Ran]:
         """Runs jobs until their effects or their time exceed the limit. Passes on a MemoryError."""
@@ -89,10 +91,14 @@ class Speculation:
             size_bytes += len(ran[-1].effect)
             if size_bytes > start.bytes_max or now - began > seconds_max:
                 break
+        # A thread that a command has left behind must not change the state, because no effect would have that change.
+        self._resumes = [self._objects[name].pause() for name in self._marks]
         return ran
 
     def settle(self, versions: Mapping[str, StateVersion]) -> bool:
         """Undoes the changes after these versions, and keeps the others. Returns whether the objects have them now."""
+        while self._resumes:
+            self._resumes.pop()()
         for name, marks in self._marks.items():
             machine = self._objects[name]
             if name in versions and machine.state_version != versions[name] and versions[name] in marks:

@@ -2,8 +2,9 @@
 
 import json
 import logging
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import chain, count, repeat
 from typing import Any
 from zlib import crc32
@@ -42,6 +43,7 @@ from paxos_rsm.objects.replicated import Replicated, Scheduled
 from paxos_rsm.objects.state.containers import ENCODE
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, Patch, PatchWriter, apply_patches
+from paxos_rsm.objects.state.journal import READ_ONLY
 from paxos_rsm.objects.state.narrowing import NotAgreed
 
 EPOCH = datetime.fromtimestamp(0, UTC)
@@ -93,6 +95,11 @@ class ObjectMachine(StoredObject, RunsRounds):
     def end(self, mark: int, *, undo: bool) -> None:
         """Ends a transaction. With ``undo``, the state is as it was at its beginning."""
         self._journal.end(mark, undo=undo)
+
+    def pause(self) -> Callable[[], None]:
+        """Makes the state read-only during a transaction. Returns what continues the transaction."""
+        changes, self._journal.changes = self._journal.changes, READ_ONLY
+        return partial(setattr, self._journal, "changes", changes)
 
     def has_changed(self) -> bool:
         """Whether a command was executed since the last call."""

@@ -282,12 +282,14 @@ class StoredObject:
             [name for name in self._shapes if form.variants.get(name) != variants.get(name)],
             lambda name, value: with_variant(form.variants.get(name), shapes[name], value, journal),
         )
-        # 4. Values lose retired fields, which a later class could declare again.
-        if self.has_effects and any(
-            dict(each.fields).keys() - dict(form.types.get(name, each).fields).keys()
-            for name, each in types.items()
+        # 4. Values lose retired fields, which a later class could declare again. They also get the defaults of new
+        # fields, which a later class could change.
+        if (
+            self.has_effects
+            and edition >= Edition.EFFECTS
+            and any(form.types.get(name, each) != each for name, each in types.items())
         ):
-            narrowing = self._narrowing or Narrowing({}, {})
+            narrowing = (self._narrowing or Narrowing({}, {})).completing()
             self._convert(
                 self._shapes.keys() - {TIMERS, LEASES, "_timers_made"},
                 lambda name, value: shapes[name].read(shapes[name].parts(value, narrowing), journal),
@@ -475,7 +477,7 @@ class StoredObject:
             if dropped := set(header["lacking"]) - self._lacking:
                 raise MachineFailed(
                     f"the snapshot is of a server that has retired {min(dropped).decode()} of {self._name} and dropped "
-                    f"its data. Finish that deployment on all servers {MANUAL}"
+                    f"its data. Finish that deployment, or replace this member {MANUAL}"
                 )
         journal.narrowing, journal.edition, shapes = self._narrowing, self._edition, self._shapes
         left_out: dict[str, bytes] = dict(header.get("left_out", {}))

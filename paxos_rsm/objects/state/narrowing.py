@@ -43,6 +43,13 @@ class Narrowing:
         self._required = dict(required) if refuses else {}
         self.refusing = self if refuses else Narrowing(more_fields, members, required, refuses=True)
         """Raises NotAgreed instead of losing anything. A new field that has its default is no loss."""
+        self._completes = False
+
+    def completing(self) -> "Narrowing":
+        """Returns a narrowing whose values also contain the fields that only have their class's default."""
+        made = copy(self)
+        made._completes = True
+        return made
 
     def __call__(self, value: Any, prepared: Callable[[Any], Any] = lambda value: value) -> Any:
         """Returns a value to encode, without new fields. Raises NotYet if it has a new member of an enum.
@@ -86,7 +93,7 @@ class Narrowing:
         made = copy(value)
         # msgspec leaves a field with a default out of __dict__ if it decodes a value without it, and out of what it
         # encodes. All servers must do so.
-        for name in getattr(value, "__dict__", names):
+        for name in names if self._completes else getattr(value, "__dict__", names):
             put(made, name, narrowed(getattr(value, name)))
         for name in left_out:
             put(made, name, msgspec.UNSET)

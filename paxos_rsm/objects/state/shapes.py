@@ -513,22 +513,18 @@ def _value_of(annotation: Any, name: str) -> _Value:
         is_fixed = isinstance(kind, FIXED)
         if isinstance(kind, inspect.CustomType) and issubclass(cls, Encoding):
             cls, is_fixed = cls.cls, not cls.is_changeable
-        if is_model(cls) and not is_frozen(cls):
-            raise TypeError(
-                f"{where}: a {cls.__name__} can change without the knowledge of the log. Declare it with "
-                "`model_config = ConfigDict(frozen=True)`, and store a changed copy (model_copy)"
-            )
-        has_fields = isinstance(kind, inspect.DataclassType | inspect.StructType) or fields_of(cls)
+        has_fields = (
+            isinstance(kind, inspect.DataclassType | inspect.StructType) or is_model(cls) or fields_of(cls)
+        )
         if has_fields and not is_frozen(cls):
             raise TypeError(
-                f"{where}: a {cls.__name__} can change without the knowledge of the log. Declare it with "
-                "@dataclass(frozen=True), and store a changed copy (dataclasses.replace)"
+                f"{where}: a {cls.__name__} can change, so it cannot be a key; declare it with frozen=True"
             )
         if not is_fixed:
             what = type(kind).__name__.removesuffix("Type").lower() if cls is None else cls.__name__
             raise TypeError(
-                f"{where}: {what} is not supported here; inside keys and values use tuple, frozenset or a frozen "
-                "dataclass"
+                f"{where}: {what} is not supported here; declare your classes with @dataclass, and use only tuples, "
+                "frozensets and frozen classes in keys"
             )
     return _Value(annotation, name)
 

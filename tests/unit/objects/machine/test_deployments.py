@@ -10,6 +10,7 @@ from paxos_rsm.errors import InvalidArgument, MachineFailed
 from paxos_rsm.machines.base import CLOCK, VERSION, Position, Timeout
 from paxos_rsm.machines.effects import RoundStart
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.executor import Job, Speculation
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 
@@ -160,6 +161,12 @@ def test_a_new_field_of_a_stored_record_cannot_be_set_until_all_servers_have_it(
     assert servers.get("self.items['bolt'].name") == ["screw"] * 2
 
 
+def test_stored_values_keep_the_default_with_which_their_field_was_added(servers):
+    servers.deploy(field="weight: int = 5")
+    servers.restart(0, field="weight: int = 6")
+    assert servers.get("self.items['bolt'].weight") == ["5"] * 2
+
+
 def test_a_rollback_needs_retired_and_drops_only_what_it_names(servers):
     added = {"field": "colour: str = ''", "attribute": "sold: list[int]"}
     servers.deploy(**added)
@@ -193,6 +200,17 @@ def test_a_rollback_needs_retired_and_drops_only_what_it_names(servers):
 def test_a_class_that_cannot_read_the_stored_values_is_refused(monkeypatch, change, cause):
     with pytest.raises(MachineFailed, match=cause):
         Servers(monkeypatch, RECORDS[0], False).restart(0, **change)
+
+
+def test_the_state_is_read_only_between_the_rounds_of_an_executor(monkeypatch):
+    machine = Servers(monkeypatch, RECORDS[0], False).machines[0]
+    call = definition_of(type(machine.object)).methods["put"].call(["bolt"], {})
+    speculation = Speculation(machine.objects, lambda _: None)
+    speculation.run([Job([("", call)])], RoundStart((1, 1, 1), 1, 1, 1 << 20))
+    with pytest.raises(TypeError, match="only a command"):
+        machine.object.items.clear()  # as a thread that the command has started might do
+    assert speculation.settle({"": (1, 1, 1)})
+    assert list(machine.object.items) == ["bolt"]
 
 
 def test_a_timer_without_its_command_stays_pending(servers, caplog):

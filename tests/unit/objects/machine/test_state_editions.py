@@ -11,10 +11,10 @@ import pytest
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import VERSION, Position, Timeout
 from paxos_rsm.objects import Replicated, command, query
-from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.variants import is_constant
 from tests.raised import raised

@@ -50,10 +50,10 @@ def test_a_value_of_another_type_is_refused():
 
 def test_earlier_editions_refuse_a_type_that_could_change_unseen():
     for annotation, reason in (
-        (Loose, "Shop.x: a Loose can change without the knowledge of the log"),
+        (Loose, "Shop.x: a Loose can change"),
         (
             dict[str, tuple[list[int], int]],
-            "Shop.x: list is not supported here; inside keys and values use tuple",
+            "Shop.x: list is not supported here",
         ),
         (object, "Shop.x: object is not supported here"),
         (dict, "Shop.x: dict does not say what it contains; write, for example, dict[str, int]"),
