@@ -50,7 +50,7 @@ class Upgrade:
         """Checks why a server refuses its version, and gives it the newest one."""
 
         def ended(error):
-            told = re.match(r"(Jobs?|Colour|Note|Place)\b|the stored Jobs has", str(error))
+            told = re.search(r"does not fit the stored data|the stored Jobs has", str(error))
             is_wrong = self.installed[server.name] is self.versions.wrong
             if not isinstance(error, MachineFailed) or not told:
                 self.world.fail(error)
