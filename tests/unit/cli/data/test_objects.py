@@ -229,6 +229,19 @@ def test_waiting_queries_wake_up(servers, name, call):
     asyncio.run(wait_and_operate())
 
 
+def test_a_slow_dump_is_not_repeated(start):
+    (stage,) = start(1, make_machine=lambda: load_store({"shop": Shop}))
+    stage.tap.hold()
+
+    async def answer_late():
+        await asyncio.sleep(5)
+        stage.tap.release()
+
+    answering = stage.process.run(answer_late())
+    assert shown("object", "dump", "shop", "--command-timeout", "20s")["state"]["items"] == {}
+    assert (answering.done(), len(stage.tap.reads)) == (True, 1)
+
+
 def test_a_transaction_cannot_delete_because_that_cannot_be_undone(servers):
     shown("call", "shop", "add", "bolt", "3")
     txn = kv_pb2.KvCommand(txn=kv_pb2.TxnRequest()).SerializeToString()
