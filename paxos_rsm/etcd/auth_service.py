@@ -5,6 +5,8 @@ here.
 
 ``Authenticate`` compares the password with the local state after a read index, and then proposes a random token with
 the revision of that state. If users, roles or permissions have changed in between, it compares again.
+A server that has lost its files and its leader may have the only copy of the data. It uses its local state as it is,
+and issues a token that no other server knows, so that root can save a backup.
 
 Earlier versions do not know these commands, so their state would differ. The first change is refused until every member
 is connected and supports them (:data:`ACCESS_LEVEL`). Later changes are not, so that a right can be taken away while a
@@ -139,9 +141,15 @@ class AuthService:
 
     async def _log_in(self, request: pb.AuthenticateRequest, call: ServerCall) -> pb.AuthenticateResponse:
         # etcd's Go client logs in for a watch with the watch's metadata, and gives the watch up if that fails.
-        await self._calls.need_leader(call, waits=True)
+        status = self._replica.status()
+        is_rescue = bool(status.repair_error) and not status.leader
+        if not is_rescue:
+            await self._calls.need_leader(call, waits=True)
         while True:
-            await self._calls.read_index(call)
+            if is_rescue:
+                self._calls.require_state()
+            else:
+                await self._calls.read_index(call)
             access = self._access
             if not self._has_store:
                 raise status_of(NOT_ENABLED)
@@ -159,10 +167,14 @@ class AuthService:
                 token = signed.issue(request.name, revision)
                 return pb.AuthenticateResponse(header=self._calls.headers.make(), token=token)
             token = secrets.token_urlsafe(TOKEN_BYTES)
-            command = encode_command(Authenticate(request.name, token, revision))
-            result = await self._calls.submit_as(SERVER, command)
-            if result != OLD_REVISION:
-                return pb.AuthenticateResponse(header=self._calls.response(result).header, token=token)
+            login = Authenticate(request.name, token, revision)
+            if not is_rescue:
+                result = await self._calls.submit_as(SERVER, encode_command(login))
+                if result != OLD_REVISION:
+                    return pb.AuthenticateResponse(header=self._calls.response(result).header, token=token)
+            elif revision == self._access.revision:
+                self._calls.identities.admit(login)
+                return pb.AuthenticateResponse(header=self._calls.headers.make(), token=token)
 
     # ---- reads ---------------------------------------------------------------------------------------------
 

@@ -4,6 +4,7 @@ import shutil
 import subprocess
 import sys
 
+from tests.integration.command_line import ask
 from tests.integration.waiting import eventually
 
 
@@ -57,3 +58,18 @@ def test_emptied_directories_stay_empty_and_a_backup_saves_the_data(new_cluster,
         backup.unlink()
     cluster.terminate()
     assert [list(server.data_dir.iterdir()) for server in cluster] == [[], [], []]
+
+
+def test_root_saves_the_data_with_a_password_although_there_is_no_leader(new_cluster, tmp_path):
+    cluster, backup = new_cluster(1), tmp_path / "backup"
+    cluster.start()
+    for line in ("put key precious", "user add root:secret", "user add app:word", "auth enable"):
+        assert ask(cluster, *line.split()).returncode == 0
+    shutil.rmtree(cluster["n1"].data_dir)
+    eventually(lambda: "neither votes nor leads" in cluster["n1"].log(), "reason in the log")
+    eventually(lambda: not cluster["n1"].status().leader, "end of the leadership")
+    for user, why in (("root:wrong", b"authentication failed"), ("app:word", b"permission denied")):
+        assert why in ask(cluster, "snapshot", "save", str(backup), "--user", user).stderr
+        assert not backup.exists()
+    assert ask(cluster, "snapshot", "save", str(backup), "--user", "root:secret").returncode == 0
+    assert b"precious" in backup.read_bytes()

@@ -277,6 +277,10 @@ class Identities:
         if self.audit is not None:
             self._machine.on_check = self.audit.command
 
+    def admit(self, login: Authenticate) -> None:
+        """Makes a token valid at this server only, without the log."""
+        self._changed(login)
+
     def installing(self, begins: bool) -> None:
         """Ends all simple tokens when a snapshot has replaced the state, for the same reason."""
         if not begins:
