@@ -24,7 +24,7 @@ reader costs no memory and does not delay other watches.
 
 **Compaction** deletes the history up to a revision. The head first reads everything up to there. The records of the
 compacted revision itself are kept, because etcd tells clients to start at that revision. Watches that need older
-revisions end.
+revisions end. A snapshot lacks the deletions of that revision, so after one was loaded, watches that need it end, too.
 """
 
 import asyncio
@@ -178,10 +178,9 @@ class WatchHub:
         # Watches that start in the past: new ones, and those that wait for a free cohort.
         self._arrivals: dict[HubWatch, None] = {}
         self._far: dict[HubWatch, None] = {}
-        # Records of the compacted revision.
+        # Records of the last revision that was compacted while this hub was watching.
         self._compacted_at = 0
         self._compacted_records: list[Record] = []
-        self._is_compacted_known = False
         self._when_present: dict[Callable[[], None], None] = {}
         self._watches = 0
         self._step_due = False
@@ -257,7 +256,7 @@ class WatchHub:
             if revision > self._machine.compacted_revision:
                 found = self._machine.changes(revision, 1)
                 self._compacted_records = [record for record in found if record[MOD] == revision]
-                self._compacted_at, self._is_compacted_known = revision, True
+                self._compacted_at = revision
         except Exception as error:
             self._give_up(error)
 
@@ -270,9 +269,7 @@ class WatchHub:
             watch._next, watch._cohort = watch.next_revision, None
             self._arrivals[watch] = None
         self._lagging.clear()
-        # A snapshot lacks the deletions of the compacted revision, so no watch may continue as if there were none.
-        self._compacted_at, self._compacted_records = self._machine.compacted_revision, []
-        self._is_compacted_known = False
+        self._compacted_at, self._compacted_records = 0, []
         self._head = _Cohort(self._machine.revision + 1)
         self._ask_step()
 
@@ -444,11 +441,8 @@ class WatchHub:
         """Moves a cohort behind the compacted revision. Watches that need deleted history end."""
         compacted = self._machine.compacted_revision
         cohort.large = None
-        watches = list(cohort.index)
-        # Finding the records of the compacted revision may visit every key.
-        is_needed = any(watch.next_revision == compacted for watch in watches)
-        oldest = self._oldest_revision() if is_needed else compacted + 1
-        for watch in watches:
+        oldest = compacted if self._compacted_at == compacted else compacted + 1
+        for watch in list(cohort.index):
             if watch.active and watch.next_revision < oldest:
                 told = compacted if watch.next_revision < compacted else compacted + 1
                 self._end(watch, told, 0, COMPACTED.message)
@@ -457,15 +451,6 @@ class WatchHub:
             for group, wanted in _groups_of(self._compacted_records, cohort):
                 self._deliver_to(cohort, tuple(group), compacted, wanted, {})
         cohort.cursor = compacted + 1
-
-    def _oldest_revision(self) -> int:
-        """Returns the oldest revision from which a watch can start."""
-        compacted = self._machine.compacted_revision
-        if self._compacted_at != compacted:
-            # The compaction came before this state was loaded. It has the writes of that revision, not the deletions.
-            self._compacted_at, self._compacted_records = compacted, self._machine.written_at(compacted)
-            self._is_compacted_known = bool(self._compacted_records)
-        return compacted if self._is_compacted_known else compacted + 1
 
     def _deliver_to(
         self,

@@ -330,27 +330,15 @@ async def test_a_deletion_at_the_compaction_can_be_watched_from(store):
     assert watcher.lines == ["3: del k"]
 
 
-async def test_after_a_restart_a_watch_may_start_at_the_compacted_revision(store):
-    for value in (b"2", b"3"):
-        store.put(b"k", value)
+@pytest.mark.parametrize(("start", "told"), [(2, 3), (3, 4)])
+async def test_after_a_restart_no_watch_gets_half_of_the_compacted_revision(store, start, told):
+    store.put(b"waiting", b"1")
+    store.turn(Txn((), (DeleteRange(b"waiting"), Put(b"running", b"1")), ()))
     store.turn(Compact(3))  # before the hub exists
     hub, watcher = store.hub(), Watcher()
-    hub.watch(watcher, b"k", start_revision=3)
+    hub.watch(watcher, b"a", b"z", start_revision=start)
     await settled(hub)
-    store.put(b"k", b"4")
-    assert watcher.lines == ["3: put k=3", "4: put k=4"]
-
-
-async def test_a_watch_from_before_the_compaction_ends_without_a_visit_to_every_key(store, monkeypatch):
-    for value in (b"2", b"3"):
-        store.put(b"k", value)
-    store.turn(Compact(3))  # before the hub exists
-    hub, watcher, visits = store.hub(), Watcher(), []
-    monkeypatch.setattr(type(store.kv), "written_at", lambda machine, revision: visits.append(revision))
-    hub.watch(watcher, b"k", start_revision=2)
-    await settled(hub)
-    assert watcher.lines == [f"ended compact=3 resume=0 {COMPACTED}"]
-    assert not visits
+    assert watcher.lines == [f"ended compact={told} resume=0 {COMPACTED}"]
 
 
 async def test_where_the_compacted_revision_was_not_kept_the_next_one_is_named(store):
