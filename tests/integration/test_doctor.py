@@ -61,3 +61,16 @@ def test_a_support_bundle_has_no_secrets(new_cluster, tmp_path):
     assert b"slow request" in files["case/logs/1-n1.log"]
     secret_line = private_key.read_bytes().splitlines()[1]
     assert [name for name, data in files.items() if SECRET.encode() in data or secret_line in data] == []
+
+
+def test_a_second_cluster_is_named_although_it_refuses_the_user(new_cluster):
+    protected, other = new_cluster(1), new_cluster(1)
+    protected.start()
+    other.start()
+    for line in ("user add root:secret", "auth enable"):
+        assert ask(protected, *line.split()).returncode == 0
+    both = ",".join([*protected.endpoints, *other.endpoints])
+    for login in ((), ("--user", "root:wrong")):
+        done = ask(other, "doctor", "--endpoints", both, "--command-timeout", "60s", *login)
+        assert (done.returncode, b"2 different clusters" in done.stdout) == (1, True)
+        assert b"network" not in done.stdout

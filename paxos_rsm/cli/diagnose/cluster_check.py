@@ -4,8 +4,10 @@ The servers find most problems themselves (``server/monitoring/problems.py``). T
 this machine cannot reach or that are of different clusters, and its own clock.
 """
 
+import asyncio
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import starmap
 from typing import NamedTuple
 
 from google.protobuf.message import Message
@@ -42,20 +44,19 @@ async def ask_cluster(endpoints: Sequence[str], timeout_s: float) -> ClusterRepo
     """Asks all endpoints at the same time. Takes at most ``timeout_s``."""
     timeout_s /= 2  # the endpoints may be asked twice
     asked_ms = _now_ms()
-    answers = await ask_each(endpoints, "Admin/Overview", timeout_s)
+    # A server of another cluster may refuse the user, but it tells anybody its status.
+    answers, statuses = await asyncio.gather(
+        ask_each(endpoints, "Admin/Overview", timeout_s),
+        ask_each(map(without_login, endpoints), "Admin/Status", timeout_s),
+    )
     errors = _errors(answers)
     answered = [endpoint for endpoint in answers if endpoint not in errors]
     overviews: list[pb.OverviewResponse] = [answers[endpoint] for endpoint in answered]
     if not overviews:
         return await ask_without_user(endpoints, list(errors.values()), timeout_s)
-    mixed = list(
-        _different_clusters(
-            (endpoint, server.status)
-            for endpoint, each in zip(answered, overviews, strict=True)
-            for server in _answering(each.servers)
-            if server.status.name == each.asked
-        )
-    )
+    statuses = {endpoint: each for endpoint, each in statuses.items() if not isinstance(each, ClientError)}
+    mixed = list(_different_clusters(statuses.items()))
+    refusals = {endpoint: errors.pop(endpoint) for endpoint in statuses if endpoint in errors}
     overview = _merged(overviews)
     return ClusterReport(
         overview,
@@ -66,6 +67,7 @@ async def ask_cluster(endpoints: Sequence[str], timeout_s: float) -> ClusterRepo
             *(each for each in differences(overview.servers) if each not in overview.problems),
             *_own_clock(overview, asked_ms),
             *_unreachable(overview.servers, errors),
+            *(() if mixed else starmap(_without_overview, refusals.items())),
         ],
     )
 
@@ -154,6 +156,13 @@ def _unreachable(
 
 
 # ---- without an overview ---------------------------------------------------------------------------------
+
+
+def _without_overview(endpoint: str, error: ClientError) -> pb.Problem:
+    return pb.Problem(
+        text=f"{endpoint} answers, but has not sent its overview: {_reason(endpoint, error)}",
+        remedy="Look at the log of that server, and try again with a longer --command-timeout",
+    )
 
 
 async def ask_without_user(
