@@ -179,7 +179,8 @@ def _show_version(ctx: click.Context, _option: click.Parameter, is_given: bool) 
 def cli(ctx: click.Context) -> None:
     """A replicated state machine and key-value store, based on Multi-Paxos.
 
-    Global options may be given before or after the subcommand.
+    Global options may be given before or after the subcommand, and those after it win. If an option is repeated in one
+    place, --endpoints and the lists that etcd does not have accumulate. Others keep their last value, with a warning.
 
     Examples:
       paxos-rsm demo                                  kill a leader and check that no write is lost

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from paxos_rsm.cli.repeated_options import warn_of_dropped_values
 from paxos_rsm.util.addresses import DEFAULT_ENDPOINT, DEFAULT_PORT, is_secure, parse_address, secure_url
 from paxos_rsm.util.special_files import is_stream
 from paxos_rsm.util.spelling import nearest
@@ -267,6 +268,20 @@ class SectionOption(click.Option):
         return unquoted(super().resolve_envvar_value(ctx) or "") or None
 
 
+class ListOption(SectionOption):
+    """An option with a comma-separated list. If it is given several times, the lists are joined."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, multiple=True, **kwargs)
+
+    def value_from_envvar(self, ctx: click.Context) -> Any:
+        value = self.resolve_envvar_value(ctx)
+        return value and [value]  # click would split it at blanks
+
+    def type_cast_value(self, ctx: click.Context, value: Any) -> Any:
+        return self.type(",".join(filter(None, dict.fromkeys(value))), self, ctx) if value else None
+
+
 def _plain_flags(args: list[str], flags: set[str]) -> Iterator[str]:
     for arg in args:
         name, has_value, value = arg.partition("=")
@@ -299,6 +314,7 @@ class SectionCommand(click.Command):
             args = [*_plain_flags(args[:end], flags), *args[end:]]
         has_arguments = any(isinstance(each, click.Argument) for each in self.params)
         try:
+            warn_of_dropped_values(ctx, args)
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
             if right := OPTIONS_MEANT.get(error.option_name):
@@ -457,7 +473,7 @@ def global_options(*, connects: bool = True, root: bool = False) -> tuple[click.
     def declare(flags: str, help: str, type: Any = None, **more: Any) -> click.Option:
         words, attributes = _declaration(flags, help, type, **more)
         long = next(word for word in words if word.startswith("--"))
-        return SectionOption(
+        return (ListOption if long == "--endpoints" else SectionOption)(
             words,
             section=None if root else GLOBAL_SECTION,
             expose_value=False,

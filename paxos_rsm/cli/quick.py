@@ -55,6 +55,8 @@ def _get(arguments: list[str]) -> bytes | None:
             return None
         else:
             words.append(each)
+    if sum(each.startswith("--endpoints") for each in arguments) > 1:
+        return None
     if len(words) != 2 or words[0] != "get" or not words[1]:
         return None
     if any(name.startswith(("PAXOS_RSM_", "_PAXOS_RSM_")) and name != ENDPOINTS for name in os.environ):

@@ -19,6 +19,7 @@ from click.shell_completion import ShellComplete
 
 from paxos_rsm.cli.failures import EXIT_BAD_USAGE, BadInput, describe
 from paxos_rsm.cli.options import GlobalOptions, UserPath, option, subcommand
+from paxos_rsm.cli.repeated_options import options_in
 from paxos_rsm.util.special_files import is_null, is_stream
 
 if TYPE_CHECKING:
@@ -88,8 +89,19 @@ def _run(root: "Root", options: Sequence[str], lines: Iterator[str]) -> int:
             code = 1
         elif words:
             words = [*words[1:], "--help"] if words[0] == "help" else words
-            code = root.run([*options, *words])
+            code = root.run([*_not_overridden(root, options, words), *words])
     return code
+
+
+def _not_overridden(root: "Root", options: Sequence[str], words: Sequence[str]) -> Iterator[str]:
+    """Yields the shell's options, except those that a line gives before its command."""
+    given = options_in(click.Context(root, resilient_parsing=True), words)
+    rest = iter(options)
+    for word in rest:
+        if any(word in each.opts for each in given):
+            next(rest, None)
+        else:
+            yield word
 
 
 TLS_FLAGS = {"ca_file": "--cacert", "cert_file": "--cert", "key_file": "--key"}

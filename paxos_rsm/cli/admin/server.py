@@ -16,7 +16,7 @@ import click
 from paxos_rsm.cli.admin.etcd_options import EtcdCommand, by_flag, show_versions
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import InputPath
-from paxos_rsm.cli.options import SectionOption, option, subcommand
+from paxos_rsm.cli.options import ListOption, SectionOption, option, subcommand
 from paxos_rsm.cli.service import as_owner, repair_config, warn
 from paxos_rsm.cli.variables import misspelled_for_etcd
 from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
@@ -25,6 +25,8 @@ from paxos_rsm.settings.definitions import IDENTITY
 
 TUNING_SECTION = "Tuning (the same on every member)"
 TLS_SECTION = "TLS"
+OWN_LISTS = ("objects", "listen_http_urls", "peer_dial_urls")
+"""Lists that accumulate if their flag is repeated. etcd's flags keep the last value, as in etcd."""
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -67,7 +69,7 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
             function = click.option(
                 f"--{setting.flag}",
                 setting.field,
-                cls=SectionOption,
+                cls=ListOption if setting.field in OWN_LISTS else SectionOption,
                 section=section,
                 metavar=_metavar(setting),
                 default=None,

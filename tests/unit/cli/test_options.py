@@ -73,6 +73,19 @@ def test_global_options_before_or_after_the_subcommand(show):
         assert show.pop() == settings
 
 
+def test_repeated_endpoints_accumulate(show):
+    result = run("show", "--endpoints", "a:1,b:1", "--endpoints=c:1,a:1")
+    assert (show.pop().endpoints, result.stderr) == (("a:1", "b:1", "c:1"), "")
+    run("show", env={"PAXOS_RSM_ENDPOINTS": "a:1 , b:1"})
+    assert show.pop().endpoints == ("a:1", "b:1")
+
+
+def test_another_repeated_option_warns_without_its_values(show):
+    result = run("show", "--password", "first", "--password=second", "--hex", "--hex")
+    (warning,) = result.stderr.splitlines()
+    assert (show.pop().password, "--password" in warning, "first" in warning) == ("second", True, False)
+
+
 def test_after_wins_over_before_and_both_over_the_environment(show):
     env = {
         "PAXOS_RSM_ENDPOINTS": "e:1",

@@ -56,6 +56,7 @@ def test_everything_else_needs_the_full_command_line(calls, capfd, monkeypatch):
         get --help
         get a --endpoints
         get a --endpoints ''
+        get a --endpoints n1:1 --endpoints=n2:1
         get a --endpoints https://n1:1
         get a --endpoints [::1]:1
         get a --endpoints n1

@@ -46,6 +46,13 @@ def test_its_options_stand_before_each_line_which_may_say_otherwise(server, nobo
     assert 0.25 <= server.process.loop.now - began < 1, "simulated seconds"
 
 
+def test_options_before_the_command_of_a_line_replace_its_own(server, nobody):
+    line = ["shell", "--endpoints", server.endpoint, "-w", "fields"]
+    result = run(*line, stdin=f"-w simple get k --count-only\n--endpoints {nobody} get k\n")
+    assert result.stdout == "0\n"
+    assert result.stderr.startswith("Error: no server could be reached")
+
+
 def test_its_options_for_tls_hold_for_each_line(start, tmp_path):
     files = Authority(tmp_path).client()
     line = ["shell", "--endpoints", "a:1,http://b:2", "--cacert", str(files.ca_file)]

@@ -62,6 +62,19 @@ def test_flags_of_etcd(served):
     assert "--experimental-warning" not in run("server", "--help").stdout
 
 
+def test_our_repeated_lists_accumulate_and_those_of_etcd_warn(served):
+    objects = "a=shop:Cart", "b=shop:Stock"
+    urls = "http://127.0.0.1:1", "http://127.0.0.1:2"
+    result = run(
+        "server",
+        *(f"--object={each}" for each in objects),
+        *(f"-listen-client-urls={each}" for each in urls),
+    )
+    (config,) = served
+    assert (config.objects, config.listen_client_urls) == (objects, urls[1:])
+    assert [line.split()[1] for line in result.stderr.splitlines()] == ["--listen-client-urls"]
+
+
 def test_flag_over_environment_over_file(served, tmp_path):
     file = tmp_path / "n.toml"
     file.write_text('name = "file"\ndata-dir = "file"\nlog-level = "error"\n')
