@@ -15,9 +15,9 @@ async def check(ended: Ended, ours: Ours) -> None:
     """Checks that every case has passed and that no call is left at the server."""
     assert not ended.output
     assert ended.code == 0
-    assert ours.service.cancelled >= 4, "calls that the client gave up went on at the server"
     async with asyncio.timeout(10):
         await ours.service.until(lambda service: not service.running)
+    assert ours.service.cancelled >= 4, "calls that the client gave up went on at the server"
 
 
 @pytest.mark.parametrize("client", CLIENTS)

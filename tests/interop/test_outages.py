@@ -16,6 +16,7 @@ from paxos_rsm.util.tls.certificates import issue
 from tests.integration.units import skip_without_units
 from tests.integration.waiting import eventually
 from tests.interop.computers import HOME, Computers
+from tests.interop.programs import command as installed
 
 SERVERS = "db1", "db2", "db3"
 SERVICE = "paxos-rsm"
@@ -241,7 +242,13 @@ def test_a_wrong_clock(night):
         night.ends_well()
 
 
-def test_a_cut_link_and_then_a_machine_that_is_cut_off(night):
+@pytest.fixture
+def nftables():
+    """Installs the package before the machines are made."""
+    installed("nft")
+
+
+def test_a_cut_link_and_then_a_machine_that_is_cut_off(nftables, night):
     leader, second, alone = night.begin()
     night[alone].type(
         "nft add table ip cut; nft add chain ip cut in '{ type filter hook input priority 0; }'"
