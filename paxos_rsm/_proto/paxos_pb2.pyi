@@ -543,21 +543,25 @@ class Refusal(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     MESSAGE_FIELD_NUMBER: _builtins.int
     FATAL_FIELD_NUMBER: _builtins.int
+    FORKED_FROM_FIELD_NUMBER: _builtins.int
     reason: Global___Refusal.Reason.ValueType
     message: _builtins.str
     """for the operator of the refused server"""
     fatal: _builtins.bool
     """the refused server should stop"""
+    forked_from: _builtins.int
+    """with REASON_FORKED: the incarnation that refuses; 0 from earlier releases"""
     def __init__(
         self,
         *,
         reason: Global___Refusal.Reason.ValueType = ...,
         message: _builtins.str = ...,
         fatal: _builtins.bool = ...,
+        forked_from: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fatal", b"fatal", "message", b"message", "reason", b"reason"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fatal", b"fatal", "forked_from", b"forked_from", "message", b"message", "reason", b"reason"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -881,6 +885,7 @@ class Heartbeat(_message.Message):
     PROMISED_FIELD_NUMBER: _builtins.int
     HOLD_US_FIELD_NUMBER: _builtins.int
     DISK_IS_SLOW_FIELD_NUMBER: _builtins.int
+    DISK_IS_STUCK_FIELD_NUMBER: _builtins.int
     leading: _builtins.bool
     leader_alive: _builtins.bool
     decided_through: _builtins.int
@@ -889,6 +894,8 @@ class Heartbeat(_message.Message):
     """a server that confirms the round shall promise no other ballot for this time"""
     disk_is_slow: _builtins.bool
     """the sender's votes have lately waited long for its disk"""
+    disk_is_stuck: _builtins.bool
+    """the sender's log cannot be written at present, so it must not become a voter"""
     @_builtins.property
     def ballot(self) -> Global___Ballot: ...
     @_builtins.property
@@ -907,10 +914,11 @@ class Heartbeat(_message.Message):
         promised: Global___Ballot | None = ...,
         hold_us: _builtins.int = ...,
         disk_is_slow: _builtins.bool = ...,
+        disk_is_stuck: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ballot", b"ballot", "promised", b"promised"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ballot", b"ballot", "decided_through", b"decided_through", "disk_is_slow", b"disk_is_slow", "hold_us", b"hold_us", "leader_alive", b"leader_alive", "leading", b"leading", "promised", b"promised", "reach", b"reach", "round", b"round"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ballot", b"ballot", "decided_through", b"decided_through", "disk_is_slow", b"disk_is_slow", "disk_is_stuck", b"disk_is_stuck", "hold_us", b"hold_us", "leader_alive", b"leader_alive", "leading", b"leading", "promised", b"promised", "reach", b"reach", "round", b"round"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -66,7 +66,7 @@ FIELDS = {
     "Proposal": Fields("entry acks decided", unused="sent_at is_repeated"),
     "LeaderElection": Fields(
         "max_round",
-        constant="_core disk_is_slow",
+        constant="_core disk_is_slow disk_is_stuck",
         unused="peers attempts start_at supports_until beat_at _linked_at _led_since has_news _leader _reach "
         "_known_of _known_at",
     ),

@@ -326,6 +326,7 @@ _CONVERTERS = (
         promised=ANY_BALLOT,
         hold_us=PLAIN,
         disk_is_slow=PLAIN,
+        disk_is_stuck=PLAIN,
     ),
     _Converter(m.HeartbeatReply, ballot=ANY_BALLOT, round=PLAIN, held=PLAIN),
     _Converter(m.CatchUp, first=SLOT, last=COUNT),

@@ -54,6 +54,8 @@ class LeaderElection:
         """The highest round of any known ballot."""
         self.disk_is_slow = False
         """Whether this node's votes have lately waited long for its disk. Set by the driver."""
+        self.disk_is_stuck = False
+        """Whether this node's log cannot be written at present. Set by the driver."""
         self._led_since: int | None = None
         self.has_news = False
         """Whether a heartbeat brought new information since the last turn. The next turn resets this."""

@@ -95,6 +95,8 @@ class Heartbeat:
     """Microseconds for which confirming nodes should promise no other node's ballot (read_leases.py)."""
     disk_is_slow: bool = False
     """Whether the sender's votes have lately waited long for its disk."""
+    disk_is_stuck: bool = False
+    """Whether the sender's log cannot be written at present."""
 
     def repeats(self, earlier: "Heartbeat | None") -> bool:
         """Whether it says nothing new about its sender. It may ask for another poll."""

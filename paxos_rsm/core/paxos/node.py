@@ -634,6 +634,7 @@ class Node:
             promised=self.acceptor.promised,
             hold_us=self.reads.lease.asked_us if polls else 0,
             disk_is_slow=self.election.disk_is_slow,
+            disk_is_stuck=self.election.disk_is_stuck,
         )
 
     # ---- phase 1 and 2 ---------------------------------------------------------------------------------------
@@ -714,7 +715,7 @@ class Node:
             self._tell_removed(sender)
             return
         self.election.heartbeat(sender, message)
-        self.reconfiguration.heard(sender, message.decided_through)
+        self.reconfiguration.heard(sender, message)
         if not message.leading or message.ballot.node != sender:
             return
         if message.ballot < self.acceptor.promised:

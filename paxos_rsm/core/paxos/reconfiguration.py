@@ -22,7 +22,7 @@ from paxos_rsm.core.paxos.core import NodeCore
 from paxos_rsm.core.paxos.election import LeaderElection
 from paxos_rsm.core.paxos.leading import Leading
 from paxos_rsm.core.paxos.membership import Configuration, Member
-from paxos_rsm.core.paxos.messages import ChangeReply, ChangeRequest, Decide
+from paxos_rsm.core.paxos.messages import ChangeReply, ChangeRequest, Decide, Heartbeat
 from paxos_rsm.core.paxos.proposer import Proposer
 from paxos_rsm.core.paxos.reads import NOBODY, Reads
 from paxos_rsm.core.paxos.ready import ChangeAnswer
@@ -142,14 +142,14 @@ class Reconfiguration:
 
     # ---- at the leader -------------------------------------------------------------------------------------------
 
-    def heard(self, node: NodeId, decided_through: Slot) -> None:
-        """Records from a heartbeat whether a learner has caught up."""
+    def heard(self, node: NodeId, heartbeat: Heartbeat) -> None:
+        """Records whether a learner has caught up. One that cannot write its log may keep up in memory only."""
         configuration = self._core.configurations.current
         if configuration is None or node in configuration.nodes:
             return
-        behind = self._expected_of(node) - decided_through
+        behind = self._expected_of(node) - heartbeat.decided_through
         is_close = self._proposer.leading and behind <= CLOSE_WINDOWS * self._core.settings.window_slots
-        self._close[node] = self._close.get(node, 0) + 1 if is_close else 0
+        self._close[node] = self._close.get(node, 0) + 1 if is_close and not heartbeat.disk_is_stuck else 0
 
     def _expected_of(self, learner: NodeId) -> Slot:
         """Returns the slot that a learner reports if it keeps up. Its heartbeat shows the log of a round trip ago."""

@@ -42,6 +42,7 @@ class LogSamples:
     """Compares this server's decided entries with those of a peer that connects."""
 
     def __init__(self, node: Node) -> None:
+        self._me = node.me
         self._log = node.log
         self._disputed: Slot = 0
         """The last slot that was found to differ. A peer that is behind may have none of the other sampled slots."""
@@ -65,7 +66,7 @@ class LogSamples:
             if self._checksum(slot) not in (None, checksum):
                 self._disputed = slot
                 text = f"member {shown(theirs.member.name)!r} has decided another entry in slot {slot} than its peer"
-                return Refusal(RefusalReason.FORKED, text, False)
+                return Refusal(RefusalReason.FORKED, text, False, self._me)
         return None
 
     def _checksum(self, slot: Slot) -> int | None:

@@ -444,6 +444,7 @@ class ReplicaLoop:
     def _full(self, is_full: bool) -> None:  # not simulated: no log waits for space
         was_full, self.disk_full = self.disk_full, is_full and not self.directory.log.obstacle
         self.file_watch.log_waits(is_full)
+        self.replica.log_waits = is_full
         if was_full and not is_full:
             log.info("there is disk space for the log again; this server votes as before")
         if self.disk_full:

@@ -155,6 +155,8 @@ class Replica:
         """(batch, tick, messages): the messages wait for the batch to be durable, since that tick."""
         self._disk_slow_until = 0
         """The tick until which this server tells the others that its disk is slow."""
+        self.log_waits = False
+        """Whether the log waits for disk space or for its directory. Set by the driver."""
         self.durable_promise = node.acceptor.promised
         """The acceptor's promise on disk. The one in memory may be newer."""
         self._promises: deque[tuple[int, Ballot]] = deque()
@@ -308,6 +310,7 @@ class Replica:
         if waited > self.node.settings.election_ticks // SLOW_DISK_SHARE:
             self._disk_slow_until = max(self._disk_slow_until, self.ticks.now + 2 * waited)
         self.node.election.disk_is_slow = self.ticks.now < self._disk_slow_until
+        self.node.election.disk_is_stuck = self.log_waits or waited > self.settings.stall_ticks
         if waited > self.settings.stall_ticks:
             # If the others can decide without this disk, the queue for it grows, and another server should lead. Slow
             # members can do that, too. So the leader also resigns if its disk does not answer at all.

@@ -127,6 +127,8 @@ class Refusal:
     reason: RefusalReason
     message: str
     fatal: bool
+    forked_from: NodeId = 0
+    """With FORKED: the incarnation that refuses, which may not be the member that was dialled. 0: unknown."""
 
 
 @mutable
@@ -475,7 +477,9 @@ def hello_from_pb(message: pb.Hello) -> Hello:
 def refusal_to_pb(refusal: Refusal) -> pb.Refusal:
     """Converts a Refusal to protobuf."""
     reason = pb.Refusal.Reason.ValueType(int(refusal.reason))
-    return pb.Refusal(reason=reason, message=refusal.message, fatal=refusal.fatal)
+    return pb.Refusal(
+        reason=reason, message=refusal.message, fatal=refusal.fatal, forked_from=refusal.forked_from
+    )
 
 
 def refusal_from_pb(message: pb.Refusal) -> Refusal:
@@ -484,4 +488,4 @@ def refusal_from_pb(message: pb.Refusal) -> Refusal:
         reason = RefusalReason(message.reason)
     except ValueError:
         reason = RefusalReason.UNSPECIFIED
-    return Refusal(reason, message.message[:TEXT_CHARS_MAX], message.fatal)
+    return Refusal(reason, message.message[:TEXT_CHARS_MAX], message.fatal, message.forked_from)

@@ -276,10 +276,16 @@ class Transport:
         return set(self._by_node)
 
     def forked_members(self) -> set[int]:
-        """Returns the ids of the members whose logs conflict with this one, whichever side has noticed it."""
-        refusals = [(each, link.refusal) for each, link in self._links.items()]
-        found = (*refusals, *self.turned_away.items())
-        return {each for each, refusal in found if refusal and refusal.reason is RefusalReason.FORKED}
+        """Returns the ids of the members whose logs conflict with this one, whichever side has noticed it.
+
+        A server that came up empty at a member's address has another log, too. Its refusal does not count.
+        """
+        told = {
+            member_id
+            for member_id, link in self._links.items()
+            if link.refusal and link.refusal.forked_from == self._book.named(member_id)
+        }
+        return told | {each for each, away in self.turned_away.items() if away.reason is RefusalReason.FORKED}
 
     def least_level(self) -> int:
         """Returns the lowest protocol level of the members (``handshake.LEVEL``); 0 while one of them is not up."""

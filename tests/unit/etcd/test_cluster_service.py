@@ -91,6 +91,18 @@ async def test_a_learner_is_promoted_once_its_server_has_caught_up(stage):
         assert len(stage.node.configuration.nodes) == 2
 
 
+async def test_a_learner_is_not_promoted_while_its_disk_is_full(stage):
+    async with joining(stage, learner=True) as learner:
+        promote = f"Cluster/MemberPromote ID: {learner.config.member_id}"
+        learner.loop.on_storage_full(True)
+        await asyncio.sleep(1)
+        assert await stage.refused(promote) == REFUSALS[Reason.LEARNER_NOT_READY]
+        learner.loop.on_storage_full(False)
+        await asyncio.sleep(1)
+        await stage.call(promote)
+        assert len(stage.node.configuration.nodes) == 2
+
+
 async def test_refusals_are_in_etcds_words_where_it_has_any(stage):
     ours = (Code.FAILED_PRECONDITION, "paxos_rsm: a sentence of ours")
     for reason in filter(None, Reason):

@@ -10,6 +10,7 @@ from paxos_rsm.core.datadir.identity import read_identity
 from paxos_rsm.core.replica.forked_logs import LogForked, LogSamples
 from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.errors import ClientError, RefusedByCluster
+from paxos_rsm.lab.engine.memory import MemoryFiles
 from tests.stage import Stage, joining, settle, simulated, staged, staged_cluster, until
 from tests.unit.core.replica.journals import take_snapshot
 
@@ -153,6 +154,33 @@ async def test_a_learner_that_is_ahead_stops():
         await put(cluster.running[0], "after", 10)
         await cluster.start(1)
         assert await cluster.answers() == ["after", "forked"]
+
+
+async def test_a_learner_ignores_a_server_that_came_up_empty_in_place_of_its_member():
+    async with restored(0, 0, has_learner=True) as cluster:
+        host = cluster._disks[0][0].host
+        volume, host.disk.files = host.disk.files, MemoryFiles()
+        await cluster.start(0)
+        await put(cluster.running[0], "on the wrong disk", 10)
+        await cluster.start(1)
+        assert not cluster.running[1].loop.failed.done()
+        await cluster.stop(0)
+        host.disk.files = volume
+        await cluster.start(0)
+        await put(cluster.running[0], "after")
+        assert await cluster.answers() == ["after", "after"]
+
+
+async def test_a_member_stops_if_only_its_peers_notice_the_fork(monkeypatch):
+    async with restored(0, 0, 3) as cluster:
+        await cluster.start(0, 1)
+        await put(cluster.running[0], "after", 2)
+        noticing, refusal = [stage.node.me for stage in cluster.running.values()], LogSamples.refusal
+        monkeypatch.setattr(
+            LogSamples, "refusal", lambda own, theirs: refusal(own, theirs) if own._me in noticing else None
+        )
+        await cluster.start(2)
+        assert await cluster.answers() == ["after", "after", "forked"]
 
 
 async def test_nothing_is_lost_if_the_member_that_is_ahead_is_in_the_first_quorum():
