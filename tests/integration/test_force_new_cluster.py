@@ -1,7 +1,11 @@
 """Two of three servers are lost for good, and the remaining one continues alone."""
 
+import pytest
+
+from paxos_rsm import Compacted
+from paxos_rsm.recipes import Counter
 from tests.integration.clients import client_at
-from tests.integration.command_line import ask
+from tests.integration.command_line import ask, said
 from tests.integration.processes import ended_server
 from tests.integration.waiting import eventually, same_state, status_of
 
@@ -75,6 +79,37 @@ def test_the_one_that_is_left_goes_on_alone(new_cluster):
     assert ask(cluster, "member", "add", "n4", "--peer-urls", joining.peer_url).returncode == 0
     joining.start()
     eventually(lambda: same_state(cluster), "state that both have")
+
+
+def test_a_bump_keeps_the_objects_and_happens_once(new_cluster):
+    cluster = new_cluster(2, objects={"visits": Counter})
+    cluster.start()
+    with client_at(*cluster.endpoints) as client:
+        client.object(Counter, "visits").call(Counter.add, 7)
+        revision = client.put("key", "kept").revision
+    cluster.terminate()
+    cluster.remove("n2")
+    server = cluster["n1"]
+    assert "unless you add --bump-revision" in forced(server)
+    server.flags += [FORCE, "--yes", "--bump-revision", "1000", "--mark-compacted"]
+    for writes in (1, 2):
+        server.restart()
+        with client_at(server.endpoint) as client:
+            assert client.put("new", "").revision == revision + 1000 + writes
+            assert client.get("key").value == b"kept"
+            assert client.object(Counter, "visits").call(Counter.add, 0) == 7
+            with pytest.raises(Compacted):
+                client.get("key", revision=revision)
+    joining = cluster.add("n3")
+    assert ask(cluster, "member", "add", "n3", "--peer-urls", joining.peer_url).returncode == 0
+    joining.start()
+    eventually(lambda: same_state(cluster), "state that both have")
+
+
+def test_a_bump_needs_revisions(new_cluster):
+    flags = "--machine", "paxos_rsm.recipes:Counter", "--data-dir", str(new_cluster(1).directory)
+    assert "has no revisions" in said("server", *flags, FORCE, "--bump-revision", "5")
+    assert f"needs {FORCE}" in said("server", "--bump-revision", "5")
 
 
 def test_where_there_is_nothing_it_makes_nothing(new_cluster):

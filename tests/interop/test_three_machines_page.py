@@ -165,7 +165,7 @@ def test_ten_steps_and_a_bad_night(computers, tell):
         "for host in db2 db3; do ssh $host 'systemctl stop paxos-rsm; rm -r /var/lib/paxos-rsm'; done"
     )
     reader.type("ssh db1 systemctl stop paxos-rsm")
-    forced = "exec paxos-rsm server --force-new-cluster --yes"
+    forced = "exec paxos-rsm server --force-new-cluster --bump-revision 1000000000 --yes"
     with subprocess.Popen([*computers["db1"].shell, "-c", forced], stdin=subprocess.DEVNULL) as alone:
         try:
             reader.wait_for("paxos-rsm get app/greeting", "hello")

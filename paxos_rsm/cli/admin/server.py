@@ -16,7 +16,7 @@ import click
 from paxos_rsm.cli.admin.etcd_options import EtcdCommand, by_flag, show_versions
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import InputPath
-from paxos_rsm.cli.options import ListOption, SectionOption, option, subcommand
+from paxos_rsm.cli.options import ListOption, SectionOption, WholeRange, option, subcommand
 from paxos_rsm.cli.service import as_owner, repair_config, warn
 from paxos_rsm.cli.variables import misspelled_for_etcd
 from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
@@ -97,6 +97,14 @@ def server_options(chosen: Callable[[Option], bool], *, environment: bool) -> Ca
     "used.",
     allow_from_autoenv=False,
 )
+@option(
+    "--bump-revision N",
+    "With --force-new-cluster, increase the store's revision by N and compact the history, so that fencing tokens do "
+    "not repeat.",
+    WholeRange(1),
+    allow_from_autoenv=False,
+)
+@option("--mark-compacted", "Implied by --bump-revision.", hidden=True, allow_from_autoenv=False)
 @option("--yes", "Confirm --force-new-cluster.", allow_from_autoenv=False)
 @option(
     "--require-initial-cluster",
@@ -117,6 +125,8 @@ def server(
     require_initial_cluster: bool,
     until_stdin_closes: bool,
     force_new_cluster: bool,
+    bump_revision: int | None,
+    mark_compacted: bool,
     yes: bool,
     **flags: Any,
 ) -> None:
@@ -144,8 +154,10 @@ def server(
 
         use_one_heap()  # before the first thread, which would get a second one
         threading.Thread(target=_end_with_stdin, name="stdin", daemon=True).start()
-    if yes and not force_new_cluster:
-        raise click.UsageError("--yes needs --force-new-cluster")
+    if (yes or bump_revision) and not force_new_cluster:
+        raise click.UsageError(f"{'--yes' if yes else '--bump-revision'} needs --force-new-cluster")
+    if mark_compacted and not bump_revision:
+        raise click.UsageError("--mark-compacted needs --bump-revision")
     for each in OPTIONS:
         if flags.get(each.field) == "":  # the variable of a script may be unset
             warn(f"--{each.flag} is empty and has no effect")
@@ -163,7 +175,7 @@ def server(
         check_owners(config.directory)
         _check_first_start(config, require_initial_cluster)
         if force_new_cluster:
-            _force(config, yes)
+            _force(config, yes, bump_revision or 0)
         code = run_server(config)
     if code:
         raise click.exceptions.Exit(code)
@@ -198,7 +210,7 @@ def _check_first_start(config: ServerConfig, require_initial_cluster: bool) -> N
         )
 
 
-def _force(config: ServerConfig, yes: bool) -> None:
+def _force(config: ServerConfig, yes: bool, bump: int) -> None:
     """Makes the server the only member of a new cluster. Without ``yes``, changes nothing and raises Failure."""
     from paxos_rsm.core.datadir.dry_files import DryFiles
     from paxos_rsm.core.datadir.identity import NEXT_IDENTITY_NAME
@@ -206,6 +218,10 @@ def _force(config: ServerConfig, yes: bool) -> None:
     from paxos_rsm.server.app import choose_machine
     from paxos_rsm.server.bootstrap.forcing import Survivor
 
+    if bump and config.machine is not None:
+        raise click.UsageError(
+            f"--bump-revision needs the key-value store; {config.machine} has no revisions"
+        )
     is_decided = yes or (config.directory / NEXT_IDENTITY_NAME).exists()  # by a command that was interrupted
     try:
         survivor = Survivor(config, RealFiles() if is_decided else DryFiles(), secrets.randbits)
@@ -216,18 +232,24 @@ def _force(config: ServerConfig, yes: bool) -> None:
     with survivor:
         if survivor.is_alone:
             # Not an error, so that a supervisor can restart the server with the same flags.
-            click.echo(
-                f"{survivor.path} is already a cluster of one: --force-new-cluster changes nothing", err=True
-            )
+            nothing = "--force-new-cluster changes nothing" + ", not even the revision" * bool(bump)
+            click.echo(f"{survivor.path} is already a cluster of one: {nothing}", err=True)
             return
         for sentence in (*survivor.warnings(), *survivor.loss.describe(survivor.path)):
             click.echo(sentence, err=True)
+        if bump:
+            click.echo(f"The revision increases by {bump:,}, and the history is compacted.", err=True)
+        elif config.machine is None:
+            click.echo(
+                "Lost revisions and fencing tokens repeat, unless you add --bump-revision 1000000000.",
+                err=True,
+            )
         if not yes:
             raise Failure(
                 "nothing was changed. Back up the directory, make sure that the other members never start again, then "
                 "add --yes"
             )
-        identity = survivor.force(choose_machine(config))
+        identity = survivor.force(choose_machine(config), bump)
     click.echo(
         f"done: {survivor.path} now belongs to the new cluster {identity.cluster_id:x}. This process is its server. "
         "To let the service take over, press Ctrl-C and start the service",

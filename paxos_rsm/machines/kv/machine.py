@@ -446,6 +446,11 @@ class KeyValueMachine:
         self._ops_max = max(self.txn_ops_max, LOCK_OPS)
         self._hash_settings()
 
+    def bump_revision(self, by: int) -> None:
+        """Raises the revision and compacts there, for the state of a new cluster. Raises ConfigError."""
+        self._running.count(self._store.log)
+        store_snapshot.Restored(self._store, self.access).bumped(by)
+
     @property
     def is_untidy(self) -> bool:
         """Whether freed records are still in memory."""

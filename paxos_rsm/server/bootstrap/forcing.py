@@ -32,6 +32,7 @@ from paxos_rsm.core.wal.base import DrawBits
 from paxos_rsm.core.wal.files import FileSystem, storage_error
 from paxos_rsm.errors import DirectoryUnusable, SnapshotDamaged
 from paxos_rsm.machines.base import StateMachine
+from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.server.bootstrap.joining import check_name, renamed
 from paxos_rsm.util.structs import frozen
@@ -191,10 +192,15 @@ class Survivor:
                 "give the server's usual settings."
             )
 
-    def force(self, machine: StateMachine) -> Identity:
-        """Starts a new cluster in the directory. Raises MachineFailed, LogIOError or DiskFull."""
+    def force(self, machine: StateMachine, bump: int = 0) -> Identity:
+        """Starts a new cluster in the directory, and raises the revision of a store by ``bump``.
+
+        Raises ConfigError, MachineFailed, LogIOError or DiskFull.
+        """
         directory, files = self._directory, self._files
         old, replayed = directory.identity, self._replay(machine)
+        if bump and isinstance(machine, KeyValueMachine):
+            machine.bump_revision(bump)
         cluster_id, incarnation = (self._draw_bits(63) or 1 for _ in range(2))
         identity = Identity(
             cluster_id,

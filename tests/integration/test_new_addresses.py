@@ -1,0 +1,49 @@
+"""All servers get new hosts and ports at once, by the steps in docs/operate/members.md."""
+
+from contextlib import closing
+
+from paxos_rsm.lab.local.ports import PortHolder
+from tests.integration.command_line import ask
+
+
+def set_flag(server, flag, value):
+    server.flags[server.flags.index(flag) + 1] = value
+
+
+def listed(urls, without=""):
+    return ",".join(f"{name}={url}" for name, url in urls.items() if name != without)
+
+
+def test_all_addresses_change_with_tls(new_cluster):
+    def output_of(*words):
+        done = ask(
+            cluster, *words, "--cacert", str(cluster.certificates / "ca.crt"), "--command-timeout", "60s"
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout.decode()
+
+    cluster = new_cluster(3, tls=True)  # the certificate is for 127.0.0.1 and localhost
+    cluster.start()
+    output_of("put", "key", "kept")
+    cluster_id = cluster["n1"].status().cluster_id
+    cluster.kill()
+    with closing(PortHolder()) as holder:
+        ports = dict(zip(("n1", "n2", "n3"), holder.take(3), strict=True))
+        urls = {name: f"https://localhost:{port}" for name, port in ports.items()}
+        for server in cluster:
+            set_flag(server, "--listen-peer-urls", f"https://127.0.0.1:{ports[server.name]}")
+            server.flags += ["--peer-dial-urls", listed(urls, without=server.name)]
+        cluster.start()
+        for name, url in urls.items():
+            output_of("member", "update", name, "--peer-urls", url)
+        for server in cluster:
+            del server.flags[-2:]
+            set_flag(server, "--initial-cluster", listed(urls))
+            server.terminate()
+            cluster.start()
+        assert output_of("get", "key") == "key\nkept\n"
+        status = cluster["n1"].status()
+        assert (status.cluster_id, {each.name: each.peer_url for each in status.members}) == (
+            cluster_id,
+            urls,
+        )
