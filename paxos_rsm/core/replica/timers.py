@@ -11,12 +11,13 @@ of a member that was cut off. So a leader only restarts timers whose arming is i
 named in a time-out, and whose time-out it has not proposed itself (docs/internals/protocol.md, "Timers and leases").
 
 Each timer has one valid place in a heap, at or before the time at which it runs out. Arming it again only changes a
-dictionary entry. When its old place comes up, the timer moves to the new one.
+dictionary entry. When its old place comes up, the timer moves to the new one. The state machine does not report
+timers that end early, so each tick also checks a few in turn.
 """
 
 from collections.abc import Callable
 from dataclasses import field
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 
 from paxos_rsm.core.codec.frames import timeouts_frame
 from paxos_rsm.core.paxos.core import Ticks
@@ -28,6 +29,8 @@ from paxos_rsm.util.structs import mutable
 TIMEOUTS_MAX = 1_000
 LOOKS_MAX = 4_000
 """Maximum numbers of timers that run out, and that are checked, in one tick. The next tick continues."""
+SWEEP_MIN = 25
+"""Number of timers that each tick checks for an early end, in addition to two for each arming."""
 SPARE_TICKS = 2
 """Extra ticks of each timer: the one in which it was armed, and one that makes up for a late tick (loop.py)."""
 REPEAT_MS = 1_000
@@ -92,6 +95,8 @@ class Timers:
         """Whether this server led in the last tick, so that the armings since then are its own."""
         self._restarted: list[_Watched] = []
         """Timers that were armed or restarted since the last tick. Their time begins with the next one."""
+        self._unswept: list[int] = []
+        """Timers that the present round of :meth:`_sweep` has not checked yet."""
 
     def tick(self, ballot: Ballot | None, leading: bool, machine: SessionMachine) -> list[bytes]:
         """Returns the time-outs to propose under the leader of ``ballot``, as frames.
@@ -110,6 +115,7 @@ class Timers:
         self._has_led = leading
         for restarted in self._restarted:
             restarted.since = self.ticks.now
+        self._sweep(min(SWEEP_MIN + 2 * len(self._restarted), LOOKS_MAX), machine)
         self._restarted.clear()
         run_out: list[Timeout] = []
         day_ms = self._by_day.now
@@ -147,6 +153,23 @@ class Timers:
             return []
         time = [] if self._read_day_ms is None else [timeouts_frame([Timeout(CLOCK, day_ms)])]
         return [*time, timeouts_frame(run_out)]
+
+    def _sweep(self, count: int, machine: SessionMachine) -> None:
+        """Checks the next ``count`` timers, and forgets those that have ended."""
+        watched = self._watched
+        if len(watched) < SWEEP_MIN:  # too few to matter
+            return
+        unswept = self._unswept = self._unswept or list(watched)
+        for number in unswept[-count:]:
+            if not machine.is_armed(number):
+                watched.pop(number, None)
+        del unswept[-count:]
+        for queue in (self._by_ticks, self._by_day):
+            if len(queue.heap) > 2 * len(watched):
+                queue.heap = [
+                    each for each in queue.heap if each[1] in watched and watched[each[1]].look_at == each[0]
+                ]
+                heapify(queue.heap)
 
     def _timeouts(self, number: int, armed: int, machine: SessionMachine) -> list[Timeout]:
         """Returns the time-out of a timer, or none while an older member would also apply it to another timer."""

@@ -13,6 +13,7 @@ from paxos_rsm.core.replica.timers import (
     NOT_RESTARTED,
     REPEAT_MS,
     SPARE_TICKS,
+    SWEEP_MIN,
     TIMEOUTS_MAX,
     Timers,
 )
@@ -323,3 +324,16 @@ def test_never_early_and_never_forgotten(steps):
                     due.discard(timeout.timer)
                     said[timeout.timer] = now + REPEAT_MS // TICK_MS
                 assert not due
+
+
+def test_timers_that_end_early_are_forgotten_and_the_others_still_run_out(timers, machine):
+    machine.arm(1, 30_000)
+    for first in range(100, 20_100, 100):
+        for timer in range(first, first + 100):
+            machine.arm(timer, 10**9)
+        run_out(timers, machine, 1)
+        for timer in range(first, first + 100):
+            machine.disarm(timer)
+        assert len(timers._watched) + len(timers._by_ticks.heap) < 1_000
+    assert run_out(timers, machine, 105) == [(103, Timeout(1, 1))]
+    assert len(timers._by_ticks.heap) <= 2 * SWEEP_MIN
