@@ -18,6 +18,7 @@ etcd, administrators can use an older one for everything except keys.
 """
 
 import time
+from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol
 
@@ -131,13 +132,12 @@ class Identities:
         self._machine = machine if isinstance(machine, KeyValueMachine) else KeyValueMachine(KvCodec())
         self._ttl_s = ttl_s
         self._clock = clock
-        self._tokens: dict[str, _Token] = {}
+        self._tokens: OrderedDict[str, _Token] = OrderedDict()
         """Sorted by expiry, the next one first."""
         self.signed = signed
         """None: tokens are simple."""
         self.audit = audit
         self._watchers: list[Callable[[], None]] = []
-        self._machine.on_access_change = self._changed
 
     @property
     def is_on(self) -> bool:
@@ -272,8 +272,8 @@ class Identities:
     # ---- changes -------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Ends the simple tokens of the replayed log, which does not tell which have expired, and starts the audit."""
-        self._tokens.clear()
+        """Starts to learn tokens, and starts the audit. A replayed log does not tell which tokens have expired."""
+        self._machine.on_access_change = self._changed
         if self.audit is not None:
             self._machine.on_check = self.audit.command
 
@@ -290,14 +290,15 @@ class Identities:
     def _changed(self, command: AccessCommand) -> None:
         now = self._clock()
         if isinstance(command, Authenticate):
-            for token in [token for token, each in self._tokens.items() if each.ends_at <= now]:
-                del self._tokens[token]
+            while self._tokens and next(iter(self._tokens.values())).ends_at <= now:
+                self._tokens.popitem(last=False)
             self._tokens[command.token] = _Token(command.user, now + self._ttl_s)
             return
         if isinstance(command, SwitchAccessControl) and not command.enable:
             self._tokens.clear()
         elif isinstance(command, DeleteUser | ChangePassword):
-            self._tokens = {token: each for token, each in self._tokens.items() if each.user != command.name}
+            for token in [token for token, each in self._tokens.items() if each.user == command.name]:
+                del self._tokens[token]
         self._tell()
 
     def _tell(self) -> None:

@@ -30,6 +30,7 @@ class Stage:
         self.now = 0.0
         self.machine = KeyValueMachine(KvCodec())
         self.identities = Identities(self.machine, 10.0, lambda: self.now)
+        self.identities.start()
         self.run(AddUser(ROOT, b"#"), GrantRole(ROOT, ROOT), AddUser("ann", b"#"), SwitchAccessControl(True))
 
     def run(self, *commands):
@@ -63,6 +64,26 @@ def test_a_token_lives_while_it_is_used():
     stage.now = 50.0
     stage.log_in(ROOT, "new")
     assert list(stage.identities._tokens) == ["new"]
+
+
+def test_a_login_does_not_visit_the_other_tokens():
+    class Time(float):
+        def __ge__(self, other):
+            compared.append(other)
+            return float(self) >= other
+
+    stage, compared = Stage(), []
+    stage.now = Time()
+    for number in range(100):
+        stage.log_in("ann", str(number))
+    assert 0 < len(compared) <= 100
+
+
+def test_the_logins_of_a_replayed_log_are_not_kept():
+    stage = Stage()
+    stage.identities = Identities(stage.machine)
+    stage.log_in("ann", "replayed")
+    assert not stage.identities._tokens
 
 
 @pytest.mark.parametrize(
