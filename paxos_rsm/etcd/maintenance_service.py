@@ -70,6 +70,8 @@ DISK_FULL = "no space left on this member's disk: it neither votes nor leads unt
 SNAPSHOT_VERSION = f"paxos_rsm {__version__}"
 """Version in our backups, which etcdctl 3.6 would print. It shows that etcd cannot restore them."""
 
+REMOVED_MAX = 16
+"""Maximum number of removed members in the head of a backup."""
 ALARM_LEVEL = 4
 """Protocol level (core/transport/handshake.py) from which servers support alarms that people set."""
 
@@ -276,7 +278,9 @@ class MaintenanceService:
         header, measured, state = self._headers.make(), snapshot_of(machine), snapshot_of(machine)
         keys = len(self._store) if self._store is not None else None
         status = self._replica.status()
-        voters = sorted(status.configuration.nodes) if status.configuration is not None else ()
+        known = status.configuration
+        # The head has room for only a few. The first removed member stays the same, however often the cluster moves.
+        members = (*known.removed[:1], *sorted(known.nodes), *known.removed[1:REMOVED_MAX]) if known else ()
         state_bytes = len(END)
         for piece in measured:
             state_bytes += SLICE_HEAD.size + len(piece) if piece else 0
@@ -291,7 +295,7 @@ class MaintenanceService:
                 name_of(machine),
                 keys,
                 ancestors=self._handed_down(),
-                incarnations=tuple(node & 0xFFFF_FFFF for node in voters),
+                incarnations=tuple(node & 0xFFFF_FFFF for node in members),
             )
         )
         end = END + padding(state_bytes)

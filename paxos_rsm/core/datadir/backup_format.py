@@ -63,7 +63,7 @@ class BackupHead:
     ancestors: tuple[int, ...] = ()
     """Ids of the clusters that its cluster was restored or forced from."""
     incarnations: tuple[int, ...] = ()
-    """The low 32 bits of some members' incarnations. A cluster that is founded again may have the same id."""
+    """The low 32 bits of some present and removed incarnations. A new cluster may have the same id."""
 
     def continues(self, earlier: "BackupHead") -> bool:
         """Whether this is a later backup of the same cluster, as far as the heads show."""

@@ -62,6 +62,19 @@ def test_only_earlier_backups_of_the_same_cluster_go(server, tmp_path, differenc
     assert old.exists() == (old.name in result.stderr) == stays
 
 
+@pytest.mark.parametrize("moves", [1, 100])
+def test_backups_from_before_a_move_go(server, tmp_path, moves):
+    line = ("backup", "--to", str(tmp_path), "--keep", "1")
+    Path(shown(*line)["path"]).replace(tmp_path / OLD[0])
+    known = server.node.configuration
+    (member,) = known.members
+    removed = member.incarnation, *range(2**31 + 1, 2**31 + moves)
+    server.show_status(
+        configuration=replace(known, members=(replace(member, incarnation=7),), removed=removed)
+    )
+    assert shown(*line)["removed"] == 1
+
+
 def test_the_warning_names_the_highest_revision_and_not_a_later_empty_backup(server, tmp_path):
     line = ("backup", "--to", str(tmp_path), "--keep", "1")
     head = decode_backup_head(Path(shown(*line)["path"]).read_bytes()[:HEAD_BYTES], "")
