@@ -141,6 +141,11 @@ class ConfigurationHistory:
         self._changes = [(base.changed_in, base.configuration), *later]
         self.newest = self.current = self._changes[-1][1]
 
+    def forget(self, through: int) -> None:
+        """Drops the configurations that govern no slot after ``through``."""
+        while len(self._changes) > 1 and self._changes[1][0] <= through:
+            del self._changes[0]
+
     def changed_by(self, slot: int) -> tuple[int, Configuration] | None:
         """Returns the slot and content of the last change up to ``slot``, or None before the genesis entry."""
         return next((change for change in reversed(self._changes) if change[0] <= slot), None)

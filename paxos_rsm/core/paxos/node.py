@@ -418,6 +418,8 @@ class Node:
         if through > self._core.log.compacted_through:
             self._core.log.compact(through)
             self._core.out.write(WriteCompacted(through))
+            leading = self.proposer.leading  # may still have to pass slots that are decided
+            self._core.configurations.forget(min(through, leading.next_slot - 1) if leading else through)
 
     def wait_for_state(self, waits: bool) -> None:
         """Sets whether to release no entries and start no election until :meth:`install` gives a new state (rule 6)."""

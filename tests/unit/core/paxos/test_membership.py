@@ -77,6 +77,10 @@ def test_a_change_governs_from_the_next_slot_on():
     assert history.governing(9) is THREE
     assert history.governing(10) is five
     assert history.current is five
+    history.forget(8)
+    assert history.governing(9) is THREE
+    history.forget(9)
+    assert (history.changed_by(8), history.changed_by(9), history.governing(10)) == (None, (9, five), five)
 
 
 def test_slot_1_is_governed_by_every_initial_member():
