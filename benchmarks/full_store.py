@@ -200,6 +200,7 @@ def measure(arguments: Sequence[str] | None = None) -> dict[str, Step]:
     given = parser.parse_args(arguments)
     options = dict.fromkeys(("snapshot-log-bytes", "log-segment-bytes"), given.log_mib * MIB)
     options["quota-backend-bytes"] = given.quota_mib * MIB
+    options["auto-compaction-retention"] = 0
     with tempfile.TemporaryDirectory() as root:
         command = limited_command(Path(root), given.limit_mib * MIB) if given.limit_mib else server_command()
         with LocalCluster(given.servers, options=options, command=command) as cluster:

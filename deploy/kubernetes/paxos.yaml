@@ -54,6 +54,8 @@ spec:
         - name: paxos
           image: paxos-rsm # built from deploy/container/Containerfile
           args: [server]
+          # A new cluster chooses a quota that fits the limit. An existing one needs twice its quota plus 512Mi.
+          resources: {requests: {memory: 2Gi}, limits: {memory: 2Gi}}
           envFrom: [{configMapRef: {name: paxos}}]
           env:
             - {name: PAXOS_RSM_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}

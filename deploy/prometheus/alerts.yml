@@ -69,7 +69,10 @@ groups:
         annotations:
           summary: "the store of {{ $labels.job }} has reached its quota, so it refuses puts"
       - alert: PaxosQuotaNearlyReached
-        expr: etcd_mvcc_db_total_size_in_bytes{job=~".*paxos.*"} / etcd_server_quota_backend_bytes > 0.8
+        # Release 0.2.0 does not report discardable bytes.
+        expr: >
+          (etcd_mvcc_db_total_size_in_bytes - paxos_rsm_discardable_bytes or etcd_mvcc_db_total_size_in_bytes{job=~".*paxos.*"})
+          / etcd_server_quota_backend_bytes > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -22,6 +22,9 @@ tests:
       - {series: 'paxos_rsm_disk_full{job="paxos", instance="n1"}', values: "0x60"}
       - {series: 'etcd_mvcc_db_total_size_in_bytes{job="paxos", instance="n1"}', values: "1e9x60"}
       - {series: 'etcd_server_quota_backend_bytes{job="paxos", instance="n1"}', values: "2e9x60"}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="paxos", instance="n2"}', values: "1.9e9x60"}
+      - {series: 'paxos_rsm_discardable_bytes{job="paxos", instance="n2"}', values: "1e9x60"}
+      - {series: 'etcd_server_quota_backend_bytes{job="paxos", instance="n2"}', values: "2e9x60"}
       - {series: 'paxos_rsm_fitting_quota_bytes{job="paxos", instance="n1"}', values: "2e9x60"}
       - {series: 'process_open_fds{job="paxos", instance="n1"}', values: "100x60"}
       - {series: 'process_max_fds{job="paxos", instance="n1"}', values: "1000x60"}

@@ -3,10 +3,10 @@
 - *revision* keeps the given number of latest revisions, and checks every five minutes.
 - *periodic* keeps what was written in the given number of latest milliseconds. It notes the revision ten times an hour,
   or ten times a period if that is shorter. Once an hour, or a period, it compacts at the revision noted a period
-  before. A new leader first compacts after a whole period.
+  before.
 
 A full store does not wait for these times (``SetRules``). Followers note revisions, too, so a new leader knows at once
-which ones have expired.
+which ones have expired. The notes survive a restart (``revision_notes.py``).
 """
 
 import re
@@ -59,15 +59,12 @@ class AutoCompaction:
         else:
             self._every_ms = min(retention, HOUR_MS)
             self.interval_ms = max(1, self._every_ms // NOTES_A_PERIOD)
-        self._notes: deque[tuple[int, int]] = deque()
+        self.notes: deque[tuple[int, int]] = deque()
+        """(milliseconds, revision), the oldest first."""
         self._next_ms: int | None = None
 
     interval_ms: int
     """Milliseconds between calls of :meth:`observe`. More frequent calls do no harm."""
-
-    def forget(self) -> None:
-        """Forgets when the next compaction is due. Call it when this server stops being the leader."""
-        self._next_ms = None
 
     @property
     def kept_revisions(self) -> int:
@@ -78,19 +75,19 @@ class AutoCompaction:
         """Notes the revision if that is due. Returns the latest revision noted at least a period ago, or 0."""
         if self._mode is CompactionMode.REVISION:
             return 0
-        if not self._notes or now_ms - self._notes[-1][0] >= self.interval_ms:
-            self._notes.append((now_ms, revision))
-        while len(self._notes) > 1 and self._notes[1][0] <= now_ms - self._retention:
-            self._notes.popleft()
-        return self._notes[0][1] if self._notes[0][0] <= now_ms - self._retention else 0
+        notes = self.notes
+        if not notes or (now_ms - notes[-1][0] >= self.interval_ms and revision > notes[-1][1]):
+            notes.append((now_ms, revision))
+        while len(notes) > 1 and notes[1][0] <= now_ms - self._retention:
+            notes.popleft()
+        return notes[0][1] if notes[0][0] <= now_ms - self._retention else 0
 
     def observe(self, now_ms: int, revision: int, compacted_revision: int) -> int | None:
         """Returns the revision at which to compact now, or None. ``now_ms`` is from any monotonic clock."""
-        if self._next_ms is None:
-            wait_ms = self._every_ms if self._mode is CompactionMode.REVISION else self._retention
-            self._next_ms = now_ms + wait_ms
         noted = self.note(now_ms, revision)
-        if now_ms < self._next_ms:
+        if self._next_ms is not None and now_ms < self._next_ms:
+            return None
+        if self._mode is CompactionMode.PERIODIC and not noted:
             return None
         self._next_ms = now_ms + self._every_ms
         at = revision - self._retention if self._mode is CompactionMode.REVISION else noted

@@ -11,6 +11,9 @@ Earlier versions answer ``SetRules`` with an error, so their state would differ.
 every member is connected and supports it (:data:`RULES_LEVEL`). From then on, servers refuse peers of earlier versions.
 So the leader also waits until the rules are needed (:data:`RULES_ROOM_BYTES`). Until then it proposes ``SetQuota``,
 while every member is connected and supports that (:data:`QUOTA_LEVEL`).
+
+A cluster that is founded empty and without a retention gets rules at once, because they record that it may halve its
+history. They say ``HALVE_LATER``, which release 0.2.0 applies alike, until ``HALVE`` is needed (:data:`HALVE_LEVEL`).
 """
 
 import asyncio
@@ -25,7 +28,7 @@ from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.etcd.autocompaction import AutoCompaction, CompactionMode, parse_retention
 from paxos_rsm.etcd.default_quota import default_quota_bytes
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import Compact, KvError, SetQuota, SetRules
+from paxos_rsm.machines.kv.types import HALVE, HALVE_LATER, Compact, KvError, SetQuota, SetRules
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.util.heap import return_free_memory
@@ -39,6 +42,8 @@ QUOTA_LEVEL = 1
 """Protocol level (core/transport/handshake.py) from which servers support SetQuota."""
 RULES_LEVEL = 6
 """Protocol level from which servers support SetRules."""
+HALVE_LEVEL = 7
+"""Protocol level from which servers support HALVE."""
 RULES_ROOM_BYTES = 512 * 2**20
 """Bytes left in the quota below which the rules begin. The margin gives a member that is down time to return."""
 
@@ -58,6 +63,11 @@ RETURN_BYTES_MIN = 16 * 2**20
 """Memory returns to the system when the store and the log have shrunk by 1/RETURN_SHARE, and at least these bytes."""
 
 
+def required_level(rules: SetRules) -> int:
+    """Returns the protocol level that a server needs to apply these rules."""
+    return HALVE_LEVEL if rules.kept_revisions == HALVE else RULES_LEVEL
+
+
 class Housekeeping:
     def __init__(
         self,
@@ -67,6 +77,7 @@ class Housekeeping:
         tuning: Tuning,
         *,
         joins: bool,
+        is_restored: bool,
     ) -> None:
         self._replica = replica
         self._machine = machine
@@ -80,8 +91,10 @@ class Housekeeping:
         self._txn_ops_max = tuning.max_txn_ops
         self._request_bytes_max = tuning.request_bytes_max
         mode = CompactionMode(tuning.auto_compaction_mode)
-        retention = parse_retention(mode, tuning.auto_compaction_retention)
-        self._compaction = AutoCompaction(mode, retention) if retention else None
+        retention = parse_retention(mode, tuning.auto_compaction_retention or "0")
+        self.compaction = AutoCompaction(mode, retention) if retention else None
+        self._has_retention_setting = bool(tuning.auto_compaction_retention)
+        self._is_restored = is_restored
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
         self._tidying: asyncio.TimerHandle | None = None
@@ -141,15 +154,14 @@ class Housekeeping:
         if machine.forced_compaction != self._forced_compaction:
             self._forced_compaction = machine.forced_compaction
             log.info(
-                "compacted the history beyond the retention, because the store reached its quota",
+                "compacted old history, because the store reached its quota",
                 extra={"revision": machine.forced_compaction, "state_bytes": machine.state_bytes},
             )
         now_ms = int(self._loop.time() * 1000)
-        if self._compaction is not None:
-            self._expired_revision = self._compaction.note(now_ms, self._machine.revision)
-        if status.role != "leader":
-            if self._compaction is not None:
-                self._compaction.forget()
+        if self.compaction is not None:
+            self._expired_revision = self.compaction.note(now_ms, self._machine.revision)
+        # An old cluster looks new until its log is applied.
+        if status.role != "leader" or not self._replica.has_caught_up:
             return
         if self._pending is None or self._pending.done():
             if self._needs_default() and self._replica.peers.least_level() >= QUOTA_LEVEL:
@@ -162,9 +174,12 @@ class Housekeeping:
             return self._quota_bytes
         return self._machine.quota_bytes or self._default_bytes
 
+    def _is_new(self) -> bool:
+        is_young = self._is_founder or self._machine.revision == 1  # the founders may have restarted
+        return is_young and not self._machine.quota_bytes
+
     def _needs_default(self) -> bool:
-        is_new = self._is_founder or self._machine.revision == 1  # the founders may have restarted
-        return is_new and self._quota_bytes is None and not self._wanted_quota_bytes()
+        return self._is_new() and self._quota_bytes is None and not self._wanted_quota_bytes()
 
     async def _choose_default(self) -> None:
         self._default_bytes = await default_quota_bytes(self._replica.peers, self._machine.state_bytes)
@@ -201,19 +216,32 @@ class Housekeeping:
         """Returns the rules that follow from this server's settings."""
         quota_bytes = self._wanted_quota_bytes()
         if not quota_bytes:
-            return NO_RULES._replace(txn_ops_max=self._txn_ops_max)
+            return NO_RULES._replace(txn_ops_max=self._txn_ops_max, kept_revisions=self._halving())
         return SetRules(
             quota_bytes,
             max(quota_bytes * RESERVE_PERCENT // 100, RESERVE_BYTES_MIN),
             self._txn_ops_max,
-            0 if self._compaction is None else self._compaction.kept_revisions,
+            self._halving() if self.compaction is None else self.compaction.kept_revisions,
             self._expired_revision,
         )
 
+    def _halving(self) -> int:
+        """Returns HALVE, HALVE_LATER, or 0 for a store that does not halve its history."""
+        machine = self._machine
+        begins = self._is_new() and not self._is_restored and self._wanted_quota_bytes() > 0
+        if self._has_retention_setting or not (begins or machine.halves_history):
+            return 0
+        if machine.rules is not None and machine.rules.kept_revisions == HALVE:
+            return HALVE
+        is_due = self._is_near_quota() and self._replica.peers.least_level_seen() >= HALVE_LEVEL
+        return HALVE if is_due else HALVE_LATER
+
+    def _is_near_quota(self) -> bool:
+        return 0 < self._wanted_quota_bytes() < self._machine.state_bytes + RULES_ROOM_BYTES
+
     def _needs_rules(self) -> bool:
         """Whether the rules would soon change a result. The reserve and the retention only concern a full store."""
-        is_near_quota = 0 < self._wanted_quota_bytes() < self._machine.state_bytes + RULES_ROOM_BYTES
-        return is_near_quota or self._txn_ops_max != TXN_OPS_MAX
+        return self._is_near_quota() or self._txn_ops_max != TXN_OPS_MAX or bool(self._halving())
 
     def _due(self, now_ms: int) -> OwnCommand | None:
         """Returns the most urgent command: changed settings, a compaction, or a revision that has expired."""
@@ -225,8 +253,8 @@ class Housekeeping:
             return rules
         if machine.quota_bytes != rules.quota_bytes and level >= QUOTA_LEVEL:
             return SetQuota(rules.quota_bytes)
-        if self._compaction is not None:
-            revision = self._compaction.observe(now_ms, machine.revision, machine.compacted_revision)
+        if self.compaction is not None:
+            revision = self.compaction.observe(now_ms, machine.revision, machine.compacted_revision)
             if revision is not None:
                 return Compact(revision)
         expired_revision = max(present.expired_revision, rules.expired_revision)
@@ -258,8 +286,11 @@ class Housekeeping:
         elif before is None or not _same_settings(before, command):
             limits = {"bytes": command.quota_bytes, "max_txn_ops": command.txn_ops_max}
             log.info("set the quota", extra={**limits, "state_bytes": result.state_bytes})
-            if before is None:
-                log.info("the rules of the store have begun, so servers of earlier releases are refused")
+            if before is None or required_level(before) < required_level(command):
+                log.info(
+                    "the rules of the store have begun, so servers of earlier releases are refused",
+                    extra={"protocol_level": required_level(command)},
+                )
 
     def _tidy(self) -> None:
         if self._tidying is not None:

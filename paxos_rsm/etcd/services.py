@@ -17,6 +17,7 @@ from paxos_rsm.core.api.own_sessions import OwnSessions
 from paxos_rsm.core.api.queries import Queries
 from paxos_rsm.core.api.rpc import Methods, by_path, methods_of
 from paxos_rsm.etcd.auth_service import AuthService
+from paxos_rsm.etcd.autocompaction import AutoCompaction
 from paxos_rsm.etcd.cluster_service import ClusterService
 from paxos_rsm.etcd.housekeeping import Housekeeping
 from paxos_rsm.etcd.kv_service import KvService
@@ -70,7 +71,9 @@ class EtcdServices:
         if store is None or own is None:
             self.methods |= _without_store(machine)
             return
-        self._housekeeping = Housekeeping(replica, store, own, tuning, joins=config.joins)
+        self._housekeeping = Housekeeping(
+            replica, store, own, tuning, joins=config.joins, is_restored=bool(config.restored_from)
+        )
         hub = self._hub = WatchHub(replica, store)
         self._watches = WatchService(replica, hub, headers, tuning, identities)
         store.on_compaction = self._watches.compacting
@@ -92,6 +95,11 @@ class EtcdServices:
         """The full names of all services, ours and etcd's."""
         services = ANY_MACHINE if self._own is None else ANY_MACHINE + STORE_ONLY
         return tuple(name for service in services for name in names_of(service))
+
+    @property
+    def compaction(self) -> AutoCompaction | None:
+        """None without a retention."""
+        return None if self.store is None else self._housekeeping.compaction
 
     @property
     def watch_count(self) -> int:

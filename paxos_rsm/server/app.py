@@ -46,6 +46,7 @@ from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.core.replica.loop import ReplicaLoop
 from paxos_rsm.core.wal.files import FileSystem, RealFiles
 from paxos_rsm.errors import ConfigError, PaxosRsmError, ResourceExhausted
+from paxos_rsm.etcd.revision_notes import keep_notes
 from paxos_rsm.etcd.services import EtcdServices
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.effects import EffectStateMachine
@@ -207,6 +208,7 @@ class Server:
             publish_addresses(self._replica, config),
             watch_descriptors(),
             self._samples.run(),
+            keep_notes(self._etcd.compaction, directory),
             self._health.catch_up(partial(until_readable, self._replica)),
             watch_revocation_lists(config, self._revocation_list_ends),
         ):

@@ -26,7 +26,7 @@ from paxos_rsm.core.wal.files import FileSystem, RealFiles
 from paxos_rsm.core.wal.segments import SegmentLog
 from paxos_rsm.core.wal.writer import StorageThread
 from paxos_rsm.errors import ConfigError, LogDamaged
-from paxos_rsm.etcd.housekeeping import RULES_LEVEL
+from paxos_rsm.etcd.housekeeping import required_level
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.server.bootstrap.joining import check_founder, first_members
@@ -108,8 +108,8 @@ async def make_replica(
 
 def _with_level_min(hello: Hello, machine: StateMachine) -> Hello:
     """Makes a Hello refuse the peers that do not know the rules of the store, once the log has set any."""
-    has_rules = isinstance(machine, KeyValueMachine) and machine.rules is not None
-    return replace(hello, level_min=RULES_LEVEL) if has_rules else hello
+    rules = machine.rules if isinstance(machine, KeyValueMachine) else None
+    return hello if rules is None else replace(hello, level_min=required_level(rules))
 
 
 async def _make_node(tuning: Tuning, directory: DataDirectory, machine: StateMachine) -> Node:

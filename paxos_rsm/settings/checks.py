@@ -51,7 +51,7 @@ check_machine = texts(
     partial(re.fullmatch, MACHINE), "does not name a state machine; write package.module:Class"
 )
 check_retention = texts(
-    partial(re.fullmatch, RETENTION),
+    partial(re.fullmatch, f"{RETENTION}|"),
     "is neither a number (hours, or revisions) nor a time such as 10m or 1h30m",
 )
 check_tls_version = texts(partial(re.fullmatch, r"(TLS1\.[23])?"), "is not one of TLS1.2, TLS1.3")

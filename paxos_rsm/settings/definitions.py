@@ -202,10 +202,10 @@ class Tuning:
         "unit of --auto-compaction-retention: periodic (time) or revision",
     )
     auto_compaction_retention: str = setting(
-        "0",
+        "",
         check_retention,
         "history that automatic compaction keeps, as a number of hours, a duration such as 1h30m, or a number of "
-        "revisions; 0: no compaction",
+        "revisions; 0: keep all; not set: a new cluster discards the older half whenever the store is full",
     )
     read_lease_ms: int = number(
         0,
@@ -257,7 +257,7 @@ class Tuning:
                 f"make members wait for longer than --election-timeout {self.election_timeout_ms} before they follow "
                 "another leader: shorten the lease"
             )
-        if self.auto_compaction_mode == "revision" and not self.auto_compaction_retention.isdigit():
+        if self.auto_compaction_mode == "revision" and not (self.auto_compaction_retention or "0").isdigit():
             raise ConfigError(
                 f"--auto-compaction-retention {self.auto_compaction_retention} is a time, and --auto-compaction-mode "
                 "is revision: give a number of revisions, or --auto-compaction-mode periodic"
@@ -514,7 +514,7 @@ class ServerConfig:
             "--object": self.objects,
             "--quota-backend-bytes": self.tuning.quota_backend_bytes,
             "--max-txn-ops": self.tuning.max_txn_ops != Tuning().max_txn_ops,
-            "--auto-compaction-retention": self.tuning.auto_compaction_retention != "0",
+            "--auto-compaction-retention": self.tuning.auto_compaction_retention not in ("", "0"),
         }
         for flag, is_given in store_alone.items():
             if self.machine is not None and is_given:

@@ -11,12 +11,12 @@ import runpy
 import subprocess
 import sys
 import time
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm import AsyncClient, Busy, InvalidArgument, recipes
+from paxos_rsm import AsyncClient, Busy, InvalidArgument, ResourceExhausted, recipes
 from paxos_rsm.client import Client
 from paxos_rsm.etcd.maintenance_service import ETCD_VERSION
 from paxos_rsm.lab.local.cluster import server_command
@@ -35,6 +35,7 @@ RELEASES = "6b8f794", "41cd1283", "69337e1c", "e9c379b2"
 RELEASE_VERSION = "a release"
 """The version that its servers report here."""
 SHORT_LOG = {"snapshot-log-bytes": 256 << 10, "log-segment-bytes": 64 << 10}
+ALL_HISTORY = {"auto-compaction-retention": 0}
 
 
 @pytest.fixture(params=RELEASES)
@@ -246,9 +247,11 @@ def test_run_every_reads_the_clock_of_a_release_that_tells_it(new_cluster, relea
             assert began <= ended.value.code <= time.time()
 
 
-@pytest.mark.parametrize(("release", "options"), [("69337e1c", {}), ("e9c379b2", {"max-txn-ops": 500})])
+@pytest.mark.parametrize(
+    ("release", "options"), [("69337e1c", ALL_HISTORY), ("e9c379b2", {"max-txn-ops": 500}), ("25c5df24", {})]
+)
 def test_the_downgrades_of_the_compatibility_table(new_cluster, older, options):
-    """See docs/operate/upgrades.md. The option makes the rules of the store begin."""
+    """See docs/operate/upgrades.md. The rules of the store begin, except with the first options."""
     cluster = new_cluster(3, options=SHORT_LOG | options)
     cluster.start()
     first, second, returning = cluster
@@ -262,7 +265,7 @@ def test_the_downgrades_of_the_compatibility_table(new_cluster, older, options):
 
 @pytest.mark.parametrize("release", ["5a6b26f5"])
 def test_a_server_goes_back_until_the_rules_of_the_store_begin(new_cluster, older):
-    cluster = new_cluster(3, options=SHORT_LOG)
+    cluster = new_cluster(3, options=SHORT_LOG | ALL_HISTORY)
     cluster.start()
     first, second, returning = cluster
     check_fetches_snapshot(returning, first, second)
@@ -286,6 +289,32 @@ def test_a_server_goes_back_until_the_rules_of_the_store_begin(new_cluster, olde
     run_from(returning, older)
     returning.start()
     eventually(lambda: "upgrade paxos-rsm there" in returning.log(), "refusal")
+
+
+@pytest.mark.parametrize("release", ["25c5df24"])
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_only_a_cluster_that_this_version_has_founded_halves_its_history(new_cluster, older, is_upgraded):
+    cluster = new_cluster(3, options={"quota-backend-bytes": 1 << 20})
+    newer = [(server, server._command, dict(server.environment)) for server in cluster]
+    for server in cluster if is_upgraded else ():
+        run_from(server, older)
+    cluster.start()
+    kv = cluster.client(timeout_s=DEADLINE_S)
+    eventually(lambda: all(each.quota_bytes for each in kv.overview().servers), "quota")
+    for server, command, environment in newer if is_upgraded else ():
+        server.terminate()
+        server._command, server.environment = command, environment
+        cluster.start()
+    with pytest.raises(ResourceExhausted) if is_upgraded else nullcontext():
+        for _ in range(30):
+            kv.put("k", bytes(100_000))
+    assert is_upgraded == any("--auto-compaction-retention" in each.remedy for each in kv.overview().problems)
+    eventually(lambda: same_state(cluster), "equal states")
+    if not is_upgraded:
+        cluster["n3"].terminate()
+        run_from(cluster["n3"], older)
+        cluster["n3"].start()
+        eventually(lambda: "upgrade paxos-rsm there" in cluster["n3"].log(), "refusal")
 
 
 def check_fetches_snapshot(late, *others):

@@ -160,7 +160,7 @@ def test_events_expire_and_the_api_server_compacts(tmp_path):
 
 
 def test_the_api_server_compacts_a_store_that_old_versions_have_filled(tmp_path):
-    options = OPTIONS | {"quota-backend-bytes": 4 << 20}
+    options = OPTIONS | {"quota-backend-bytes": 4 << 20, "auto-compaction-retention": 0}
     with (
         closing(ApiServer(tmp_path, "--etcd-compaction-interval=5s")) as api,
         LocalCluster(3, options=options) as cluster,
@@ -175,6 +175,23 @@ def test_the_api_server_compacts_a_store_that_old_versions_have_filled(tmp_path)
 
         eventually(lambda: "database space exceeded" in overwrite().text, "full store", TIMEOUT_S)
         eventually(lambda: overwrite().is_success, "write after a compaction", TIMEOUT_S)
+
+
+def test_a_store_that_halves_its_history_does_not_disturb_the_compactor(tmp_path):
+    with (
+        closing(ApiServer(tmp_path, "--etcd-compaction-interval=3s")) as api,
+        LocalCluster(1, options=OPTIONS | {"quota-backend-bytes": 2 << 20}) as cluster,
+    ):
+        api.start(cluster.endpoints)
+        api.http.post("configmaps", json={"metadata": {"name": "large"}}).raise_for_status()
+        kv, announced, numbers = cluster.client(), set(), count()
+        while len(announced) < 4:
+            large = {"metadata": {"name": "large"}, "data": {"text": f"{next(numbers):500000}"}}
+            api.http.put("configmaps/large", json=large).raise_for_status()
+            if found := kv.get("compact_rev_key"):
+                announced.add(found.value)
+        assert "compacted old history" in cluster["n1"].log()
+        assert "compact failed" not in api._log.read_text()
 
 
 @pytest.mark.skipif(etcd_path() is None, reason=f"etcd is not installed; {HOW_TO_INSTALL}")

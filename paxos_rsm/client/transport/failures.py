@@ -1,4 +1,4 @@
-"""Maps gRPC status codes to the exceptions that callers see, with the server's message unchanged.
+"""Maps gRPC status codes to the exceptions that callers see, which begin with the server's message.
 
 A code alone never proves that a command was not executed. In case of doubt, window.py raises UnknownOutcome.
 """
@@ -49,6 +49,12 @@ OLD_REVISION = "etcdserver: revision of auth store is old"
 """Users or roles were changed since the login with a signed token, or while a command was on its way to the log."""
 
 COMPACTED = "etcdserver: mvcc: required revision has been compacted"
+NO_SPACE = "etcdserver: mvcc: database space exceeded"
+MAKE_SPACE = (
+    "the store is full, so compact its history, delete keys or raise --quota-backend-bytes; "
+    "`paxos-rsm doctor` says which helps"
+)
+"""Only clients can add the remedy, because etcd's libraries recognise an error by its exact text."""
 
 REACHED_ETCD = "this is etcd or another gRPC service, and this client needs paxos_rsm servers"
 
@@ -63,6 +69,8 @@ def explained(error: RpcError) -> RpcError:
 def error_of(code: int, message: str) -> errors.ClientError:
     if message == COMPACTED and code == StatusCode.OUT_OF_RANGE:
         return errors.Compacted(message)
+    if message == NO_SPACE:
+        message += f"; {MAKE_SPACE}"
     return ERRORS.get(code, errors.ClientError)(
         message or f"the server answered {code_name(code)} without a message"
     )

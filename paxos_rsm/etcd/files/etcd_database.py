@@ -37,6 +37,8 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.records import KEY, LEASE, MOD, VERSION, Record, deletion, mod_of
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.store_snapshot import REVISION_MAX, Restored
+from paxos_rsm.machines.kv.types import HALVE_LATER, SetRules
+from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 from paxos_rsm.machines.kv.view import BATCH_RECORDS, StoreView
 
 REVISION = Struct(">qcq")  # revision, "_", position in the transaction
@@ -55,6 +57,8 @@ STORAGE_VERSION, CLUSTER_VERSION = b"storageVersion", b"clusterVersion"
 LOG_POSITION = (b"consistent_index", b"term")
 CLUSTER_IDS = b"paxos_rsm clusters"
 """The value in ``meta`` with the ids of our cluster and of its ancestors. etcd ignores it."""
+HALVES = b"paxos_rsm halves history"
+"""Exists in ``meta`` if our cluster halves its history."""
 
 Warn: TypeAlias = Callable[[str], object]
 """Called with a sentence for each kind of content that is not restored as it was."""
@@ -100,6 +104,8 @@ def read_store(database: Database, warn: Warn = lambda _: None, *, with_history:
             store = MultiVersionStore.from_view(revision, compacted, leases, base.values(), log)
         except ValueError as error:
             raise BrokenHistory(error) from None
+        if HALVES in meta:
+            store.set_rules(SetRules(0, 0, TXN_OPS_MAX, HALVE_LATER))
         if orphans:
             warn(
                 f"the lease of {len(orphans)} of its keys does not exist, for example of {min(orphans)[:64]!r}. "
@@ -265,6 +271,8 @@ class DatabaseWriter:
             meta |= dict.fromkeys(COMPACTIONS, REVISION.pack(view.compacted_revision, b"_", 0))
         if ids := b"".join(map(NUMBER.pack, clusters)):
             meta[CLUSTER_IDS] = ids
+        if machine.halves_history:
+            meta[HALVES] = b"\1"
         self._others = {
             **{name: {} for name in OF_THE_CLUSTER},
             META: meta,

@@ -115,6 +115,10 @@ class KvReference:
 
     def _command(self, command: t.Command) -> t.Result:
         if isinstance(command, t.Compact):
+            announced = self.at(b"compact_rev_key", self.revision)
+            is_announced = announced is not None and announced.value == str(command.revision).encode()
+            if is_announced and self._halves() and command.revision <= self.compacted:
+                return t.CompactResult(self.revision)
             return self._compact(command.revision)
         if isinstance(command, t.SetQuota):
             self.quota = command.quota_bytes
@@ -195,7 +199,15 @@ class KvReference:
             raise full
         return taken
 
+    def _halves(self) -> bool:
+        return self.rules is not None and self.rules.kept_revisions == t.HALVE
+
+    def _has_old_versions(self) -> bool:
+        return any(each.version != 1 and each.mod_revision > self.compacted for each in self.events)
+
     def _drop_expired(self) -> None:
+        while self._halves() and self._is_full() and self._has_old_versions():
+            self._compact(self.revision - (self.revision - max(self.compacted, 1)) // 2)
         if self.rules is None or not self._is_full():
             return
         kept, expired = self.rules.kept_revisions, self.rules.expired_revision

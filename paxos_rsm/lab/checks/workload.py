@@ -12,6 +12,7 @@ from paxos_rsm.machines.base import Caller, StateMachine, Timeout
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
+    HALVE,
     Compact,
     CompareTarget,
     DeleteRange,
@@ -135,8 +136,9 @@ class KvWorkload:
     def rules(self, rnd: Random, client: int, number: int) -> bytes:
         """Draws rules, which no others equal. A quota takes some dozens of versions, and a reserve a few more."""
         quota_bytes = rnd.choice((5_000, 10_000, 20_000, 1_000_000)) + client
+        kept = rnd.randint(1, 40)
         retention = rnd.choice(
-            ((0, 0), (rnd.randint(1, 40), 0), (0, max(0, self._revision - rnd.randint(0, 20))))
+            ((0, 0), (kept if kept <= 25 else HALVE, 0), (0, max(0, self._revision - rnd.randint(0, 20))))
         )
         return encode_command(SetRules(quota_bytes, 6_000 + number, rnd.choice((1, 3, 4, 128)), *retention))
 

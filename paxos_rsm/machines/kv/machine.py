@@ -19,7 +19,7 @@ from paxos_rsm.machines.kv.large_range import Large, LargeRange, LargeTxn, is_la
 from paxos_rsm.machines.kv.leases import GrantedLease
 from paxos_rsm.machines.kv.permission_checks import lease_refusal, refusal
 from paxos_rsm.machines.kv.records import Record
-from paxos_rsm.machines.kv.reserve import bytes_from_reserve
+from paxos_rsm.machines.kv.reserve import bytes_from_reserve, is_of_compactor
 from paxos_rsm.machines.kv.running_hash import RunningHash
 from paxos_rsm.machines.kv.store import MultiVersionStore, OperationCounts
 from paxos_rsm.machines.kv.txn import begin_txn, execute_txn
@@ -136,6 +136,11 @@ class KeyValueMachine:
         return self._store.rules
 
     @property
+    def halves_history(self) -> bool:
+        """Whether the store discards old history instead of becoming full, or will do so near its quota."""
+        return self.rules is not None and self.rules.kept_revisions in (t.HALVE, t.HALVE_LATER)
+
+    @property
     def txn_ops_max(self) -> int:
         """Maximum number of operations in a transaction: see ``validation.py``."""
         rules = self._store.rules
@@ -247,8 +252,8 @@ class KeyValueMachine:
 
     def _drop_expired(self) -> None:
         """Compacts the history that is beyond the retention. Call it whenever a change leaves the store full."""
-        revision = self._store.expired_revision
-        if revision > max(self._store.compacted_revision, 1):
+        store = self._store
+        while store.room <= 0 and (revision := store.expired_revision) > max(store.compacted_revision, 1):
             self._run(t.Compact(revision), None)
             self.forced_compaction = revision
 
@@ -280,6 +285,10 @@ class KeyValueMachine:
                     self._running.count(store.log)
                     if self.on_compaction is not None:
                         self.on_compaction(revision)
+                elif (
+                    revision <= store.compacted_revision and store.halves and is_of_compactor(store, revision)
+                ):
+                    return t.CompactResult(store.revision)  # the full store has done it already
                 return store.compact(command)
             case t.SetQuota(quota_bytes):
                 store.set_quota(quota_bytes)

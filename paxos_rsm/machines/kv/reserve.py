@@ -16,6 +16,12 @@ RESERVE_PARTS = 16
 """Other commands may take one of this many parts of what is left. Part of the replicated rules."""
 
 
+def is_of_compactor(store: MultiVersionStore, revision: int) -> bool:
+    """Whether Kubernetes' compactor has announced a compaction at this revision."""
+    record = store.get(COMPACTOR_KEY)
+    return record is not None and record[VALUE] == b"%d" % revision
+
+
 def bytes_from_reserve(store: MultiVersionStore, command: Command) -> int | None:
     """Returns the bytes that a command takes from the reserve of a full store, or None if it must be refused."""
     if not isinstance(command, Put | Txn):

@@ -54,6 +54,7 @@ from paxos_rsm.machines.kv.sorted_ranges import SortedRange, SortedRanges, is_so
 from paxos_rsm.machines.kv.types import (
     COMPACTED,
     FUTURE_REVISION,
+    HALVE,
     KEY_NOT_FOUND,
     LEASE_NOT_FOUND,
     Compact,
@@ -354,11 +355,18 @@ class MultiVersionStore:
             self.reserve_left = min(self.reserve_left + freed_bytes, self.rules.reserve_bytes)
 
     @property
+    def halves(self) -> bool:
+        """Whether a full store discards the older half of its revisions."""
+        return self.rules is not None and self.rules.kept_revisions == HALVE
+
+    @property
     def expired_revision(self) -> int:
         """The revision up to which the retention lets a full store compact. 0 or less: it must not compact."""
         rules = self.rules
         if rules is None:
             return 0
+        if self.halves:
+            return (max(self.compacted_revision, 1) + self.revision + 1) // 2 if self.old_bytes() else 0
         if rules.kept_revisions:
             return self.revision - rules.kept_revisions
         return min(rules.expired_revision, self.revision)

@@ -176,6 +176,12 @@ class SetQuota(NamedTuple):
     """0: no limit."""
 
 
+HALVE = 2**62
+"""As ``kept_revisions``: a full store discards the older half of its history. Release 0.2.0 keeps all instead."""
+HALVE_LATER = HALVE + 1
+"""As ``kept_revisions``: keeps all, in every release. The leader changes it to HALVE when the store nears its quota."""
+
+
 class SetRules(NamedTuple):
     """Sets the quota and the other rules that every server must apply alike. The store keeps the latest ones."""
 
@@ -186,7 +192,7 @@ class SetRules(NamedTuple):
     txn_ops_max: int
     """Maximum number of conditions, or of operations in a branch, of a transaction."""
     kept_revisions: int = 0
-    """Number of latest revisions that a full store keeps. 0: all."""
+    """Number of latest revisions that a full store keeps. 0: all. May also be HALVE or HALVE_LATER."""
     expired_revision: int = 0
     """A revision that is older than the retention. A full store is compacted there. 0: none."""
 

@@ -171,6 +171,11 @@ class Metrics(Collector):
                 ),
                 ("etcd_debugging_mvcc_watcher_total", "Number of watches on this server.", etcd.watch_count),
                 ("paxos_rsm_leases", "Number of leases.", store.lease_count),
+                (
+                    "paxos_rsm_discardable_bytes",
+                    "History that the store discards instead of becoming full.",
+                    store.old_bytes() if store.halves_history else 0,
+                ),
             ]
             if store.quota_bytes:
                 rows.append(

@@ -109,6 +109,7 @@ class OverviewBuilder:
             old_bytes=0 if store is None else store.old_bytes(),
             quota_bytes=0 if store is None else store.quota_bytes,
             quota_backend_bytes=self._tuning.quota_backend_bytes,
+            history_limit=self._history_limit(),
             memory_limit_bytes=samples.memory_limit_bytes,
             objects_bytes=samples.objects.memory_bytes(),
             timer_failures=timer_failures,
@@ -144,6 +145,14 @@ class OverviewBuilder:
             ),
             lease_clients=() if store is None else etcd.lease_clients.find(leases),
         )
+
+    def _history_limit(self) -> "pb.HistoryLimit.ValueType":
+        store = self._etcd.store
+        if store is None:
+            return pb.HISTORY_LIMIT_UNSPECIFIED
+        if store.halves_history:
+            return pb.HISTORY_LIMIT_QUOTA
+        return pb.HISTORY_LIMIT_SETTING if self._tuning.auto_compaction_retention else pb.HISTORY_LIMIT_NONE
 
     def _refused(self) -> list[pb.RefusedServer]:
         now = asyncio.get_running_loop().time()

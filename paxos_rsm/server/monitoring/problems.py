@@ -70,6 +70,13 @@ RENEW = (
     "Check the clocks. If they are right, issue new certificates from your CA, and install them. "
     "`paxos-rsm setup` renews those that it has made, and prints how to install them. No server needs a restart"
 )
+DELETE_KEYS = (
+    "Delete keys that are not needed, or restart the servers with a larger quota (`--quota-backend-bytes`)"
+)
+SET_RETENTION = (
+    "To limit the history, restart the servers with `--auto-compaction-retention 1h` or another period. "
+    "The value 0 keeps all history"
+)
 OUT_OF_DATE = re.compile(r"certificate (has expired|is not valid yet)")
 """In the reason why a connection has failed (wire/handshake.py)."""
 CRITICAL = frozenset(
@@ -138,7 +145,23 @@ def problems_of(servers: Sequence[pb.ServerOverview], now_ms: int | None = None)
             found.append(_down(server, REMEDIES["PaxosMemberDown"] + command))
     order = list(REMEDIES)
     found.sort(key=lambda each: order.index(each.alert))
+    if not any(each.alert in ("PaxosQuotaReached", "PaxosQuotaNearlyReached") for each in found):
+        unasked += _growing_history(servers)
     return [*found, *unasked, *differences(servers)]
+
+
+def _growing_history(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
+    server = max(servers, key=lambda server: server.old_bytes, default=pb.ServerOverview())
+    if _lacks_retention(servers) and server.old_bytes > OLD_SHARE * server.quota_bytes > 0:
+        yield pb.Problem(
+            text=f"history takes {100 * server.old_bytes / server.quota_bytes:.0f} % of the quota "
+            f"({human_bytes(server.old_bytes)}), and no setting limits it, so it may fill the store",
+            remedy=SET_RETENTION,
+        )
+
+
+def _lacks_retention(servers: Iterable[pb.ServerOverview]) -> bool:
+    return any(server.history_limit == pb.HISTORY_LIMIT_NONE for server in servers)
 
 
 def _expired_lists(server: pb.ServerOverview, now_ms: int) -> Iterator[pb.Problem]:
@@ -464,11 +487,11 @@ def _of_quota(answering: Iterable[pb.ServerOverview]) -> Iterator[tuple[str, ...
     parts = f"{human_bytes(fullest.state_bytes - fullest.old_bytes)} are live data, {old} old versions"
     if fullest.old_bytes > OLD_SHARE * fullest.quota_bytes:
         remedy = f"`paxos-rsm compaction {fullest.revision}` deletes the old versions of all keys, which frees {old}"
+        remedy += f". {SET_RETENTION}" if _lacks_retention(limited) else ""
     else:
-        remedy = (
-            "Delete keys that are not needed. The command that then frees their space is shown here. "
-            "Or restart the servers with a larger quota (`--quota-backend-bytes`)"
-        )
+        remedy = f"{DELETE_KEYS}. If deleted keys then need a compaction, its command is shown here"
+    if used < 1 and fullest.history_limit == pb.HISTORY_LIMIT_QUOTA:  # its history makes way for new data
+        used, remedy = used - fullest.old_bytes / fullest.quota_bytes, DELETE_KEYS
     if used >= 1:
         text = f"the store has reached its quota, so it refuses puts: {parts}"
         yield "PaxosQuotaReached", "", text, remedy

@@ -61,11 +61,12 @@ def test_what_somebody_else_has_compacted_is_left_alone():
     assert auto.observe(15 * MINUTE_MS, 50, 25) == 40
 
 
-def test_a_new_leader_waits_for_a_whole_period():
+def test_a_new_leader_compacts_at_once():
     auto = AutoCompaction(PERIODIC, 10 * MINUTE_MS)
-    played(auto, 25)
-    auto.forget()
-    assert played(auto, 15, start=100) == [(110, 101)]
+    for minute in range(25):
+        auto.note(minute * MINUTE_MS, 1 + minute)
+    assert played(auto, 15, start=25) == [(25, 16), (35, 26)]
+    assert AutoCompaction(REVISION, 10).observe(0, 50, -1) == 40
 
 
 def test_late_observations_keep_too_much_rather_than_too_little():
@@ -86,7 +87,7 @@ def test_retentions_are_read_as_in_etcd_and_the_settings_accept_the_same():
         "250ms": 250,
         "9" * 18: int("9" * 18) * HOUR_MS,
         **dict.fromkeys(
-            ("", "h", "5d", "-1", "1h x", "1.5h", "٣h", " 1", "1\n", "\u0661", too_long, f"{too_long}h")
+            ("h", "5d", "-1", "1h x", "1.5h", "٣h", " 1", "1\n", "\u0661", too_long, f"{too_long}h")
         ),
         "9" * 19: None,
     }

@@ -109,18 +109,6 @@ async def test_the_leader_compacts_by_itself(caplog):
         assert commands(stage) == 1, "there is nothing new to compact"
 
 
-async def test_who_leads_no_more_forgets_what_it_saw():
-    async with staged(auto_compaction_retention="60ms") as stage:
-        forgotten = []
-        compaction = stage.etcd._housekeeping._compaction
-        compaction.forget = lambda: forgotten.append(True)
-        await looks()
-        assert not forgotten
-        await stage.set_leader(False)
-        await until(lambda: bool(forgotten))
-        assert stage.machine.compacted_revision == -1
-
-
 async def test_an_idle_server_drops_what_was_compacted():
     async with staged() as stage:
         await stage.set_leader(False)
@@ -183,7 +171,7 @@ async def test_every_server_logs_a_compaction_by_a_full_store_once(caplog):
             stage.machine.execute(Put(b"k", b"v"))
         await until(lambda: "because the store reached its quota" in caplog.text)
         await looks()
-        logged = [each.revision for each in caplog.records if "beyond the retention" in each.message]
+        logged = [each.revision for each in caplog.records if "compacted old history" in each.message]
         assert logged == [stage.machine.compacted_revision]
 
 
@@ -193,7 +181,7 @@ async def test_a_retention_in_revisions_is_a_rule_and_ends_with_a_leader_that_ha
     ) as stage:
         await until(lambda: stage.machine.rules is not None)
         assert stage.machine.rules.kept_revisions == 7
-        stage.etcd._housekeeping._compaction = None
+        stage.etcd._housekeeping.compaction = None
         await until(lambda: stage.machine.rules.kept_revisions == 0)
 
 
@@ -203,8 +191,7 @@ async def test_a_new_leader_makes_room_with_what_it_saw_expire_as_a_follower():
         await stage.set_leader(False)
         while not stage.machine.is_over_quota:
             stage.machine.execute(Put(b"k", b"v"))
-        stage.etcd._housekeeping._compaction.forget()
-        stage.etcd._housekeeping._compaction._notes.appendleft(
+        stage.etcd._housekeeping.compaction.notes.appendleft(
             (int(asyncio.get_running_loop().time() * 1000) - HOUR_MS, 9)
         )
         await stage.set_leader(True)

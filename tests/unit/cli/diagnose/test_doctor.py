@@ -102,7 +102,7 @@ QUOTA_BYTES = 50_000
 
 
 def with_quota(start, size):
-    members = start(size, quota_backend_bytes=QUOTA_BYTES)
+    members = start(size, quota_backend_bytes=QUOTA_BYTES, auto_compaction_retention="0")
     asyncio.run(until(lambda: members[0].machine.quota_bytes == QUOTA_BYTES))
     return members
 

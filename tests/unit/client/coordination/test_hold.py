@@ -337,7 +337,10 @@ async def test_it_is_not_busy_if_no_server_answers(kv, stage):
 
 
 async def test_a_full_store_is_named_and_logged_once(caplog):
-    async with staged(quota_backend_bytes=100_000) as stage, stage.client() as kv:
+    async with (
+        staged(quota_backend_bytes=100_000, auto_compaction_retention="0") as stage,
+        stage.client() as kv,
+    ):
         await until(lambda: stage.machine.quota_bytes)
         with pytest.raises(ResourceExhausted):
             await asyncio.gather(*(kv.put(f"k{number}", bytes(10_000)) for number in range(20)))

@@ -12,6 +12,9 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
     BAD_COMMAND,
+    COMPACTED,
+    HALVE,
+    HALVE_LATER,
     NO_SPACE,
     TOO_MANY_OPS,
     Alarm,
@@ -153,6 +156,36 @@ def test_a_full_store_is_compacted_at_the_expired_revision_and_not_beyond():
     assert machine.compacted_revision == 50
     apply(machine, RULES._replace(expired_revision=90), SERVER)
     assert (machine.compacted_revision, machine.is_over_quota) == (90, False)
+
+
+def test_a_full_store_discards_the_older_half_of_its_history():
+    machine, compactions = store(kept_revisions=HALVE), []
+    machine.on_compaction = compactions.append
+    for _ in range(200):
+        assert not isinstance(apply(machine, Put(b"node", bytes(500))), KvError)
+    assert compactions == [64, 126], "125 versions fill the store"
+    apply(machine, Put(b"large", bytes(95_000)))
+    assert not machine.is_over_quota, "it halves the history as often as necessary"
+
+
+def test_history_stays_if_it_frees_nothing_or_until_the_halving_begins():
+    machine = store(kept_revisions=HALVE)
+    for number in range(130):
+        apply(machine, Put(b"%d" % number, bytes(500)))
+    assert (machine.is_over_quota, machine.compacted_revision) == (True, -1)
+    machine = store(kept_revisions=HALVE_LATER)
+    fill(machine)
+    assert machine.compacted_revision == -1
+
+
+def test_the_compactor_of_kubernetes_succeeds_after_a_full_store_has_overtaken_it():
+    machine = store(kept_revisions=HALVE)
+    while machine.compacted_revision < 10:
+        apply(machine, Put(b"node", bytes(500)))
+    assert apply(machine, Compact(5)) == COMPACTED
+    apply(machine, Put(COMPACTOR_KEY, b"5"))
+    assert not isinstance(apply(machine, Compact(5)), KvError)
+    assert apply(machine, Compact(6)) == COMPACTED
 
 
 def test_a_lease_whose_end_fills_the_store_makes_room_too():

@@ -173,6 +173,22 @@ def test_a_reached_quota_is_critical_and_names_the_command_that_frees_space():
     assert problem.remedy.startswith("Delete keys"), "a compaction would free too little"
 
 
+def test_history_is_a_problem_only_if_nothing_limits_it():
+    def found(limit, state_bytes, old_bytes):
+        return problems_of(
+            [server(1, history_limit=limit, state_bytes=state_bytes, old_bytes=old_bytes)], NOW
+        )
+
+    for sizes, words in (((40, 30), "30 % of the quota"), ((90, 80), "90 %"), ((100, 80), "refuses puts")):
+        [problem] = found(pb.HISTORY_LIMIT_NONE, *sizes)
+        assert words in problem.text
+        assert "--auto-compaction-retention" in problem.remedy
+    assert found(pb.HISTORY_LIMIT_NONE, 40, 5) == found(pb.HISTORY_LIMIT_SETTING, 40, 30) == []
+    assert found(pb.HISTORY_LIMIT_UNSPECIFIED, 40, 30) == found(pb.HISTORY_LIMIT_QUOTA, 99, 30) == []
+    assert [each.alert for each in found(pb.HISTORY_LIMIT_QUOTA, 99, 10)] == ["PaxosQuotaNearlyReached"]
+    assert [each.alert for each in found(pb.HISTORY_LIMIT_QUOTA, 100, 90)] == ["PaxosQuotaReached"]
+
+
 def test_a_full_disk_comes_first_and_costs_a_vote():
     little = server(1, disk_free_bytes=2**29)
     assert told(little, server(2), server(3, disk_full=True)) == [

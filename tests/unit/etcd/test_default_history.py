@@ -1,0 +1,94 @@
+"""Which clusters discard history without a setting, and that restarts do not postpone a retention."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from paxos_rsm import ResourceExhausted
+from paxos_rsm.etcd import revision_notes
+from paxos_rsm.etcd.housekeeping import HALVE_LEVEL, LOOK_S, RULES_ROOM_BYTES
+from paxos_rsm.machines.kv.types import HALVE, HALVE_LATER, Put, SetQuota, SetRules
+from tests.databases import database_of, store_in
+from tests.stage import simulated, staged, until
+from tests.unit.etcd.test_default_quota import restarted, store_after
+
+pytestmark = simulated
+
+QUOTA_BYTES = 50_000
+
+
+async def survives_overwrites(stage):
+    await asyncio.sleep(3 * LOOK_S)
+    async with stage.client() as kv:
+        try:
+            for _ in range(20):
+                await kv.put("k", bytes(QUOTA_BYTES // 5))
+        except ResourceExhausted as error:
+            refusal = str(error)
+        else:
+            return True
+    assert "paxos-rsm doctor" in refusal
+    return False
+
+
+@pytest.mark.parametrize(
+    ("first", "then", "survives"), [("", "", True), ("", "0", False), ("0", "", False), ("", "1h", False)]
+)
+async def test_only_a_cluster_that_has_never_had_the_setting_halves_its_history(first, then, survives):
+    async with staged(quota_backend_bytes=QUOTA_BYTES, auto_compaction_retention=first) as stage:
+        await until(lambda: stage.machine.quota_bytes)
+        stage = await restarted(stage, auto_compaction_retention=then)
+        assert await survives_overwrites(stage) is survives
+        await stage._stop()
+
+
+@pytest.mark.parametrize("source", [[], [Put(b"imported")], [SetQuota(QUOTA_BYTES)]])
+async def test_a_restored_cluster_keeps_its_history_like_its_source(source):
+    settings = {"restored_from": "ab" * 32}
+    async with staged(store_after(*source), settings, quota_backend_bytes=QUOTA_BYTES) as stage:
+        assert not await survives_overwrites(stage)
+
+
+@pytest.mark.parametrize("is_of_etcdctl", [False, True])
+async def test_a_restored_cluster_halves_its_history_like_its_source(is_of_etcdctl):
+    machine = store_after()
+    machine._store.set_rules(SetRules(2**31, 0, 128, HALVE_LATER))
+    if is_of_etcdctl:
+        machine = store_in(database_of(machine))
+    async with staged(machine, {"restored_from": "ab" * 32}, quota_backend_bytes=QUOTA_BYTES) as stage:
+        assert await survives_overwrites(stage)
+
+
+async def test_the_halving_begins_near_the_quota_and_once_all_members_know_it():
+    async with staged(quota_backend_bytes=RULES_ROOM_BYTES + 1_000) as stage:
+        await asyncio.sleep(3 * LOOK_S)
+        assert stage.machine.rules.kept_revisions == HALVE_LATER
+        stage.show_level(HALVE_LEVEL - 1)
+        stage.put(b"k", bytes(1_000))
+        await asyncio.sleep(3 * LOOK_S)
+        assert stage.machine.rules.kept_revisions == HALVE_LATER
+        stage.show_level(HALVE_LEVEL)
+        await until(lambda: stage.machine.rules.kept_revisions == HALVE)
+        stage.show_level(0)  # a member is down
+        await asyncio.sleep(3 * LOOK_S)
+        assert stage.machine.rules.kept_revisions == HALVE
+
+
+@pytest.mark.parametrize(
+    "spoiled", [None, b"[1, [", b"[1, [[0, 2]]]"], ids=["valid", "torn", "of another member"]
+)
+async def test_restarts_do_not_postpone_a_compaction(monkeypatch, spoiled):
+    loop = asyncio.get_running_loop()
+    monkeypatch.setattr(revision_notes, "time", SimpleNamespace(time=lambda: 1e9 + loop.time()))
+    async with staged(auto_compaction_retention="30s") as stage:
+        await stage.call("KV/Put key: 'a'")
+        began = loop.time()
+        while stage.machine.compacted_revision < 2 and loop.time() < began + 60:
+            await stage._stop()
+            if spoiled:
+                stage.host.files.create(f"/data/{revision_notes.NOTES_NAME}", 0).pwrite(spoiled, 0)
+            stage = await restarted(stage)
+        assert loop.time() > began + 30
+        assert (stage.machine.compacted_revision == 2) == (spoiled is None)
+        await stage._stop()
