@@ -47,7 +47,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help setup demo test test-slow campaigns nightly check fmt gen docs bench bench-peers build release clean \
         test-unit test-integration test-manual test-upgrades test-etcd test-cases test-long test-long-servers \
         test-browser test-lowest test-pythons test-interop test-kubernetes test-windows sim worlds exhaustive model fuzz mutants \
-        crash-images chaos lint types floors check-gen hooks pins distclean
+        crash-images ageing chaos lint types floors check-gen hooks pins distclean
 
 # ---- the targets of `make help` ---------------------------------------------------------------------------------
 
@@ -181,6 +181,9 @@ model: $(STAMP)
 
 mutants: $(STAMP)
 	$(BIN)/python -m tests.mutants --workers 2 $(MUTANTS_ARGS)
+
+ageing: $(STAMP)
+	$(BIN)/python -m tests.ageing $(AGEING_ARGS)
 
 chaos: $(STAMP)
 	$(BIN)/paxos-rsm chaos $(CHAOS_ARGS)
