@@ -5,12 +5,11 @@ the file is missing or invalid, the server keeps the history for one more period
 """
 
 import asyncio
+import json
 import logging
 import time
 from collections import deque
 from contextlib import closing
-
-import msgspec
 
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.etcd.autocompaction import AutoCompaction
@@ -52,8 +51,9 @@ def _read(directory: DataDirectory, path: str) -> list[tuple[int, int]]:
     try:
         with closing(directory.files.open(path)) as file:
             data = file.pread(file.size(), 0)
-        incarnation, notes = msgspec.json.decode(data, type=tuple[int, list[tuple[int, int]]])
-    except (OSError, msgspec.DecodeError):
+        incarnation, pairs = json.loads(data)
+        notes = [(int(at_ms), int(revision)) for at_ms, revision in pairs]
+    except (OSError, TypeError, ValueError):
         return []
     # After a restore or a recovery, the same revisions are other changes.
     return notes if incarnation == directory.identity.incarnation else []
@@ -61,5 +61,5 @@ def _read(directory: DataDirectory, path: str) -> list[tuple[int, int]]:
 
 def _write(directory: DataDirectory, path: str, notes: list[tuple[int, int]]) -> None:
     with closing(directory.files.create(f"{path}.new", 0)) as file:
-        file.pwrite(msgspec.json.encode((directory.identity.incarnation, notes)), 0)
+        file.pwrite(json.dumps((directory.identity.incarnation, notes)).encode(), 0)
     directory.files.rename(f"{path}.new", path)

@@ -41,3 +41,12 @@ def test_the_remedy_depends_on_the_folder(tmp_path, monkeypatch):
     assert remedy("cli").endswith(f"Run: . {activate}")
     monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
     assert remedy("cli") == "pip install 'paxos-rsm[cli]'"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "module", ["server.app", "testing.simulation", "lab.sim.simulation", "cli.admin.server"]
+)
+def test_only_objects_need_their_extra(module):
+    program = f"import sys; sys.modules['msgspec'] = None; import paxos_rsm.{module}"
+    subprocess.run([sys.executable, "-c", program], cwd=CLONE, check=True)
