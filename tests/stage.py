@@ -169,7 +169,7 @@ class Stage:
             return len(frames)
 
         self.node.propose = propose
-        self._held_leading = self.node.proposer.leading
+        self._held_leading = self.node.proposer.leading if self.loop.replica.machine.with_effects else None
         if self._held_leading is not None:
             self._held_leading.offer = lambda frames: 0  # the gate of objects keeps its frames
         self.node.read = lambda read_id, by_leader: self._held.append((type(self.node).read, read_id))

@@ -162,19 +162,6 @@ class Tuning:
     request_timeout_ms: int = number(
         7_000, 100, 600_000, "timeout for requests without a deadline, in milliseconds"
     )
-    object_timeout_ms: int = number(
-        10_000,
-        10,
-        DAY_MS,
-        "maximum duration of one command or query of a replicated object",
-        "object-timeout",
-    )
-    object_memory_bytes: int = number(
-        0,
-        0,
-        1024 * GIB,
-        "maximum memory of the process that runs the commands of objects; 0 means half of the server's memory limit",
-    )
     shutdown_grace_ms: int = number(
         5_000, 0, 600_000, "milliseconds that a stopping server waits for requests in progress"
     )
@@ -236,6 +223,19 @@ class Tuning:
     )
     max_txn_ops: int = number(
         128, 1, 2**31 - 1, "maximum number of conditions in a transaction, and of operations in each branch"
+    )
+    object_timeout_ms: int = number(
+        10_000,
+        10,
+        DAY_MS,
+        "maximum duration of one command or query of a replicated object",
+        "object-timeout",
+    )
+    object_memory_bytes: int = number(
+        0,
+        0,
+        1024 * GIB,
+        "maximum memory of the process that runs the commands of objects; 0 means half of the server's memory limit",
     )
 
     def validate(self) -> None:

@@ -1,6 +1,6 @@
 """Which of etcd's services a server offers, depending on its state machine."""
 
-from paxos_rsm.core.api.identity import Claim
+from paxos_rsm.core.api.identity import Claim, Identities
 from paxos_rsm.wire.codes import StatusCode
 from tests.integration.raw import METHODS, path_of
 from tests.stage import simulated, staged
@@ -26,10 +26,13 @@ async def test_every_method_has_our_name_and_etcds(stage):
 
 
 async def test_a_restarted_server_does_not_revive_the_tokens_of_its_log(stage):
+    stage.machine.on_access_change = None  # as in a new process
+    identities = Identities(stage.machine, 300)
     guard(stage.machine)
-    assert not stage.identities.is_unknown(Claim("root"))
-    stage.identities.start()
-    assert stage.identities.is_unknown(Claim("root"))
+    identities.start()
+    assert identities.is_unknown(Claim("root"))
+    guard(stage.machine)
+    assert not identities.is_unknown(Claim("root"))
 
 
 async def test_another_machine_has_no_keys_and_says_so_and_what_it_has_answers():

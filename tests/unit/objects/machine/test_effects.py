@@ -182,6 +182,9 @@ def remove_note(function, monkeypatch):
 
 def test_all_mutators_are_listed():
     files = Path(paxos_rsm.objects.__file__).parent.rglob("*.py")
+    files = [
+        each for each in files if each.name != "operations.py"
+    ]  # a load is no command, and has its own tests
     assert sum(file.read_text().count("journal.note(") for file in files) == len(MUTATORS)
 
 
