@@ -8,6 +8,7 @@ member has the state, so it stops with an error.
 import logging
 from random import Random
 
+from paxos_rsm.core.datadir.backup_format import STORE, STORE_WITH_OBJECTS
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.paxos.membership import Base
 from paxos_rsm.core.paxos.node import Node
@@ -69,9 +70,11 @@ def restore_initial(directory: DataDirectory, machine: StateMachine) -> bool:
     saved = initial.backup.head.machine
     # Compare only the name of the class: its module may change between versions.
     if saved.rpartition(":")[2].rpartition(".")[2] != type(machine).__qualname__.rpartition(".")[2]:
+        flags = {STORE: "no --machine or --object", STORE_WITH_OBJECTS: "the same --object as before"}
         raise ConfigError(
             f"the state in {directory.path} was saved by the state machine {saved}, but this server runs "
-            f"{type(machine).__module__}:{type(machine).__qualname__}; start it with --machine {saved}"
+            f"{type(machine).__module__}:{type(machine).__qualname__}; "
+            f"start it with {flags.get(saved, f'--machine {saved}')}"
         )
     try:
         machine.restore(initial.slices)

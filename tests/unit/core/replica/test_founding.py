@@ -2,6 +2,7 @@
 
 import pytest
 
+from paxos_rsm.core.datadir.backup_format import STORE, STORE_WITH_OBJECTS
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.datadir.restore import restore_directory
 from paxos_rsm.core.paxos.ready import WriteDecided
@@ -72,6 +73,14 @@ def test_the_state_of_another_machine_is_refused_by_name(tmp_path):
     directory = restored(tmp_path / "d", b"hello", "counting:Counter")
     with pytest.raises(ConfigError, match=r"saved by .* counting:Counter, .* --machine counting:Counter"):
         restore_initial(directory, Text())
+
+
+@pytest.mark.parametrize(
+    ("saved", "advice"), [(STORE_WITH_OBJECTS, "same --object"), (STORE, "no --machine")]
+)
+def test_our_own_machines_are_not_advised_as_machine(tmp_path, saved, advice):
+    with pytest.raises(ConfigError, match=advice):
+        restore_initial(restored(tmp_path / "d", b"hello", saved), Text())
 
 
 def test_a_state_that_the_machine_does_not_take_back(tmp_path):
