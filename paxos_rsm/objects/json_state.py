@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from functools import partial
+from functools import cache, partial
 from typing import Annotated, Any
 
 import msgspec
@@ -56,7 +56,8 @@ def state_to_json(definition: Definition, replicated: Any) -> dict[str, Any]:
             section, annotation = _place_of(definition, name)
             value = getattr(replicated, name)
             value = value.elements if section == "events" else value
-            found[section][name] = with_room(to_json, value, annotation, f"{section}.{name}", hidden)
+            like = getattr(_initial(definition.cls), name, None)
+            found[section][name] = with_room(to_json, value, annotation, f"{section}.{name}", hidden, like)
     finally:
         loans.clear()
         loans.update(lent_before)
@@ -79,9 +80,8 @@ def state_from_json(definition: Definition, document: Any) -> dict[str, Any]:
             path = f"{section}.{name[:100]}"
             if name not in known:
                 raise WrongJson(f"{path}: {definition.name} has no such attribute; it has {', '.join(known)}")
-            values[name] = with_room(
-                partial(reader.read, is_tracked=True), content, _place_of(definition, name)[1], path
-            )
+            read = partial(reader.read, like=getattr(_initial(definition.cls), name, None), is_tracked=True)
+            values[name] = with_room(read, content, _place_of(definition, name)[1], path)
             positions = list(values[name]) if section == "events" else []
             if positions and positions != list(range(first := max(positions[0], 1), first + len(positions))):
                 raise WrongJson(f"{path}: the positions of events must be positive and consecutive")
@@ -102,6 +102,14 @@ def stored(definition: Definition, values: Mapping[str, Any], journal: Journal) 
         else:
             found[name] = shape.store(values[name], journal)
     return found
+
+
+@cache
+def _initial(cls: type) -> Any:
+    """Returns a new object, whose collections have the declared variants. None: the class needs arguments."""
+    with suppress(Exception):
+        return cls()
+    return None
 
 
 def _declared(definition: Definition) -> list[str]:

@@ -15,6 +15,7 @@ from dataclasses import MISSING
 from decimal import Decimal
 from enum import Enum
 from functools import cache, partial, reduce
+from inspect import signature
 from operator import or_
 from types import GenericAlias, NoneType, UnionType
 from typing import Annotated, Any
@@ -72,9 +73,16 @@ def json_in(text: str) -> Any:
 
 
 def to_json(
-    value: Any, annotation: Any = Any, path: str = "", hidden: dict[str, Hidden] | None = None
+    value: Any,
+    annotation: Any = Any,
+    path: str = "",
+    hidden: dict[str, Hidden] | None = None,
+    like: Any = None,
 ) -> Any:
-    """Returns a value as plain JSON. Adds to ``hidden``, by path, what :class:`JsonReader` needs beside it."""
+    """Returns a value as plain JSON. Adds to ``hidden``, by path, what :class:`JsonReader` needs beside it.
+
+    ``like`` is the value that the class declares for this place. The reader assumes its variant by default.
+    """
     cls, parts, types, _ = _described(annotation)
     if cls in UNIONS:
         classes = [_described(each)[0] for each in parts]
@@ -82,7 +90,7 @@ def to_json(
             (each is value.__class__, isinstance(each, type) and isinstance(value, each)) for each in classes
         ]
         member = parts[ranks.index(max(ranks))] if any(max(ranks)) else Any
-        content = to_json(value, member, path, hidden)
+        content = to_json(value, member, path, hidden, like)
         is_optional = len(parts) == 2 and NoneType in parts and not isinstance(content, list)
         if (
             member is Any
@@ -103,28 +111,27 @@ def to_json(
         get = value.get if isinstance(value, dict) else partial(getattr, value)
         names = {name: key for key, name in _aliases(cls).items() if issubclass(cls, msgspec.Struct)}
         return _tag_of(cls) | {
-            names.get(name, name): to_json(each, kind, f"{path}.{name}", hidden)
+            names.get(name, name): to_json(each, kind, f"{path}.{name}", hidden, _like(cls, name))
             for name, kind in types.items()
             if (each := get(name, msgspec.UNSET)) is not msgspec.UNSET
         }
     if isinstance(value, Mapping):
         key, item = (*parts, int)[:2] if parts else (Any, Any)  # a Counter only names its keys
-        kind = next((name for name, each in DICT_CLASSES.items() if isinstance(value, each)), "dict")
-        if (
-            hidden is not None
-            and (kind != "dict" or cls in DICT_CLASSES.values())
-            and (kind != _name_of(cls) or cls is defaultdict)
-        ):
+        kind, default = _kind_of(value), None
+        is_special = kind != "dict" or cls in DICT_CLASSES.values()
+        is_implied = not is_special or (kind == _name_of(cls) and cls is not defaultdict)
+        if hidden is not None and not (is_implied and _kind_of(like) in ("dict", kind)):
             hidden[path] = Hidden(kind=kind)
             if factory := getattr(value, "default_factory", None):
-                hidden[path].default = to_json(factory(), item, f"{path}()", hidden)
+                hidden[path].default = to_json(default := factory(), item, f"{path}()", hidden)
         if hidden is not None and key is Any and not all(isinstance(at, str) for at in value):
             key, hidden.setdefault(path, Hidden()).has_any_keys = ANY_KEY, True
         texts = ((_key_text(at, key), each) for at, each in value.items())
-        return {text: to_json(each, item, _entry(path, text), hidden) for text, each in texts}
+        return {text: to_json(each, item, _entry(path, text), hidden, default) for text, each in texts}
     if isinstance(value, Collection) and not isinstance(value, SINGLE):
-        if hidden is not None and (maxlen := getattr(value, "maxlen", None)) is not None:
-            hidden[path] = Hidden(maxlen=maxlen)
+        maxlen = getattr(value, "maxlen", None)
+        if hidden is not None and (maxlen, getattr(like, "maxlen", None)) != (None, None):
+            hidden.setdefault(path, Hidden()).maxlen = maxlen
         if type(value) in (set, frozenset):  # the sets of the state have an order
             value = sorted(value, key=lambda each: json.dumps(to_json(each, *parts[:1])))
             with suppress(TypeError, ArithmeticError):
@@ -148,7 +155,9 @@ class JsonReader:
         self.unused = {path for path, each in (hidden or {}).items() if each.unset is None}
         """The paths in ``hidden`` at which no such value was read."""
 
-    def read(self, content: Any, annotation: Any, path: str, *, is_tracked: bool = False) -> Any:
+    def read(
+        self, content: Any, annotation: Any, path: str, like: Any = None, *, is_tracked: bool = False
+    ) -> Any:
         """Returns a value, or raises WrongJson. With ``is_tracked``, sets keep their order, as in the state."""
         if annotation == Unread:
             return content
@@ -160,16 +169,17 @@ class JsonReader:
                     annotation = cls = CLASSES[kind] if kind else type(content)
                     parts = (*parts, ...) if parts and cls is tuple else parts
             if cls in UNIONS:
-                return self._member(content, parts, path)
+                return self._member(content, parts, path, like)
             if types is not None:
                 return self._record(content, cls, types, path)
             if not isinstance(cls, type) or not issubclass(cls, Collection) or issubclass(cls, SINGLE):
                 return _single(content, annotation, cls)
             self.unused.discard(path)
+            like = None if self._hidden is None or path in self._hidden else like
             if issubclass(cls, Mapping):
-                made = self._mapping(content, cls, parts, path, is_tracked)
+                made = self._mapping(content, cls, parts, path, like, is_tracked)
             else:
-                made = self._elements(content, cls, parts, path, is_tracked)
+                made = self._elements(content, cls, parts, path, like, is_tracked)
             if limits:
                 msgspec.convert([None] * len(made), ANNOTATED[list, *limits])
             return made
@@ -178,7 +188,9 @@ class JsonReader:
         except Exception as error:  # also of a constructor
             raise WrongJson(explained(error, path)) from None
 
-    def fitting(self, content: Any, members: Collection[Any], path: str) -> tuple[list[Any], list[str]]:
+    def fitting(
+        self, content: Any, members: Collection[Any], path: str, like: Any = None
+    ) -> tuple[list[Any], list[str]]:
         """Returns the types of a union that accept some JSON, each with its value, and the errors of the others."""
         tagged = [each for each in members if type(content) is list and content[:-1] == [_name_of(each)]]
         natural = {Decimal: [float, Decimal], int: [int, float]}.get(type(content), [type(content)])
@@ -189,16 +201,17 @@ class JsonReader:
             found = []
             for each in group:
                 try:
-                    found.append((each, self.read(content[1] if group is tagged else content, each, path)))
+                    untagged = content[1] if group is tagged else content
+                    found.append((each, self.read(untagged, each, path, like)))
                 except WrongJson as error:
                     errors.append(str(error))
             if found:
                 break
         return found, errors
 
-    def _member(self, content: Any, members: tuple[Any, ...], path: str) -> Any:
+    def _member(self, content: Any, members: tuple[Any, ...], path: str, like: Any) -> Any:
         others = [each for each in members if each is not NoneType or content is None]
-        found, errors = self.fitting(content, others, path)
+        found, errors = self.fitting(content, others, path, like)
         if not found:
             raise WrongJson("; or ".join(dict.fromkeys(errors)))
         if len(found) > 1:
@@ -209,7 +222,7 @@ class JsonReader:
     def _hidden_at(self, path: str) -> Hidden:
         return (self._hidden or {}).get(path) or Hidden()
 
-    def _elements(self, content: Any, cls: Any, parts: Any, path: str, is_tracked: bool) -> Any:
+    def _elements(self, content: Any, cls: Any, parts: Any, path: str, like: Any, is_tracked: bool) -> Any:
         kinds = _item_types(cls, parts, len(msgspec.convert(content, list)))
         if len(kinds) != len(content):
             raise ValueError(f"expected {len(kinds)} elements, got {len(content)}")
@@ -219,20 +232,23 @@ class JsonReader:
             for at, each in enumerate(content)
         ]
         if cls is deque:
-            if len(made := deque(items, self._hidden_at(path).maxlen)) < len(items):
+            if len(made := deque(items, getattr(like, "maxlen", self._hidden_at(path).maxlen))) < len(items):
                 raise ValueError(f"there are more elements than the maxlen of {made.maxlen}")
             return made
         if issubclass(cls, Set):
             return dict.fromkeys(items).keys() if is_tracked else (cls if cls is frozenset else set)(items)
         return tuple(items) if cls is tuple else items
 
-    def _mapping(self, content: Any, cls: Any, parts: Any, path: str, is_tracked: bool) -> Any:
+    def _mapping(self, content: Any, cls: Any, parts: Any, path: str, like: Any, is_tracked: bool) -> Any:
         key, item = (*parts, int)[:2] if parts else (Any, Any)
         hidden = self._hidden_at(path)
         key = ANY_KEY if hidden.has_any_keys else key
-        made = DICT_CLASSES.get(hidden.kind or cls.__name__, dict)()
+        kind, default = cls.__name__ if _kind_of(like) == "dict" else _kind_of(like), None
+        made = DICT_CLASSES.get(hidden.kind or kind, dict)()
         if hidden.default is not msgspec.UNSET:
-            made.default_factory = partial(deepcopy, self.read(hidden.default, item, f"{path}()"))
+            made.default_factory = partial(deepcopy, default := self.read(hidden.default, item, f"{path}()"))
+        elif factory := getattr(like, "default_factory", None):
+            made.default_factory = partial(deepcopy, default := factory())
         elif cls is defaultdict and not hidden.kind and _described(item)[0] not in UNIONS:
             made.default_factory = _described(item)[0]
         if type(content) is list and self._hidden is None:  # pairs, as release 0.2.0 took them
@@ -241,7 +257,7 @@ class JsonReader:
             where = _entry(path, text)
             if (at := self.read_text(text, key, where, is_key=_described(key)[0] not in UNIONS)) in made:
                 raise WrongJson(f"{where}: the key occurs twice")
-            made[at] = self.read(each, item, where, is_tracked=is_tracked)
+            made[at] = self.read(each, item, where, default, is_tracked=is_tracked)
         return made
 
     def read_text(self, text: str, annotation: Any, path: str, *, is_key: bool = False) -> Any:
@@ -270,7 +286,7 @@ class JsonReader:
         for key, each in msgspec.convert(content, dict).items():
             if (name := key if key in types else _aliases(cls).get(key, key)) in types:
                 try:
-                    values[name] = self.read(each, types[name], f"{path}.{name}")
+                    values[name] = self.read(each, types[name], f"{path}.{name}", _like(cls, name))
                 except WrongJson:
                     if not validates or isinstance(each, list | dict):
                         raise
@@ -287,7 +303,14 @@ class JsonReader:
             return values
         if self._hidden is None:
             names = {each.name: each.alias for each in getattr(cls, "__attrs_attrs__", ())}
-            return cls(**{names.get(name, name): each for name, each in values.items()})
+            given = {names.get(name, name): each for name, each in values.items()}
+            try:
+                return cls(**given)
+            except TypeError:
+                for name, parameter in signature(cls).parameters.items():
+                    if name not in given and parameter.default is parameter.empty:
+                        raise WrongJson(f"{path}.{name}: the field is missing") from None
+                raise
         for name in [name for name in types if name not in values]:
             default, factory = _declared_default(cls, name)
             if default is MISSING and not callable(factory):
@@ -347,6 +370,20 @@ def _fields(annotation: Any) -> dict[str, Any] | None:
     if isinstance(cls, type) and hasattr(cls, "__required_keys__"):
         return field_types(annotation, cls.__annotations__)
     return field_types(annotation, fields_of(cls)) if is_record(cls) or _tag_of(cls) else None
+
+
+@cache
+def _like(cls: Any, name: str) -> Any:
+    """Returns the default of a field that is a deque or a dict. Other factories may count, so they do not run."""
+    with suppress(Exception):  # a TypedDict has no defaults, and a factory may need arguments
+        if issubclass(_described(field_types(cls, [name])[name])[0], deque | Mapping):
+            default, factory = _declared_default(cls, name)
+            return factory() if default is MISSING else default
+    return None
+
+
+def _kind_of(value: Any) -> str:
+    return next((name for name, each in DICT_CLASSES.items() if isinstance(value, each)), "dict")
 
 
 def _is_native(value: Any) -> bool:

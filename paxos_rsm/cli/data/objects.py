@@ -89,7 +89,8 @@ def dump(settings: GlobalOptions, name: str) -> None:
 def load(settings: GlobalOptions, name: str, file: Path) -> None:
     """Check a dump against the class, and replace the state of an object with it atomically.
 
-    Attributes that FILE lacks get their initial values. A FILE of - is standard input.
+    This replaces everything. Unlisted timers and objects of a folder are removed, and unlisted attributes are reset.
+    Hooks and validators of records do not run. A FILE of - is standard input.
 
     Examples:
       paxos-rsm object load shop shop.json
@@ -159,4 +160,5 @@ def _result(answer: bytes) -> bytes:
         raise Failure(
             "this command needs a paxos_rsm later than 0.2.0 on all servers; finish the upgrade first"
         )
-    raise Failure(told)
+    hint = ". For a folder, end the name with a slash" if told.startswith("there is no object") else ""
+    raise Failure(told + hint)

@@ -167,6 +167,26 @@ def test_missing_values_take_their_defaults():
     ]
 
 
+def test_without_hidden_collections_have_the_declared_variants():
+    state = {
+        "orders": {'["a", 1]': {"price": 1, "notes": []}},
+        "recent": [],
+        "counts": {},
+        "nested": {"a": {}},
+    }
+    market = loaded({"state": state})
+    assert (market.orders["a", 1].notes.maxlen, market.recent.maxlen) == (2, 3)
+    assert (market.counts["x"], market.nested["a"]["x"], market.nested["b"]["x"]) == (0, 5, 5)
+
+
+def test_a_dump_keeps_collections_that_lack_the_declared_variants():
+    market = new_market()
+    market.recent, market.counts, market.nested["a"] = deque(range(5)), {}, defaultdict(int)
+    market.orders["a", 1] = Order(Decimal(1), notes=deque("abc"))
+    store_loans(vars(market), MARKET.shapes)
+    assert snapshot_of(loaded(state_to_json(MARKET, market))) == snapshot_of(market)
+
+
 TIMER = {"id": 1, "method": "ring", "arguments": {"sold": {"what": 1}}, "after_s": 1}
 
 
@@ -184,6 +204,7 @@ TIMER = {"id": 1, "method": "ring", "arguments": {"sold": {"what": 1}}, "after_s
         ({"hidden": {"state.old": {"maxlen": 1}}}, "state.old"),
         ({"events": {"sold": {"1": {"what": 1}, "3": {"what": 1}}}}, "events.sold"),
         ({"timer": []}, ".timer"),
+        ({"timers": [{"id": 1}]}, "timers[0].method"),
         ({"timers": [TIMER, TIMER]}, "timers[1]"),
         ({"timers": [TIMER | {"method": "rang"}]}, "timers[0].method"),
         ({"timers": [TIMER | {"arguments": {}}]}, "timers[0].arguments"),

@@ -130,6 +130,7 @@ def test_other_spellings(annotation, text, value):
         (Opened | None, '{"door": 1, "dor": 1}', "it.dor: "),
         (list[Part], '[{"count": 0}]', "it[0].count: "),
         (Options, "{}", "it.day: "),
+        (list[Opened], "[{}]", "it[0].door: "),
         (list[int], f"[1, {2**64}]", "it[1]: "),
         (tuple[int, int], "[1]", "it: expected 2"),
         (Annotated[list[int], msgspec.Meta(max_length=1)], "[1, 2]", "it: "),

@@ -130,6 +130,8 @@ def test_a_failed_load_names_the_value_and_changes_nothing(servers):
     before = dumped("shop"), dumped("shops/")
     wrong = {"state": {"note": "new", "items": {"bolt": {"count": "many"}}}}
     assert "count" in not_loaded("shop", wrong)
+    assert "$.state: " in not_loaded("shop", {})
+    assert "$.objects: " in not_loaded("shops/", {})
     assert "state.nose" in not_loaded("shops/b", {"state": {"nose": ""}})
     assert "objects['z']" in not_loaded("shops/", {"objects": {"y": {"state": {}}, "z": wrong}})
     assert "'a' has the id 1" in not_loaded("shops/b", dumped("shops/a"))
@@ -139,6 +141,7 @@ def test_a_failed_load_names_the_value_and_changes_nothing(servers):
     expected = {
         "object dump shops/b": "not exist",
         "object delete shops/b": "not exist",
+        "object dump shops": "slash",
         "object dump other": "no object",
         "object dump ''": "no such object",
         "object delete ''": "no such object",
