@@ -49,6 +49,7 @@ LEFT_OUT = {
 }
 
 NOT_FROM_OUTSIDE = {
+    "etcd.revision_notes:_read": "reads the server's own file, and ignores an invalid one",
     "client.transport.credentials:_token_of": "reads a text from a message; anything else becomes an error",
     "core.codec.kv:part_from_pb": "makes a transaction of what the decoders of request_from_pb return",
     "settings.definitions:_id_of": "bytes of a hash",

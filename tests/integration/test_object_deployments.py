@@ -1,6 +1,7 @@
 """An upgrade from 0.2.0, a changed command and its rollback, each under load and with a killed leader."""
 
 import os
+import re
 import subprocess
 import sys
 from collections import defaultdict
@@ -80,8 +81,11 @@ def test_no_call_is_lost_or_repeated(new_cluster, older, tmp_path):  # noqa: F81
         wait_for_calls()
         cluster.start()
 
+    def last_form():
+        return max(map(int, re.findall(r"agree on a class.* number=(\d+)", "".join(cluster.logs().values()))))
+
     def deploy(folder):
-        agreed = {server.name: server.log().count("agree on a class") for server in cluster}
+        forms = last_form()
         for server in cluster:
             server.terminate()
             server.environment["PYTHONPATH"] = f"{ROOT}{os.pathsep}{folder}"
@@ -89,10 +93,7 @@ def test_no_call_is_lost_or_repeated(new_cluster, older, tmp_path):  # noqa: F81
             wait_for_calls()
             if server.name == "n2":
                 kill_leader()
-        eventually(
-            lambda: all(cluster[name].log().count("agree on a class") > n for name, n in agreed.items()),
-            "form",
-        )
+        eventually(lambda: last_form() > forms, "new form")
         wait_for_calls()
 
     program = [sys.executable, "-c", CALLER, ",".join(cluster.endpoints), stop]
