@@ -31,6 +31,8 @@ class RoundStart(NamedTuple):
     """Decides the random numbers of the commands."""
     bytes_max: int
     """The round ends when its effects exceed this size. A larger effect is split into parts of this size."""
+    joined: Sequence[int] = ()
+    """The indexes of the commands that follow another one in their frame. Only those may share its effect."""
 
 
 RoundDone: TypeAlias = Callable[[Sequence[bytes], Sequence[bytes]], None]

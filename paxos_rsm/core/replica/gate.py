@@ -204,17 +204,20 @@ class Gate:
 
     def _begin_round(self) -> None:
         work: list[Work] = []
+        joined: list[int] = []
         for held in self._waiting:
             if len(work) >= ROUND_COMMANDS:  # not simulated: few frames are in flight
                 break
             frame = held.frame
             held.skipped = self._predict(frame)
+            joined += range(len(work) + 1, len(work) + len(frame.commands) - held.skipped)
             work += [(each, frame.caller) for each in frame.timeouts or frame.commands[held.skipped :]]
             self._round.append(held)
         del self._waiting[: len(self._round)]
         self._phase, self._stale = RoundPhase.EXECUTING, set()
         version = (*self.leading.ballot, self._versions_used + 1)
-        start = RoundStart(version, self._take_time(), self._draw_seed(), self._settings.frame_bytes_max // 4)
+        bytes_max = self._settings.frame_bytes_max // 4
+        start = RoundStart(version, self._take_time(), self._draw_seed(), bytes_max, joined)
         self._versions_used += len(work)
 
         def done(effects: Sequence[bytes], parts: Sequence[bytes]) -> None:

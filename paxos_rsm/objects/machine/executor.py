@@ -1,7 +1,8 @@
 """The executor: runs the calls of a round, and records their effects. Its changes can always be undone."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
 from typing import Any, Protocol, TypeAlias
 
 import msgspec
@@ -10,6 +11,9 @@ from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.effects import RoundStart, StateVersion
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.containers import ENCODE
+
+SHARED = b"\1"
+"""In place of the effect of a call whose changes and answer are in the effect of an earlier call of its frame."""
 
 
 class Speculated(Protocol):
@@ -27,6 +31,10 @@ class Speculated(Protocol):
     def compute(
         self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
     ) -> tuple[bytes, int]: ...
+    def can_batch(self, call: bytes | Timeout) -> bool: ...
+    def compute_batch(
+        self, calls: Iterable[bytes], version: StateVersion, time_ms: int, seed: Position
+    ) -> tuple[bytes, list[bytes]]: ...
 
 
 Objects: TypeAlias = Mapping[str, Speculated]
@@ -40,6 +48,8 @@ class Job(msgspec.Struct, array_like=True):
     is_transaction: bool = False
     stopped: str = ""
     """Why an earlier attempt was stopped. If it is set, the first call fails without running."""
+    joins: bool = False
+    """Whether it may share the effect of the previous job, which is much cheaper."""
 
 
 class Ran(msgspec.Struct, array_like=True):
@@ -65,34 +75,76 @@ class Speculation:
 
     def run(self, jobs: Sequence[Job], start: RoundStart, seconds_max: float = float("inf")) -> list[Ran]:
         """Runs jobs until their effects or their time exceed the limit. Passes on a MemoryError."""
-        ran, size_bytes, calls = [], 0, 0
-        began = now = time.perf_counter()
-        for index, job in enumerate(jobs):
-            self._on_job(index)
+        ran: list[Ran] = []
+        size_bytes, deadline = 0, time.perf_counter() + seconds_max
+        while (index := len(ran)) < len(jobs):
             version = start.version[0], start.version[1], start.version[2] + index
-            effects, outcome = [], Outcome.RETURNED.value
-            marks: dict[Speculated, int] = {}
-            for name, call in job.calls:
-                machine, calls = self._objects[name], calls + 1
-                mark = machine.begin()
-                marks.setdefault(machine, mark if mark >= 0 else 0)
-                self._marks.setdefault(name, {}).setdefault(machine.state_version, mark)
-                effect, outcome = machine.compute(
-                    call, version, start.time_ms, Position(start.seed, calls), job.stopped
-                )
-                effects.append(effect)
-                if outcome != Outcome.RETURNED:
-                    break
-            if job.is_transaction and outcome != Outcome.RETURNED:
-                for machine, mark in marks.items():
-                    machine.end(mark, undo=True)
-            before, now = now, time.perf_counter()
-            ran.append(Ran(ENCODE(effects) if job.is_transaction else effects[0], outcome, now - before))
-            size_bytes += len(ran[-1].effect)
-            if size_bytes > start.bytes_max or now - began > seconds_max:
+            seed = Position(start.seed, index << 32)  # leaves room for the calls of a transaction or batch
+            if index + 1 < len(jobs) and jobs[index + 1].joins and not jobs[index].stopped:
+                ran += self._run_batch(jobs, index, deadline, version, start.time_ms, seed)
+            else:
+                self._on_job(index)
+                ran.append(self._run_job(jobs[index], version, start.time_ms, seed))
+            size_bytes += len(ran[index].effect)
+            if size_bytes > start.bytes_max or time.perf_counter() > deadline:
                 break
         # A thread that a command has left behind must not change the state, because no effect would have that change.
         self._resumes = [self._objects[name].pause() for name in self._marks]
+        return ran
+
+    def _begin(self, name: str) -> int:
+        machine = self._objects[name]
+        mark = machine.begin()
+        self._marks.setdefault(name, {}).setdefault(machine.state_version, mark)
+        return max(mark, 0)
+
+    def _run_job(self, job: Job, version: StateVersion, time_ms: int, seed: Position) -> Ran:
+        began, effects, outcome = time.perf_counter(), [], 0
+        marks: dict[str, int] = {}
+        for index, (name, call) in enumerate(job.calls):
+            marks.setdefault(name, self._begin(name))
+            effect, outcome = self._objects[name].compute(
+                call, version, time_ms, Position(seed.slot, seed.index + index), job.stopped
+            )
+            effects.append(effect)
+            if outcome != Outcome.RETURNED:
+                break
+        if job.is_transaction and outcome != Outcome.RETURNED:
+            for name, mark in marks.items():
+                self._objects[name].end(mark, undo=True)
+        return Ran(
+            ENCODE(effects) if job.is_transaction else effects[0], outcome, time.perf_counter() - began
+        )
+
+    def _run_batch(
+        self,
+        jobs: Sequence[Job],
+        first: int,
+        deadline: float,
+        version: StateVersion,
+        time_ms: int,
+        seed: Position,
+    ) -> list[Ran]:
+        """Runs a job and those that join it, with one effect."""
+        times = [time.perf_counter()]
+
+        def calls() -> Iterator[Any]:
+            for index in range(first, len(jobs)):
+                job = jobs[index]
+                if index > first and (not job.joins or job.stopped or times[-1] > deadline):
+                    return
+                self._on_job(index)
+                yield job.calls[0][1]
+                times.append(time.perf_counter())
+
+        name = jobs[first].calls[0][0]
+        self._begin(name)
+        effect, answers = self._objects[name].compute_batch(calls(), version, time_ms, seed)
+        ran = [
+            Ran(SHARED, each[0], end - began)
+            for each, (began, end) in zip(answers, pairwise(times), strict=True)
+        ]
+        ran[0].effect = effect
         return ran
 
     def settle(self, versions: Mapping[str, StateVersion]) -> bool:

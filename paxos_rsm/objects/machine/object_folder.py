@@ -169,6 +169,10 @@ class ObjectFolder(ObjectMachine):
 
     # ---- effects -------------------------------------------------------------------------------------------
 
+    def can_batch(self, _call: bytes | Timeout) -> bool:
+        """See ObjectMachine. An effect concerns one object of a folder."""
+        return False
+
     def _note_change(self, name: str) -> None:
         """Notes the object of a call. Also lets the journal undo what :meth:`_change` keeps after a failed command."""
         journal, first = self._journal, vars(self.object)

@@ -2,7 +2,7 @@
 
 import json
 import logging
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import chain, count, repeat
@@ -25,7 +25,7 @@ from paxos_rsm.machines.base import (
 from paxos_rsm.machines.effects import StateVersion
 from paxos_rsm.objects.json_state import state_to_json
 from paxos_rsm.objects.machine.calls import OutOfTime, failure
-from paxos_rsm.objects.machine.executor import Job
+from paxos_rsm.objects.machine.executor import SHARED, Job
 from paxos_rsm.objects.machine.forms import FIRST_VERSION
 from paxos_rsm.objects.machine.operations import (
     DELETE,
@@ -67,6 +67,8 @@ class ObjectMachine(StoredObject, RunsRounds):
         self._upload: list[bytes] = []
         """The parts of the last load that this server has received as the leader."""
         self._pending_reported: set[str] = set()
+        self._later_answers: Iterator[bytes] = iter(())
+        """Those of the last effect. The rest of its frame takes all of them."""
 
     # ---- calls ---------------------------------------------------------------------------------------------
 
@@ -140,6 +142,8 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def apply_if_fresh(self, conditional: bytes, at: Position) -> bytes | None:
         """Applies an effect from the log, and returns its answer. None: it is stale or missing."""
+        if conditional == SHARED:
+            return next(self._later_answers, None)
         if not (conditional and self.has_effects):
             return None
         base, time_ms, version, effect = DECODE_CONDITIONAL(conditional)
@@ -190,6 +194,29 @@ class ObjectMachine(StoredObject, RunsRounds):
             effect = Effect(refusal(f"{self.title_of(call)}: {error}"), [], [])
         self._set_version(version)
         return ENCODE((base, time_ms, version, effect.encoded())), effect.answer[0]
+
+    def can_batch(self, call: bytes | Timeout) -> bool:
+        """Whether :meth:`compute_batch` can run a call. During a deployment, each call may have to be refused."""
+        is_agreed = self._narrowing is None and not self._not_in_form
+        return is_agreed and isinstance(call, bytes) and not call.startswith(OPERATION)
+
+    def compute_batch(
+        self, calls: Iterable[bytes], version: StateVersion, time_ms: int, seed: Position
+    ) -> tuple[bytes, list[bytes]]:
+        """Does what :meth:`compute` does, for several calls with one effect. Also returns their answers."""
+        journal, earlier = self._journal, self.state_version
+        journal.record(setattr, journal, "time_ms", journal.time_ms)
+        journal.time_ms = time_ms
+        journal.begin_notes()
+        try:
+            answers = self._calls.execute(self.object, calls, zip(repeat(seed.slot), count(seed.index)))
+            effect = self._effect(answers[0])
+        finally:
+            journal.notes = None
+            self._caches.clear(self.object)
+        effect.later_answers = answers[1:]
+        self._set_version(version)
+        return ENCODE((earlier, time_ms, version, effect.encoded())), answers
 
     def record(self, call: bytes | Timeout, seed: Position, stopped: str = "") -> Effect:
         """Executes a call or the timeout of a timer, and returns its effect. Needs :meth:`begin` and :meth:`end`.
@@ -243,6 +270,7 @@ class ObjectMachine(StoredObject, RunsRounds):
         self._patch(effect)
         journal.end(mark)
         journal.armed += effect.armed
+        self._later_answers = iter(effect.later_answers)
         return effect.answer
 
     def _patch(self, effect: Effect) -> None:

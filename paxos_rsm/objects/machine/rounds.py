@@ -4,6 +4,7 @@ from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import field
+from itertools import pairwise
 
 import msgspec
 
@@ -70,6 +71,9 @@ class RunsRounds(ABC):
     def begin_round(self, work: Sequence[Work], start: RoundStart, done: RoundDone) -> None:
         """See EffectStateMachine."""
         jobs = [(index, job) for index, each in enumerate(work) if (job := self._job_of(*each)) is not None]
+        joined = set(start.joined)
+        for (before, earlier), (index, job) in pairwise(jobs):
+            job.joins = index == before + 1 and index in joined and self._can_share(earlier, job)
 
         def finish(outcomes: list[Ran]) -> None:
             effects = [b""] * (len(work) if len(outcomes) == len(jobs) else jobs[len(outcomes)][0])
@@ -85,6 +89,15 @@ class RunsRounds(ABC):
             self.executor.run(self.objects, [job for _, job in jobs], start, finish)
         else:
             finish([])
+
+    def _can_share(self, earlier: Job, job: Job) -> bool:
+        """Whether two jobs are plain calls of one object. In one frame, those are permitted or refused alike."""
+        (name, call), (earlier_name, earlier_call) = job.calls[0], earlier.calls[0]
+        machine = self.objects[name]
+        is_plain = not (job.is_transaction or earlier.is_transaction)
+        return (
+            is_plain and name == earlier_name and machine.can_batch(call) and machine.can_batch(earlier_call)
+        )
 
     def end_rounds(self) -> None:
         """See EffectStateMachine."""

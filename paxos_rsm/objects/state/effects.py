@@ -53,6 +53,8 @@ class Effect(msgspec.Struct, array_like=True):
     """For the load of a whole folder: the effects on its objects."""
     clears: bool = False
     """Whether it deletes the object or folder that ``--object`` names."""
+    later_answers: list[bytes] = []
+    """The answers to the next calls of the frame, if this effect has their changes, too."""
 
     def encoded(self) -> bytes:
         return ENCODE(self)

@@ -16,16 +16,18 @@ AT = Position(5, 0)
 BALLOTS = count(1)
 
 
-def effects_of(machine, work, caller=None, seed=1):
+def effects_of(machine, work, caller=None, seed=1, *, is_one_frame=True):
     """Returns the effects of commands or timeouts. The machine stays as it is."""
-    found, start = [], RoundStart((next(BALLOTS), 1, 1), machine.time_ms, seed, 1 << 30)
+    joined = range(1, len(work)) if is_one_frame else ()
+    found, start = [], RoundStart((next(BALLOTS), 1, 1), machine.time_ms, seed, 1 << 30, joined)
     machine.begin_round([(each, caller) for each in work], start, lambda effects, _: found.extend(effects))
     return found
 
 
 def recorded(machine, work, seed=1):
     """Returns the decoded effects of one object, for ``apply_effect``."""
-    return [DECODE_EFFECT(DECODE_CONDITIONAL(each)[-1]) for each in effects_of(machine, work, seed=seed)]
+    effects = effects_of(machine, work, seed=seed, is_one_frame=False)
+    return [DECODE_EFFECT(DECODE_CONDITIONAL(each)[-1]) for each in effects]
 
 
 def execute(machine, commands, at=AT, caller=None):

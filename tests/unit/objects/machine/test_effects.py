@@ -19,8 +19,10 @@ from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.objects import Events, Folder, Leased, Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.executor import SHARED
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state import places
 from paxos_rsm.objects.state.containers import Tracked, TrackedDict, TrackedSequence
 from paxos_rsm.objects.state.loans import Cell
@@ -32,7 +34,7 @@ from tests.unit.objects import record_programs
 from tests.unit.objects.machine import test_plain_twin
 from tests.unit.objects.places import AT, restored
 from tests.unit.objects.record_programs import Job, has_alias, programs
-from tests.unit.objects.rounds import begun, recorded, with_effects
+from tests.unit.objects.rounds import begun, effects_of, execute, recorded, with_effects
 
 KINDS = [(ObjectMachine, b""), (ObjectFolder, b"one\0")]
 
@@ -107,10 +109,11 @@ PROGRAMS = {
 
 
 def run_programs(subject, seed, kind=ObjectMachine, name=b""):
-    """Compares plain Python with a machine that gets single effects, and with one that records whole rounds."""
+    """Compares plain Python with machines that get single effects, whole rounds, and frames with one effect."""
     cls, plain_class, operations = PROGRAMS[subject]
     rnd, plain, done = Random(seed), plain_class(), []
     check, [leader], waiting = checked(cls, kind), begun(kind(cls())), {}
+    [batching] = begun(kind(cls()))
     for slot, (steps, fails) in enumerate(programs(rnd, operations)):
         call = name + encoded(cls, "run", steps, fails)
         answer = check.run(call, Position(slot, 0))
@@ -131,7 +134,8 @@ def run_programs(subject, seed, kind=ObjectMachine, name=b""):
             calls, answers = zip(*waiting.values(), strict=True)
             effects, waiting = recorded(leader, calls, slot), {}
             assert tuple(leader.apply_effect(each.encoded(), AT) for each in effects) == answers, seed
-            assert leader.digest() == check.follower.digest(), seed
+            assert tuple(execute(batching, calls)) == answers, seed
+            assert leader.digest() == batching.digest() == check.follower.digest(), seed
             assert result(cls, "state", leader.query(name + encoded(cls, "state"))) == plain.state(), seed
             if rnd.random() < 0.3:  # The snapshot is read only now, after the round.
                 leader = kind(cls())
@@ -197,6 +201,22 @@ def test_the_check_finds_a_removed_note(mutator, monkeypatch):
 
     remove_note(mutator, monkeypatch)
     assert "its effect" in raised(Breach, run_seeds)
+
+
+def test_calls_that_share_an_effect_apply_together_or_not_at_all():
+    machine = with_effects(Nested)
+    calls = [encoded(Nested, "run", [(0, key, 1)], key == "b") for key in "abc"]
+    effects, digest = effects_of(machine, calls), machine.digest()
+    assert effects[1:] == [SHARED] * 2
+    assert machine.apply_effects(None, calls[1:], effects[1:], AT) == []  # another frame had the first call
+    assert machine.digest() == digest
+    assert [each[0] for each in machine.apply_effects(None, calls, effects, AT)] == [0, Outcome.FAILED, 0]
+    assert machine.object.rows[4:] == [{"a": [1]}, {"c": [1]}]
+    assert (
+        machine.apply_effects(None, calls, effects, AT)
+        == machine.apply_effects(None, calls[1:], effects[1:], AT)
+        == []
+    )
 
 
 class Log(Replicated):
