@@ -24,8 +24,8 @@ class Padding:
         """The slot whose digest covers the latest change."""
         self._changed_at = 0
         """The tick of the first change that this digest covers."""
-        self._proposed: tuple[Slot, Route | None] = (0, None)
-        """The applied slot and the route when the last frame was proposed."""
+        self._proposed: tuple[Slot, Route | None, int] = (0, None, 0)
+        """The applied slot, the route and the period in which the last frame was proposed."""
 
     def changed(self, slot: Slot) -> None:
         """Notes that a slot has a command or an expired timer."""
@@ -43,7 +43,12 @@ class Padding:
 
     def tick(self, applied_slot: Slot) -> list[bytes]:
         """Returns the frames to propose: at most one for each applied slot, because frames would share a slot."""
-        if not self.is_due(applied_slot) or self._proposed == (applied_slot, self._node.route):
+        attempt = (
+            applied_slot,
+            self._node.route,
+            self._node.ticks.now // self._delay_ticks,
+        )  # a frame may be lost
+        if not self.is_due(applied_slot) or self._proposed == attempt:
             return []
-        self._proposed = applied_slot, self._node.route
+        self._proposed = attempt
         return [b""]

@@ -14,6 +14,8 @@ from paxos_rsm.objects.state.containers import ENCODE
 
 SHARED = b"\1"
 """In place of the effect of a call whose changes and answer are in the effect of an earlier call of its frame."""
+WHOLE_BATCH = -2
+"""In place of the index of a job, while the effect of a batch is encoded. Any of its calls may be too large."""
 
 
 class Speculated(Protocol):
@@ -132,10 +134,11 @@ class Speculation:
             for index in range(first, len(jobs)):
                 job = jobs[index]
                 if index > first and (not job.joins or job.stopped or times[-1] > deadline):
-                    return
+                    break
                 self._on_job(index)
                 yield job.calls[0][1]
                 times.append(time.perf_counter())
+            self._on_job(WHOLE_BATCH)
 
         name = jobs[first].calls[0][0]
         self._begin(name)
@@ -160,6 +163,12 @@ class Speculation:
         return versions_of(self._objects) == versions
 
 
+def separate(jobs: Iterable[Job]) -> None:
+    """Gives each job a separate effect, to find the one that exceeds a limit."""
+    for job in jobs:
+        job.joins = False
+
+
 def versions_of(objects: Objects) -> dict[str, StateVersion]:
     """Returns the versions of the objects that have effects."""
     return {name: machine.state_version for name, machine in objects.items() if machine.has_effects}
@@ -182,9 +191,12 @@ class Executor:
                 ran = speculation.run(jobs, start)
                 break
             except MemoryError:
-                if jobs[begun[-1]].stopped:
+                if begun[-1] == WHOLE_BATCH:
+                    separate(jobs)
+                elif jobs[begun[-1]].stopped:
                     raise
-                jobs[begun[-1]].stopped = "ran out of memory"
+                else:
+                    jobs[begun[-1]].stopped = "ran out of memory"
             finally:
                 speculation.settle(versions)
         done(ran)

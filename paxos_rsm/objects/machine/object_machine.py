@@ -208,8 +208,16 @@ class ObjectMachine(StoredObject, RunsRounds):
         journal.record(setattr, journal, "time_ms", journal.time_ms)
         journal.time_ms = time_ms
         journal.begin_notes()
+
+        def without_caches() -> Iterator[bytes]:
+            for call in calls:
+                yield call
+                self._caches.clear(self.object)
+
         try:
-            answers = self._calls.execute(self.object, calls, zip(repeat(seed.slot), count(seed.index)))
+            answers = self._calls.execute(
+                self.object, without_caches(), zip(repeat(seed.slot), count(seed.index))
+            )
             effect = self._effect(answers[0])
         finally:
             journal.notes = None

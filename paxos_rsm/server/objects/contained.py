@@ -21,7 +21,7 @@ import msgspec
 from paxos_rsm.config import Tuning
 from paxos_rsm.machines.effects import RoundStart
 from paxos_rsm.objects.machine.calls import OutOfTime
-from paxos_rsm.objects.machine.executor import Executor, Job, Objects, Ran, versions_of
+from paxos_rsm.objects.machine.executor import WHOLE_BATCH, Executor, Job, Objects, Ran, separate, versions_of
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.stack import LARGE
 from paxos_rsm.server.objects import worker
@@ -92,7 +92,9 @@ class ContainedExecutor(Executor):
             why = self._too_slow if is_late else self._cause(state)
             is_killed = not is_late and state.exit_code == -signal.SIGKILL
             self.restarts += is_late or state.job != NO_JOB or state.lacks_memory or state.exit_code != 0
-            if not 0 <= state.job < len(jobs) or jobs[state.job].stopped:
+            if state.job == WHOLE_BATCH:
+                separate(jobs)
+            elif not 0 <= state.job < len(jobs) or jobs[state.job].stopped:
                 starts += 1
             elif is_killed and not was_killed:
                 was_killed = True  # perhaps by an operator, so the call gets another attempt

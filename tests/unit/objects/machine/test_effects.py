@@ -25,6 +25,7 @@ from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state import places
 from paxos_rsm.objects.state.containers import Tracked, TrackedDict, TrackedSequence
+from paxos_rsm.objects.state.effects import Effect
 from paxos_rsm.objects.state.loans import Cell
 from paxos_rsm.objects.state.lookalikes import LikeDeque, _LikeSequence
 from paxos_rsm.testing import SimulationFailed, simulate
@@ -217,6 +218,29 @@ def test_calls_that_share_an_effect_apply_together_or_not_at_all():
         == machine.apply_effects(None, calls[1:], effects[1:], AT)
         == []
     )
+
+
+class Memo(Replicated):
+    texts: list[str]
+
+    @command
+    def add(self, text: str) -> int:
+        self.texts.append(text)
+        return vars(self).setdefault("count", len(self.texts))
+
+
+def test_calls_that_share_an_effect_share_neither_caches_nor_blame(monkeypatch):
+    def encode(effect, encode=Effect.encoded):
+        if b"huge" in encode(effect):
+            raise MemoryError
+        return encode(effect)
+
+    monkeypatch.setattr(Effect, "encoded", encode)
+    machine = with_effects(Memo)
+    answers = execute(machine, [encoded(Memo, "add", text) for text in "ab"])
+    assert [result(Memo, "add", each) for each in answers] == [1, 2]
+    answers = execute(machine, [encoded(Memo, "add", text) for text in ("huge", "c", "d")])
+    assert [each[0] for each in answers] == [Outcome.FAILED, Outcome.RETURNED, Outcome.RETURNED]
 
 
 class Log(Replicated):
