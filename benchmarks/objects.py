@@ -3,6 +3,7 @@
     pip install pysyncobj
     python -m benchmarks.objects [--seconds 3] [--rounds 5]
     python -m benchmarks.objects --beside CHECKOUT    # only typed commands, beside the servers of another checkout
+    python -m benchmarks.objects --failover           # how long a call waits after a killed leader
 
 The caller of PySyncObj is the leader itself, which is its fastest way. It ticks as fast as it can. Two rows have our
 leader as the caller, too.
@@ -26,12 +27,13 @@ import uvloop
 from benchmarks.run import cpu_s
 from examples.counter import Counter
 from examples.inventory import Inventory
-from paxos_rsm import AsyncClient, Server, ServerConfig
+from paxos_rsm import AsyncClient, Replicated, Server, ServerConfig, command
 from paxos_rsm.lab.local.cluster import LocalCluster, server_command
 from paxos_rsm.lab.local.ports import PortHolder
 
 IN_FLIGHT = 512
 BEST_IN_FLIGHT = 20_000
+ENTRIES = 1_000_000
 
 
 async def load(command: Callable[[], Awaitable[object]], seconds: float) -> int:
@@ -101,6 +103,32 @@ def typed_beside(checkout: str, seconds: float, rounds: int) -> None:
         print(
             f"{folder}: sequential p50 {p50:.2f} ms, p99 {p99:.2f} ms; {rate:,.0f}/s with {IN_FLIGHT} in flight"
         )
+
+
+class Table(Replicated):
+    rows: dict[str, int]
+
+    @command
+    def fill(self, first: int, count: int) -> None:
+        self.rows.update({f"row {number}": number for number in range(first, first + count)})
+
+
+def failover(rounds: int) -> None:
+    """Prints how long the first call takes after the leader of an object with ENTRIES entries was killed."""
+    waits_s = []
+    with LocalCluster(3, machine="benchmarks.objects:Table") as cluster:
+        table = cluster.client(timeout_s=120).object(Table)
+        for first in range(0, ENTRIES, 20_000):
+            table.call(Table.fill, first, 20_000)
+        for _ in range(rounds):
+            cluster[cluster.wait_for_leader(120, everyone=True)].kill()
+            began = time.monotonic()
+            table.call(Table.fill, 0, 1)
+            waits_s.append(time.monotonic() - began)
+            cluster.start(timeout_s=120)
+    print(
+        f"{statistics.median(waits_s):.1f} s ({min(waits_s):.1f} to {max(waits_s):.1f}) with {ENTRIES:,} entries"
+    )
 
 
 def configurations(folder: str, ports: list[int]) -> list[ServerConfig]:
@@ -221,8 +249,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--only", help="measure only the rows whose name contains this")
     parser.add_argument("--beside", metavar="CHECKOUT", help="compare typed commands with another checkout")
+    parser.add_argument("--failover", action="store_true", help="measure the wait after a killed leader")
     arguments = parser.parse_args()
     seconds = arguments.seconds
+    if arguments.failover:
+        failover(arguments.rounds)
+        return
     if arguments.beside:
         typed_beside(arguments.beside, seconds, arguments.rounds)
         return
