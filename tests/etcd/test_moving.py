@@ -95,7 +95,8 @@ def test_everything_moves_to_us_and_back(tmp_path: Path) -> None:
 
     with our_servers(backup) as ours:
         assert seen(ours, revisions) == expected
-        with ours.start("watch", "leased/", "--prefix", f"--rev={revisions[0]}") as watch:
+        # A backup may lack the deletions of the compacted revision, so a watch must start after it.
+        with ours.start("watch", "leased/", "--prefix", f"--rev={revisions[0] + 1}") as watch:
             assert watch.lines(9)[1::3] == ["leased/1/0", "leased/2/0", "leased/2/1"]
         write(ours, random, 10)
         ours("compact", "25")
