@@ -273,10 +273,10 @@ async def test_a_distant_peer_has_more_time_for_its_report():
     a, b = make_peers(2)
     b.transport.set_report(lambda request: b"report")
     await start(a, b)
+    latest = SimpleNamespace(distance_ms=0, pause_s=60, add=lambda seconds: None)
+    a.transport.traffic()[2].latest = latest  # a busy machine would measure a distance
     assert isinstance((await a.transport.reports(b"", 0))[2], str)
-    a.transport.traffic()[2].latest = SimpleNamespace(
-        distance_ms=15_000, pause_s=60, add=lambda seconds: None
-    )
+    latest.distance_ms = 15_000
     assert await a.transport.reports(b"", 0) == {2: b"report"}
 
 
