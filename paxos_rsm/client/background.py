@@ -165,7 +165,8 @@ class Background:
                     raise UnknownOutcome(
                         "this call began before a fork, and only the parent process gets its result"
                     )
-                if loop.is_closed():
+                # A signal handler may have closed the client just now, after the call had ended.
+                if loop.is_closed() and waiting.ended.locked():
                     raise Unavailable("the client was closed before an answer came")
             return waiting.result()
         except BaseException as error:
