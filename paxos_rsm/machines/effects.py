@@ -51,7 +51,7 @@ class EffectStateMachine(Protocol):
         """The last slot before which the log needs a class that a deployment may change. Not part of the state."""
 
     def needs_effect(self, work: bytes | Timeout) -> bool:
-        """Whether a command or timeout must pass the gate."""
+        """Whether a command or timeout must wait in the leader's gate for its effect."""
 
     def begin_round(self, work: Sequence[Work], start: RoundStart, done: RoundDone) -> None:
         """Computes effects, each from the state after the previous one. Changes nothing. May call ``done`` at once."""

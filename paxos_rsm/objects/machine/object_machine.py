@@ -196,7 +196,7 @@ class ObjectMachine(StoredObject, RunsRounds):
         return ENCODE((base, time_ms, version, effect.encoded())), effect.answer[0]
 
     def can_batch(self, call: bytes | Timeout) -> bool:
-        """Whether :meth:`compute_batch` can run a call. During a deployment, each call may have to be refused."""
+        """Whether :meth:`compute_batch` can run a call. During a deployment, calls run one at a time."""
         is_agreed = self._narrowing is None and not self._not_in_form
         return is_agreed and isinstance(call, bytes) and not call.startswith(OPERATION)
 

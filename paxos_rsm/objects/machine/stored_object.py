@@ -41,7 +41,7 @@ MANUAL = "(docs/build/changing-a-class.md)"
 FORMED = 1 << 31
 """Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
 FIRST_BYTES_MAX = 64 * 1024
-"""Largest first value of an attribute in the log. For a larger one, each server takes the value in its class."""
+"""Maximum bytes of an attribute's initial value in the log. Each server takes a larger one from its class."""
 DECODE_NEW_FORM = msgspec.msgpack.Decoder(tuple[int, Form, dict[str, list[bytes]]]).decode
 """The number of the form, the form, and the first values of its attributes."""
 
@@ -199,7 +199,7 @@ class StoredObject:
         """The first parts of a large effect."""
         self._narrowing = None if form is None else own.narrowing(form)
         self._constants = {} if form is None else own.other_constants(form)
-        """The values that the log has for constants, where the class has others."""
+        """The logged values of the constants that differ in this server's class."""
         self._forms_begun = forms_begun
         """Number of forms that the log has begun. A NewForm counts only if it has the next number."""
         self._is_current = form == self._own.content
