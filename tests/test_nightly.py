@@ -22,6 +22,7 @@ def rows(capsys):
     return {name: rest for name, *rest in re.findall(r"^(\w+) +(\D+?) +\d+ *(.*)", table, re.MULTILINE)}
 
 
+@pytest.mark.slow
 def test_every_part_runs_and_has_its_row(capsys):
     parts = [
         part("red", "1 failed, 3 passed", 1),

@@ -2,6 +2,8 @@
 
 import inspect
 
+import pytest
+
 from examples.inventory import Inventory
 from paxos_rsm.testing import simulate
 from tests.manual import ROOT, all_blocks, without_docstrings
@@ -22,6 +24,7 @@ def test_the_same_shop_with_pysyncobj():
     assert programs("concepts/comparison.md") == [without_docstrings(theirs)]
 
 
+@pytest.mark.slow
 def test_a_class_that_no_cluster_of_the_manual_serves():
     names = {}
     exec(next(block for block in programs("build/object-rules.md") if "class Board" in block), names)

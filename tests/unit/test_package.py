@@ -50,6 +50,7 @@ def test_the_pure_floors_do_not_load_grpc():
     assert not {"grpc", "google.protobuf", "asyncio", "paxos_rsm.client"} & loaded
 
 
+@pytest.mark.slow
 def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     """Importing takes time in every program, so rarely used modules are imported on first use."""
     loaded, with_both = modules_after("from paxos_rsm import AsyncClient", "from paxos_rsm import Client")

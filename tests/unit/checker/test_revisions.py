@@ -69,6 +69,7 @@ def test_every_execution_is_linearizable():
             assert isinstance(state, tuple), seed
 
 
+@pytest.mark.slow
 def test_the_verdict_on_perturbed_histories_matches_brute_force():
     legal = 0
     for seed in range(300):
@@ -240,6 +241,7 @@ def test_malformed_operations_are_refused():
         assert words in raised(HistoryError, check_revisions, [op]), words
 
 
+@pytest.mark.slow
 def test_hundreds_of_unknown_writes_are_ordered_within_the_step_limit():
     """Only versions and missing keys show which write belongs to which gap."""
     rng = random.Random(3)

@@ -29,6 +29,7 @@ def test_help_lists_every_command_under_its_heading():
     assert run("-h").stdout == result.stdout
 
 
+@pytest.mark.slow
 def test_every_help_text_has_examples():
     for name in FUNCTIONS:
         result = run(name, "--help")

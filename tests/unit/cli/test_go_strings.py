@@ -1,5 +1,6 @@
 """Quoting, durations and sizes as in Go, for compatibility with etcdctl."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -25,6 +26,7 @@ def test_no_byte_is_lost_in_quotes(data):
     assert unquote(quote(data)) == data
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(min_size=1)))
 def test_a_line_of_quoted_words_gives_the_words(words):
     split = split_words(" ".join(map(quote, words)))

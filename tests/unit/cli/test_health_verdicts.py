@@ -54,6 +54,7 @@ def crash(*stages):
     asyncio.run(settle())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("given", [1, 3], ids=["one endpoint", "all endpoints"])
 @pytest.mark.parametrize("caller", [*STRANGERS, *USERS])
 def test_every_caller_learns_of_dead_members(secured, caller, given):
@@ -97,6 +98,7 @@ def test_a_refused_read_is_no_sign_of_health_until_a_quorum_confirms_it(secured,
     server.release()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("caller", STRANGERS)
 def test_a_stranger_learns_how_many_members_are_missing_but_not_which(secured, caller, tmp_path):
     stages, _ = secured(5, caller)
@@ -114,6 +116,7 @@ def test_a_stranger_learns_how_many_members_are_missing_but_not_which(secured, c
         assert other.host.address not in seen
 
 
+@pytest.mark.slow
 def test_members_that_are_not_among_the_endpoints_count_for_the_quorum(secured):
     stages, _ = secured(5, "anonymous")
     crash(stages[3], stages[4])
@@ -123,6 +126,7 @@ def test_members_that_are_not_among_the_endpoints_count_for_the_quorum(secured):
     assert (status.exit_code, "no quorum: 2 of 5" in status.stderr) == (1, True)
 
 
+@pytest.mark.slow
 def test_a_stranger_learns_of_critical_alerts_without_their_details(secured):
     stages, _ = secured(3, "anonymous")
     stages[1].show_status(repair_error="/data/log is gone")

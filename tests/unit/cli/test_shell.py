@@ -166,6 +166,7 @@ def terminal(tmp_path, nobody):
     found.close()
 
 
+@pytest.mark.slow
 def test_a_terminal_has_ctrl_c_completion_and_a_private_history(terminal, tmp_path):
     terminal.until(b"paxos-rsm> ")
     terminal.type(b"get nothing\n")

@@ -51,6 +51,7 @@ async def server(authority):
         await tap.stop()
 
 
+@pytest.mark.slow
 async def test_a_command_works_with_tls_and_each_wrong_setting_is_explained(authority, server):
     client = authority.client()
     env = {

@@ -278,6 +278,7 @@ def silent():
         assert not select.select([listener], [], [], 0)[0], "a request was sent"
 
 
+@pytest.mark.slow
 def test_the_blocking_client_refuses_each_invalid_argument(silent):
     accepted = []
     with Client(silent) as kv:

@@ -107,6 +107,7 @@ async def test_closing_the_client_ends_everything(server):
     await in_thread(work)
 
 
+@pytest.mark.slow
 async def test_a_lease_holds_keys_and_reports_its_revocation_as_a_loss(server):
     def work(kv):
         with kv.lease(2) as lease:
@@ -235,6 +236,7 @@ async def test_an_observer_sees_each_campaign_and_proclamation(server):
     await run(server, work)
 
 
+@pytest.mark.slow
 async def test_scans_and_transaction_builders_work_in_the_blocking_client(server):
     def work(kv):
         for n in range(40):

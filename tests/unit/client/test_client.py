@@ -185,6 +185,7 @@ async def test_a_client_that_was_closed_with_its_loop_may_be_closed_in_another(s
     await kv.close()
 
 
+@pytest.mark.slow
 async def test_a_watch_keeps_its_client_alive_and_ends_when_it_is_dropped(server):
     def watch():
         return Client(server.endpoint, timeout_s=30).watch("k", start_revision=1)
@@ -242,6 +243,7 @@ while any('AsyncClient.put' in repr(task) for task in asyncio.all_tasks(kv._back
 """
 
 
+@pytest.mark.slow
 async def test_ctrl_c_ends_the_call(server):
     server.hold()  # the server answers nothing, so the put blocks
     assert await run(server, INTERRUPT) == "interrupted\n"
@@ -270,6 +272,7 @@ if child:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
 async def test_a_client_that_was_not_used_before_a_fork_works_in_both_processes(server):
     """Web servers import a program, and fork then."""
@@ -289,10 +292,12 @@ began.wait()
 """
 
 
+@pytest.mark.slow
 async def test_a_daemon_thread_in_a_watch_prints_nothing_at_exit(server):
     assert await run(server, DAEMON) == ""
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="there is no fork here")
 async def test_a_fork_has_its_own_session_and_no_program_has_to_close_a_client(server):
     printed = (await run(server, FORK)).splitlines()

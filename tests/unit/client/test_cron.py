@@ -131,6 +131,7 @@ async def test_a_missed_run_is_made_up_once_even_the_first(fleet, clock, caplog,
     assert times(fleet) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("expression", "tz"), [("45 2 * * *", "UTC"), ("30 2 * * *", timezone(timedelta(minutes=-15)))]
 )
@@ -163,6 +164,7 @@ async def test_a_first_start_with_a_clock_that_was_ahead_loses_no_missed_run(fle
     assert times(fleet) == ["01 02:30"]
 
 
+@pytest.mark.slow
 async def test_a_running_process_corrects_a_start_in_the_future(fleet, clock, kv):
     clock("2037-01-01 00:00")
     fleet.start("a", "run_cron", "30 2 * * *")

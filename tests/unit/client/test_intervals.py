@@ -54,6 +54,7 @@ async def by_cron(kv, interval_s=HOUR, *, finishes=True):
         return (run.at_ms / 1000 - MIDNIGHT) / HOUR
 
 
+@pytest.mark.slow
 async def test_one_process_runs_each_interval_and_one_key_remains(fleet, kv, server_clocks):
     """The processes start 2 s into the first interval of 5 s, so the second run follows after 3 s."""
     fleet.work_s = 1
@@ -182,6 +183,7 @@ async def test_cron_repeats_a_run_only_within_its_interval(kv, server_clocks):
     assert await by_cron(kv) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("finishes", "expected"), [(True, None), (False, 0)])
 async def test_a_crontab_line_that_waits_stays_in_its_interval(kv, server_clocks, finishes, expected):
     """It starts at 50 s and continues at 110 s. It may only repeat the run for 0, and leaves that for 100."""

@@ -93,6 +93,7 @@ async def until_shares(fleet, **counts):
             assert before.token < after.token
 
 
+@pytest.mark.slow
 async def test_few_partitions_move_when_processes_join_and_leave(fleet, kv):
     fleet.start("a", "run_partitions", range(12))
     await until_shares(fleet, a=12)
@@ -109,6 +110,7 @@ async def test_few_partitions_move_when_processes_join_and_leave(fleet, kv):
     assert not await kv.leases()
 
 
+@pytest.mark.slow
 async def test_a_hand_over_waits_for_work_without_a_limit(fleet):
     """The work needs 15 s to stop. ``grace_s`` does not limit a hand-over, so its token stays valid."""
     fleet.stop_s = 15

@@ -263,6 +263,7 @@ async def test_a_stray_cancellation_in_work_ends_the_call_with_a_visible_error(k
     assert not await kv.leases()
 
 
+@pytest.mark.slow
 async def test_a_stray_cancellation_in_work_does_not_end_a_schedule(kv, caplog):
     calling = asyncio.create_task(kv.run_every("job", 1, awaits_a_cancelled_task))
     await until(lambda: calling.done() or caplog.text.count("failed") >= 2)

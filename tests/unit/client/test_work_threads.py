@@ -24,6 +24,7 @@ def wind_down(kv, lock):
     kv.put("result", str(lock.fencing_token))
 
 
+@pytest.mark.slow
 @each_call
 async def test_close_in_another_thread_waits_for_work(server, kv, call):
     def program(client):
@@ -160,6 +161,7 @@ async def test_run_cron_runs_work_in_a_thread(server):
     assert seen == [(0, True)]  # one run, at a whole second, with the lock held
 
 
+@pytest.mark.slow
 async def test_close_gives_up_on_work_that_ignores_lost(server):
     def program(client):
         locks, may_return = SimpleQueue(), threading.Event()

@@ -199,6 +199,7 @@ def watching(cluster):
     return WatchStream(cluster.stage.channel, token=cluster.tokens.get("ann", ""))
 
 
+@pytest.mark.slow
 async def test_a_watch_ends_when_its_right_is_taken_away(guarded):
     stream = watching(guarded)
     for key, range_end in ((b"a/", b"a0"), (b"b", b"")):
@@ -312,6 +313,7 @@ async def test_access_control_is_refused_until_all_members_support_it(cluster):
     await cluster.call("Auth/UserDelete name: 'ann'")
 
 
+@pytest.mark.slow
 async def test_signed_tokens_work_at_every_server_and_end_with_a_change(tmp_path):
     (tmp_path / "secret").write_bytes(b"s" * 32)
     async with staged_cluster(2, auth_token=f"jwt,sign-method=HS256,priv-key={tmp_path}/secret") as (

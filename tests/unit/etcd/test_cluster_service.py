@@ -114,6 +114,7 @@ async def test_membership_refusals_use_etcds_message_where_there_is_one(stage):
         assert await stage.refused(ADD) == REFUSALS.get(reason, ours), reason
 
 
+@pytest.mark.slow
 async def test_a_membership_change_fails_without_a_leader_after_a_timeout_and_during_a_stop(stage):
     await stage.set_leader(False)
     assert await stage.refused(ADD) == NO_LEADER

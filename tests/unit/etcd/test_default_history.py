@@ -81,6 +81,7 @@ async def test_the_halving_begins_near_the_quota_and_once_all_members_know_it():
         assert stage.machine.rules.kept_revisions == HALVE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "spoiled", [None, b"[1, [", b"[1, [[0, 2]]]"], ids=["valid", "torn", "of another member"]
 )

@@ -49,6 +49,7 @@ async def restarted(stage, **tuning):
     return stage
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("own", "of_peers", "expected_mib"),
     [(64 * GIB, 64 * GIB, 2048), (2 * GIB, 64 * GIB, 729), (64 * GIB, 2 * GIB, 729), (2 * GIB, 0, 729)],
@@ -63,6 +64,7 @@ async def test_a_new_cluster_fits_its_smallest_member(set_memory, own, of_peers,
             assert not (await client.overview()).problems
 
 
+@pytest.mark.slow
 async def test_a_leader_without_the_setting_keeps_the_quota_of_another():
     async with staged_cluster(3, quota_backend_bytes=5_000) as stages:
         await until(lambda: stages[1].machine.quota_bytes == 5_000)
@@ -73,6 +75,7 @@ async def test_a_leader_without_the_setting_keeps_the_quota_of_another():
         assert stages[1].machine.quota_bytes == stages[1].machine.rules.quota_bytes == 5_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, -1, 8 * GIB])
 async def test_only_the_setting_changes_the_quota_of_an_existing_cluster(set_memory, first):
     """A setting of 0 keeps the cluster's quota, and -1 removes it. A ``quota_bytes`` of 0 means no quota."""

@@ -36,6 +36,7 @@ async def snapshot(stage, service="paxos_rsm.v1.Maintenance"):
     return await (await stage.stream(f"{service}/Snapshot")).rest()
 
 
+@pytest.mark.slow
 async def test_status_reports_the_log_and_the_leader_and_move_leader_transfers_leadership():
     async with staged_cluster() as (first, second, third):
         status = await second.call("Maintenance/Status")
@@ -226,6 +227,7 @@ async def test_a_snapshot_has_the_state_at_its_start_and_ends_with_its_sha256(st
     assert restored.digest() == expected
 
 
+@pytest.mark.slow
 async def test_etcds_tools_get_etcds_database(stage):
     """They use etcd's name of the service, and every released ``paxos-rsm`` uses ours."""
     for number in range(2_000):

@@ -110,6 +110,7 @@ async def test_invalid_and_unsupported_requests_are_refused(stage):
         assert await (await begin(stage, request)).ended() == status, request
 
 
+@pytest.mark.slow
 async def test_writes_during_a_stream_do_not_show_in_it(stage):
     stream, first = await stalled(stage)
     before = await stage.call(f"KV/Range {ALL}")

@@ -43,6 +43,7 @@ class FakeLease(KeptAlive):
         return answer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("answers", "why"),
     [

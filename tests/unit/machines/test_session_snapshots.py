@@ -231,6 +231,7 @@ print(machine.digest().hex())
 """
 
 
+@pytest.mark.slow
 def test_the_state_does_not_depend_on_the_seed_of_hashes():
     digests = {
         subprocess.run(

@@ -30,6 +30,7 @@ class Cart(Replicated):
         self.delete_object()
 
 
+@pytest.mark.slow
 async def test_customers_have_their_own_carts():
     async with (
         InProcessCluster(1, objects={"carts/": Cart}) as cluster,

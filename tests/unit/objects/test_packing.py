@@ -76,6 +76,7 @@ def test_a_packed_snapshot_is_small_and_not_affected_by_later_commands():
     assert other.object.ranking == other.object.ranked()
 
 
+@pytest.mark.slow
 def test_a_snapshot_yields_after_each_packed_part():
     packed = []
 
@@ -241,6 +242,7 @@ class Raffle(Replicated):
     packing = Packing(computed={"winner": drawn, "first": lambda raffle: raffle.earliest})
 
 
+@pytest.mark.slow
 def test_attributes_computed_from_random_numbers_or_caches_are_restored_correctly():
     join = definition_of(Raffle).methods["join"]
     for slot in range(20):

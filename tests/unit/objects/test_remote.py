@@ -53,6 +53,7 @@ def test_an_object_in_place_of_its_class_is_refused():
         AsyncObject(None, Inventory())
 
 
+@pytest.mark.slow
 async def test_a_serializable_read_without_a_leader_reports_a_growing_leader_age():
     async with (
         InProcessCluster(2, machine=Inventory) as cluster,

@@ -195,6 +195,7 @@ async def test_an_exception_in_a_custom_state_machine_stops_the_server(sandbox, 
             await server.wait()
 
 
+@pytest.mark.slow
 async def test_one_of_two_members_reports_that_the_cluster_is_forming(sandbox, clients):
     config = sandbox.config()
     peer = config.listen_peer_urls[0]
@@ -209,6 +210,7 @@ async def test_one_of_two_members_reports_that_the_cluster_is_forming(sandbox, c
         assert status == (StatusCode.UNAVAILABLE, "etcdserver: no leader")
 
 
+@pytest.mark.slow
 async def test_a_write_is_answered_when_two_of_three_disks_have_it(tmp_path, monkeypatch):
     """The simulator checks everything that must be durable. This shows that real servers wait for real disks."""
     fdatasync, may_sync = os.fdatasync, threading.Event()
@@ -496,6 +498,7 @@ def in_this_process(monkeypatch, caplog):
     caplog.set_level(logging.INFO, "paxos_rsm")
 
 
+@pytest.mark.slow
 def test_sigint_and_a_closed_terminal_stop_the_server_gracefully(
     sandbox, in_this_process, monkeypatch, caplog
 ):
@@ -514,6 +517,7 @@ def test_sigint_and_a_closed_terminal_stop_the_server_gracefully(
         assert caplog.messages[-1] == "stopped"
 
 
+@pytest.mark.slow
 def test_a_damaged_log_gives_a_one_line_error_and_is_not_modified(sandbox, in_this_process, capsys, caplog):
     config = sandbox.config()
 
@@ -549,6 +553,7 @@ def test_a_bug_is_logged_and_named_as_one(sandbox, in_this_process, monkeypatch,
     assert "Traceback" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_memory_error_in_a_callback_stops_the_server(sandbox, in_this_process, monkeypatch, capsys):
     def read_a_socket():
         raise MemoryError

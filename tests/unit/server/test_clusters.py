@@ -39,6 +39,7 @@ async def test_lock_and_election_waiters_survive_a_leader_crash():
         assert (await behind).leader.key == b"office/4"
 
 
+@pytest.mark.slow
 async def test_a_logged_in_client_survives_token_expiry_and_a_leader_crash_but_not_a_revoked_role():
     async with staged_cluster(auth_token_ttl=TOKEN_TTL_S) as stages:
         leader, other, _ = stages
@@ -91,6 +92,7 @@ async def test_a_logged_in_client_survives_token_expiry_and_a_leader_crash_but_n
                     await call
 
 
+@pytest.mark.slow
 async def test_two_divergent_members_log_it_and_keep_serving(caplog):
     """``unit/core/replica/test_rebuilding.py`` shows what follows if a majority agrees."""
     async with staged_cluster(2) as stages, stages[0].client() as client:

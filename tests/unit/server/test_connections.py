@@ -27,6 +27,7 @@ def connections():
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="lists sockets as only Linux does")
 async def test_every_connection_has_tcp_nodelay(authority):
     """With Nagle's algorithm, an event after an answer would wait for the client's delayed acknowledgement."""

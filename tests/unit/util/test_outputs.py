@@ -4,6 +4,8 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from paxos_rsm.server.monitoring import audit_log
 from paxos_rsm.server.monitoring.audit_log import AuditLog
 from paxos_rsm.util.outputs import AppendedFile
@@ -29,6 +31,7 @@ with outputs.spooled_streams():
 """
 
 
+@pytest.mark.slow
 def test_a_parent_that_reads_only_after_the_end_gets_the_last_error():
     with subprocess.Popen([sys.executable, "-c", NOT_READ], stderr=subprocess.PIPE, text=True) as process:
         try:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from random import Random
 
 import h2.events
+import pytest
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.exceptions import ProtocolError
@@ -267,6 +268,7 @@ def check(calls, ids, client, server):
         assert client.heard[stream_id] == Heard([tuple(RESPONSE), tuple(TRAILERS)], sent[::-1], True)
 
 
+@pytest.mark.slow
 @given(SEEDS)
 def test_our_server_and_our_client_understand_those_of_h2(seed):
     for is_client in short_or_long((seed % 2 == 0,), (True, False)):
@@ -335,6 +337,7 @@ def requests(calls):
     return client.take_output()
 
 
+@pytest.mark.slow
 @given(SEEDS)
 def test_damaged_requests_are_parsed_as_by_h2_or_refused(seed):
     rng = Random(seed)

@@ -1,3 +1,5 @@
+import pytest
+
 from paxos_rsm.wire.http2_frames import (
     DATA,
     HEADERS,
@@ -81,6 +83,7 @@ def test_a_client_that_waits_for_a_window_is_reset_at_once():
     assert (upload.data, upload.reset_by[0]) == (b"enough", ErrorCode.NO_ERROR)
 
 
+@pytest.mark.slow
 def test_streams_that_were_answered_early_are_remembered_up_to_a_limit():
     pair = Pair()
     uploads = [pair.client.open(Recorder) for _ in range(FORGOTTEN_MAX + 1)]

@@ -87,6 +87,7 @@ async def test_a_request_arrives_as_http_1_and_the_response_returns():
         assert [await each.lost for each in protocols] == [None] * 3
 
 
+@pytest.mark.slow
 async def test_bodies_of_any_size_in_both_directions():
     async with browsing() as (client, _):
         assert (await client.get("/large")).content == LARGE + b"!"

@@ -28,12 +28,14 @@ async def serving(server):
         await server.stop(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 async def test_grpcio_at_our_server(name):
     async with serving(RpcServer(calls_of(TestService()))) as target, GrpcioClient(target) as client:
         await CASES[name](client)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 async def test_our_channel_at_grpcio(name):
     server = grpc.aio.server(options=OPTIONS)

@@ -29,6 +29,7 @@ def test_health_checks_each_endpoint_with_a_linearizable_read(members):
         assert not member.tap.requests(RangeRequest)[0].serializable
 
 
+@pytest.mark.slow
 def test_the_measured_latency_does_not_include_imports():
     """A fake ``ask`` prints the modules that the timed call would still have to import. There must be none."""
     code = """if True:

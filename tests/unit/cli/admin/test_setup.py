@@ -71,6 +71,7 @@ def test_a_later_run_renews_all_certificates_and_nothing_else(again):
     assert settings("db2") == old_settings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("again", ["db4=127.0.0.4", f"{THREE} db4=127.0.0.4"])
 def test_a_fourth_machine_joins(again):
     set_up(THREE)

@@ -155,6 +155,7 @@ def test_take_asks_every_server_and_fails_if_one_does(server, nobody):
     assert result.stdout.startswith(f"{server.endpoint}: snapshot of slot")
 
 
+@pytest.mark.slow
 async def test_standard_output_gets_the_backup_without_messages():
     async with InProcessCluster(1) as cluster:  # another process cannot reach the stage
         done = await asyncio.to_thread(spawn, "snapshot", "save", "-", "--endpoints", *cluster.endpoints)

@@ -71,6 +71,7 @@ def server(start):
     return start(1, make_machine=lambda: load_store({"depot": Depot, "depots/": Depot}))[0]
 
 
+@pytest.mark.slow
 def test_arguments_get_their_declared_types(server):
     assert run("call", "depot", "store", "7", PARCEL).stdout == "1\n"
     assert shown("call", "depots/a", "store", '"x=y"', "level=-2", f"parcel={PARCEL}") == 1
@@ -111,6 +112,7 @@ def test_an_older_server_returns_unconverted_results_with_a_warning(server, monk
     assert "Warning" in result.stderr
 
 
+@pytest.mark.slow
 def test_objects_are_listed_with_class_and_size(server):
     """Each object gets 100 parcels of 10,000 bytes, so it takes about 1 MB."""
     for name in ("depot", "depots/a", "depots/b"):

@@ -312,5 +312,6 @@ def test_a_completion_asks_for_no_password(nobody, monkeypatch):
     assert complete_key(context, get.params[0], "a") == []
 
 
+@pytest.mark.slow
 def test_without_a_server_there_are_no_completions(nobody):
     assert completions(nobody, "a") == []

@@ -37,6 +37,7 @@ def test_the_lock_is_released_if_the_command_cannot_run(server, programs):
     assert not stored(server)
 
 
+@pytest.mark.slow
 def test_a_failed_release_keeps_the_exit_code_of_the_command(start, monkeypatch, caplog):
     """The command stops two of three servers, so the key of the lock cannot be deleted."""
     server, *others = start(3)
@@ -128,6 +129,7 @@ def test_a_missing_quorum_or_server_is_not_a_held_lock(start, runs, option):
     refused("lock", option, "l", "0", code=2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [[], ["--every=1h"]])
 @pytest.mark.parametrize("outage", ["no server", "no answer"])
 @pytest.mark.parametrize("outage_s", [20, 40])
@@ -172,6 +174,7 @@ def test_a_caller_waits_for_a_run_and_repeats_it_if_its_machine_dies(server, run
     assert run("lock", "--every", "1000w", "l", "7").exit_code == 7
 
 
+@pytest.mark.slow
 def test_a_caller_that_waits_into_the_next_interval_keeps_its_own(server, runs, monkeypatch):
     """The first caller arrives 50 s into an interval of 100 s and waits 60 s. Its run counts for the old interval.
 
@@ -185,6 +188,7 @@ def test_a_caller_that_waits_into_the_next_interval_keeps_its_own(server, runs, 
     assert runs == ["7", "8"]
 
 
+@pytest.mark.slow
 def test_callers_do_not_pile_up_behind_a_run_that_hangs(server, runs):
     hold(server, ttl_s=100)
     refused("lock", "--every", "1s", "l", "0", code=75)

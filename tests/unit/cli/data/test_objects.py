@@ -97,6 +97,7 @@ def listed():
     return {each["name"]: (each["count"], each["timers"]) for each in shown("object", "list")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["shop", "shops/a"])
 def test_a_load_replaces_state_and_timers_but_keeps_the_counters_of_ids_and_events(servers, name):
     # Dumps an object with an item, a timer (ID 1) and a lease (ID 2). Loading the dump changes nothing.
@@ -125,6 +126,7 @@ def test_a_load_replaces_state_and_timers_but_keeps_the_counters_of_ids_and_even
     assert shown("call", name, "counts") == {"bolt": 4, "nut": 1, "returned": 1}
 
 
+@pytest.mark.slow
 def test_a_folder_is_dumped_and_loaded_as_a_whole(servers):
     # Dumps a folder with the objects a and b, each with a timer. Then deletes the folder.
     for name in "abc":
@@ -146,6 +148,7 @@ def test_a_folder_is_dumped_and_loaded_as_a_whole(servers):
     assert [shown("call", f"shops/{name}", "counts") for name in "bd"] == [{"b": 1, "new": 1}, {"a": 1}]
 
 
+@pytest.mark.slow
 def test_a_failed_load_names_the_value_and_changes_nothing(servers):
     for name in ("shop", "shops/a"):
         shown("call", name, "add_later", "nut")
@@ -172,6 +175,7 @@ def test_a_failed_load_names_the_value_and_changes_nothing(servers):
     assert (dumped("shop"), dumped("shops/")) == before
 
 
+@pytest.mark.slow
 def test_an_object_may_be_larger_than_a_request(start, monkeypatch, tmp_path):
     monkeypatch.setattr(operations, "UPLOAD_PART_BYTES", 10_000)
     stages = start(3, make_machine=lambda: load_store({"shop": Shop}), request_bytes_max=16_384)
@@ -194,6 +198,7 @@ def test_an_object_may_be_larger_than_a_request(start, monkeypatch, tmp_path):
     assert dumped("shop")["state"]["note"] == note
 
 
+@pytest.mark.slow
 def test_a_deleted_object_is_left_out_of_snapshots_until_a_command_recreates_it(servers):
     shown("call", "shop", "add", "bolt", "3")
     shown("call", "shop", "add_later", "nut")
@@ -216,6 +221,7 @@ def test_a_deleted_object_is_left_out_of_snapshots_until_a_command_recreates_it(
     assert "shop" in listed()
 
 
+@pytest.mark.slow
 def test_a_late_notice_does_not_create_a_deleted_object_again(servers):
     """A server's notices are prepared before the deletion, and are applied after it."""
     shown("call", "shop", "add", "bolt", "3")
@@ -227,6 +233,7 @@ def test_a_late_notice_does_not_create_a_deleted_object_again(servers):
     assert not store.objects["shop"].exists
 
 
+@pytest.mark.slow
 def test_delete_names_the_members_that_may_still_store_the_object(start):
     stages = start(3, make_machine=lambda: load_store({"shop": Shop}))
     shown("call", "shop", "add", "bolt", "3")
@@ -235,6 +242,7 @@ def test_delete_names_the_members_that_may_still_store_the_object(start):
     assert (result.exit_code, "Warning: n3 " in result.stderr) == (0, True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "call"),
     [
@@ -276,6 +284,7 @@ def test_a_slow_dump_is_not_repeated(start):
     assert (answering.done(), len(stage.tap.reads)) == (True, 1)
 
 
+@pytest.mark.slow
 def test_a_transaction_cannot_delete_because_that_cannot_be_undone(servers):
     shown("call", "shop", "add", "bolt", "3")
     txn = kv_pb2.KvCommand(txn=kv_pb2.TxnRequest()).SerializeToString()
@@ -284,6 +293,7 @@ def test_a_transaction_cannot_delete_because_that_cannot_be_undone(servers):
     assert shown("call", "shop", "counts") == {"bolt": 3}
 
 
+@pytest.mark.slow
 def test_operations_need_the_root_role(servers):
     for line in (
         "user add root:secret",
@@ -319,6 +329,7 @@ class Plain(Replicated):
     counts: dict[str, int]
 
 
+@pytest.mark.slow
 def test_before_an_upgrade_has_finished_objects_can_be_dumped_but_not_changed(start):
     def first_edition():
         store = load_store({"plain": Plain, "plains/": Plain})

@@ -112,6 +112,7 @@ def test_a_write_between_the_revision_and_the_deletion_stays(store):
     assert store.values()["c"] == "1"
 
 
+@pytest.mark.slow
 def test_needs_only_the_permissions_for_the_prefix(store):
     def type_in(line):
         return output_of(*line.split())

@@ -23,6 +23,7 @@ async def values(client):
     return {kv.key: kv.value async for kv in client.scan(prefix="")}
 
 
+@pytest.mark.slow
 async def test_concurrent_writes_and_deletions_are_never_overwritten(client, monkeypatch):
     monkeypatch.setattr(module, "BATCH_KEYS_MAX", 4)
 
@@ -45,6 +46,7 @@ async def test_concurrent_writes_and_deletions_are_never_overwritten(client, mon
     ]
 
 
+@pytest.mark.slow
 async def test_a_repeated_run_finds_the_same_deletion_and_writes_the_rest(client, monkeypatch):
     """Revisions 2 to 4 write 300 keys, and revision 5 deletes them. The first run fails after one transaction."""
     for start in (0, 100, 200):
@@ -70,6 +72,7 @@ async def test_a_repeated_run_finds_the_same_deletion_and_writes_the_rest(client
     assert await values(client) == before
 
 
+@pytest.mark.slow
 async def test_a_low_limit_of_transactions_stops_neither_an_undeletion_nor_locks():
     async with InProcessCluster(1, tuning=Tuning(max_txn_ops=1)) as cluster, cluster.client() as client:
         for key in "abcdefg":

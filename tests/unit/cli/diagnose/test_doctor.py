@@ -119,6 +119,7 @@ def with_quota(start, size):
     return members
 
 
+@pytest.mark.slow
 def test_a_dead_leader_an_unstarted_member_and_a_nearly_full_store_are_all_reported(start):
     members = with_quota(start, 3)
     line = "doctor", "--endpoints", ",".join(each.endpoint for each in members)
@@ -170,6 +171,7 @@ def test_the_commands_that_the_doctor_shows_at_a_reached_quota_free_space(start)
     assert run("put", "c", "there is space").exit_code == 0
 
 
+@pytest.mark.slow
 def test_diagnosis_works_with_a_password_although_there_is_no_leader(start):
     first, second = start(2)
     for line in ("user add root:secret", "user grant-role root root", "auth enable"):

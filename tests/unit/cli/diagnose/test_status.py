@@ -67,6 +67,7 @@ def test_an_endpoint_without_a_member_has_a_row(server, nobody):
     assert [(row["name"], row["endpoint"]) for row in rows[1:]] == [(None, nobody)]
 
 
+@pytest.mark.slow
 def test_table_simple_and_fields_show_each_member(members):
     first, second = (asyncio.run(each.call("paxos_rsm.v1.Admin/Status digest: true")) for each in members[:2])
 

@@ -84,6 +84,7 @@ def test_operations_fit_into_nested_transactions(size, limit):
     assert list(flat(fitted)) == operations
 
 
+@pytest.mark.slow
 async def test_a_revision_with_more_changes_than_max_txn_ops_is_copied(clusters):
     source, copied, settings = clusters
     await put_many(source, "{:03d}")
@@ -94,6 +95,7 @@ async def test_a_revision_with_more_changes_than_max_txn_ops_is_copied(clusters)
     await require_equal_histories(source, copied)
 
 
+@pytest.mark.slow
 async def test_transactions_that_change_a_key_twice(clusters):
     source, copied, settings = clusters
     await transact(settings, put("a"), put("b"), put("c"), put("d"))
@@ -104,6 +106,7 @@ async def test_transactions_that_change_a_key_twice(clusters):
     await require_equal_histories(source, copied)
 
 
+@pytest.mark.slow
 async def test_a_destination_that_allows_fewer_operations(clusters, monkeypatch):
     """Nested transactions with a limit of 10 operations hold at most 36 changes."""
     source, copied, settings = clusters
@@ -142,6 +145,7 @@ async def test_requests_of_the_largest_size_are_copied(clusters):
     await require_equal_histories(source, copied)
 
 
+@pytest.mark.slow
 async def test_a_deletion_of_few_keys_that_are_larger_than_a_request(clusters):
     source, copied, settings = clusters
     for key in "abcd":
@@ -151,6 +155,7 @@ async def test_a_deletion_of_few_keys_that_are_larger_than_a_request(clusters):
     await require_equal_histories(source, copied)
 
 
+@pytest.mark.slow
 async def test_large_values_wait_for_earlier_ones(clusters, monkeypatch):
     """Each value fills the in-flight limit, so each transaction starts after the previous key has arrived."""
     source, _, settings = clusters
@@ -167,6 +172,7 @@ async def test_large_values_wait_for_earlier_ones(clusters, monkeypatch):
     assert keys_at_destination == [0, 1, 2]
 
 
+@pytest.mark.slow
 async def test_a_put_too_large_for_the_destination_names_the_flag_to_raise(clusters, capsys):
     source, _, settings = clusters
     await source.put("small", "1")

@@ -19,6 +19,7 @@ from tests.unit.cli.mirror.two_clusters import copy_all, intercept, put, put_man
 clusters = two_clusters.clusters
 
 
+@pytest.mark.slow
 async def test_each_revision_of_the_source_becomes_the_same_revision_of_the_destination(clusters, capsys):
     source, copied, settings = clusters
     lease = await source.grant(600)
@@ -41,6 +42,7 @@ async def test_each_revision_of_the_source_becomes_the_same_revision_of_the_dest
     await copied.put("a", "1")
 
 
+@pytest.mark.slow
 async def test_a_destination_with_other_writes_is_refused(clusters):
     source, copied, settings = clusters
     await copied.put("own", "1")
@@ -53,6 +55,7 @@ async def test_a_destination_with_other_writes_is_refused(clusters):
         await copy_all(settings)
 
 
+@pytest.mark.slow
 async def test_a_destination_with_other_values_is_refused_before_it_gets_a_change(clusters):
     source, copied, settings = clusters
     for client, value in ((source, "right"), (copied, "wrong")):
@@ -64,6 +67,7 @@ async def test_a_destination_with_other_values_is_refused_before_it_gets_a_chang
     assert (await copied.get("next")).value is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("is_last", "words"),
     [
@@ -121,6 +125,7 @@ async def test_a_compaction_of_the_source_at_any_moment_is_reported(clusters, mo
         await copy_all(settings)
 
 
+@pytest.mark.slow
 async def test_a_revision_that_the_watch_skips_is_reported_as_compacted(clusters, monkeypatch):
     source, copied, settings = clusters
     watch = MirroredCluster.watch
@@ -132,6 +137,7 @@ async def test_a_revision_that_the_watch_skips_is_reported_as_compacted(clusters
     assert (await copied.get("b")).value is None
 
 
+@pytest.mark.slow
 async def test_pages_of_the_comparison_shrink_until_they_arrive_in_time(clusters, monkeypatch, capsys):
     *_, settings = clusters
 

@@ -86,6 +86,7 @@ async def test_a_reader_that_asks_for_the_write_lock_is_refused_unless_it_has_a_
     assert not keys(stage)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "woken"), [("lock", 1), ("semaphore", 3), ("readers", 1)])
 async def test_a_release_wakes_only_the_next_clients(stage, monkeypatch, kind, woken):
     """Twelve clients contend. Counts the deliveries of watch events that one release causes."""

@@ -167,6 +167,7 @@ async def test_other_keys_below_the_name_are_no_parties(kv):
             await party
 
 
+@pytest.mark.slow
 async def test_a_party_enters_again_after_a_deleted_key_and_after_an_outage(kv, server):
     barrier = kv.barrier("b", 2, ttl_s=3)
     first = await arrive(barrier)
@@ -196,6 +197,7 @@ async def test_a_party_that_was_cut_off_learns_that_it_has_passed(kv, server, ot
         assert await first == 0
 
 
+@pytest.mark.slow
 async def test_in_an_outage_a_waiting_party_gets_unknown_outcome_and_a_new_one_unavailable(kv, server):
     barrier = kv.barrier("b", 2)
     inside = await arrive(barrier, timeout_s=1)

@@ -54,6 +54,7 @@ async def test_a_member_whose_key_is_lost_registers_again_as_the_newest_member(k
         assert len(await kv.leases()) == 2
 
 
+@pytest.mark.slow
 async def test_a_member_rejoins_after_an_outage_and_reports_the_age_of_its_stale_list(
     kv, server, start_server
 ):
@@ -100,6 +101,7 @@ async def test_a_lock_of_the_same_name_is_no_member_and_is_not_evicted(kv):
             assert await kv.get(lock.key)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error", [ResourceExhausted("the store is full"), InvalidArgument("permission denied")]
 )

@@ -100,6 +100,7 @@ async def test_a_lock_whose_random_lease_id_is_in_use_draws_again_and_disturbs_n
     assert await acquiring
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("drawn_id", [7, 8], ids=["ID in use", "free ID"])
 @pytest.mark.parametrize("ending", ["cancelled", "timed out", "client closed"])
 @pytest.mark.parametrize("lock_name", ["l", "m", None], ids=["same lock", "other lock", "plain lease"])

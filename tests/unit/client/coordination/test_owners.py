@@ -233,6 +233,7 @@ async def test_threads_share_a_semaphore_and_pass_their_holds_to_helpers(server)
     await run(server, work)
 
 
+@pytest.mark.slow
 async def test_a_thread_that_lost_the_lock_never_sees_the_next_token(server):
     def work(kv):
         lock, entered, leave = kv.lock("l"), threading.Event(), threading.Event()

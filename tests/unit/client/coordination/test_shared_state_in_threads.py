@@ -51,6 +51,7 @@ async def test_a_view_that_does_not_wait_warns_once_of_a_missing_permission_and_
         await until(lambda: view.is_loaded)
 
 
+@pytest.mark.slow
 async def test_threads_read_whole_transactions_while_keys_come_and_go(server):
     """Each transaction replaces all 20 keys, so a reader must see none or 20 equal values."""
 

@@ -88,6 +88,7 @@ async def test_a_write_that_the_view_does_not_show_in_time_raises_unknown_outcom
         await view.put("k", "v", timeout_s=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_compacted", [False, True])
 async def test_a_view_keeps_its_values_in_an_outage_reports_their_age_and_catches_up(
     kv, server, other, is_compacted

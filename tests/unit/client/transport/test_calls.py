@@ -93,6 +93,7 @@ async def test_close_fails_pending_and_later_calls(server):
         await ask(asked)
 
 
+@pytest.mark.slow
 async def test_an_answer_that_arrives_slowly_is_waited_for(server):
     """The response takes several times as long as the time-out for a silent server."""
     leases = pb.LeaseLeasesResponse(leases=[pb.LeaseStatus(ID=2**62 + each) for each in range(20_000)])

@@ -10,6 +10,7 @@ from tests.certificates import EXPIRED_DAYS, HOSTS
 from tests.unit.client.calls import LONG_S
 
 
+@pytest.mark.slow
 async def test_all_kinds_of_calls_work_over_tls(start_server, authority):
     """The session, watches, unary calls, and the same from a thread."""
     server = await start_server(tls=authority.server(ca_file=authority.file))
@@ -72,6 +73,7 @@ async def mismatch(start_server, authority, reason):
         assert reason in row.error
 
 
+@pytest.mark.slow
 async def test_a_server_with_an_expired_certificate_is_skipped(start_server, authority):
     bad = await start_server(tls=authority.server("late", days=EXPIRED_DAYS))
     good = await start_server(tls=authority.server())
@@ -87,6 +89,7 @@ async def test_a_server_with_an_expired_certificate_is_skipped(start_server, aut
             await kv.put("k", "v")
 
 
+@pytest.mark.slow
 async def test_a_client_that_has_worked_waits_for_a_new_certificate(start_server, authority):
     """A watch or a lock may be days old when a certificate ends."""
     tls = authority.server("renewed")

@@ -23,6 +23,7 @@ def inventory():
     return ObjectMachine(Inventory())
 
 
+@pytest.mark.slow
 async def test_three_programs_share_a_shop():
     async with staged_cluster(3, inventory) as cluster:
         # A command at any server changes the state at all of them.

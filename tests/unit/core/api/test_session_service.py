@@ -9,6 +9,8 @@
 import asyncio
 from dataclasses import replace
 
+import pytest
+
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.core.api.session_service import READ_BYTES
@@ -386,6 +388,7 @@ async def test_a_client_that_is_not_read_gets_keepalives_and_keeps_its_session()
         assert len(await revisions(client, 14)) == 14
 
 
+@pytest.mark.slow
 async def test_a_large_frame_that_waits_for_the_log_is_counted_and_keeps_its_stream():
     async with staged(pending_bytes_max=MIB, request_bytes_max=MIB) as stage:
         busy, large, other = [await opened(stage) for _ in range(3)]

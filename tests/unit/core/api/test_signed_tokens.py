@@ -37,6 +37,7 @@ def tokens_from(keys, options):
     return signed_tokens(f"jwt,{options}".replace("<", f"{keys}/"))
 
 
+@pytest.mark.slow
 def test_a_token_names_its_user_and_revision(keys):
     for options in (
         "sign-method=ES256,priv-key=<ec.key,pub-key=<ec.pub",

@@ -89,6 +89,7 @@ NEAR = [
 ]
 
 
+@pytest.mark.slow
 def test_the_fast_paths_agree_with_protobuf():
     """Every byte outside the key and the value is also replaced by others."""
     for command in NEAR:

@@ -49,6 +49,7 @@ def test_slices_and_head_round_trip(slices):
     assert len(data) % 512 == 32
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_and_every_cut_is_found():
     data = backup_bytes(SLICES)
     for at in range(len(data)):

@@ -94,6 +94,7 @@ def test_a_header_without_a_message_is_rejected():
         assert decode_header(opened(data)) is None
 
 
+@pytest.mark.slow
 def test_every_byte_of_a_file_with_a_flipped_bit():
     """Reading yields only original data, up to a damaged place that the error names."""
     rng = Random(2)

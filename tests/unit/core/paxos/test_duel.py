@@ -44,6 +44,7 @@ def test_a_duel_of_many_ends_as_soon(count, contenders):
     assert max(ballots) <= BALLOTS_MAX - 2, f"ballots above one each: {sorted(ballots.items())}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5])
 def test_the_winner_of_a_duel_stays_the_leader(count):
     """Messages continue to arrive late and out of order, but no other server prepares a ballot."""

@@ -309,6 +309,7 @@ def test_a_candidate_that_gets_no_further_gives_up():
     assert cluster.node(1).role == "follower"
 
 
+@pytest.mark.slow
 def test_a_leader_whose_proposals_get_lost_gives_up_although_the_disks_are_slow():
     """Slow disks explain a long wait, but not an endless one."""
     cluster = led()

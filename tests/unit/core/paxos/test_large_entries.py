@@ -30,6 +30,7 @@ def entry_bytes_of(message):
     return sum(len(entry.data) for entry in entries if isinstance(entry, Batch))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bytes_per_tick", [ALLOWED, 60, 25])
 def test_a_large_entry_is_decided_over_a_slow_link(bytes_per_tick):
     """Messages with entries are delayed by their size, and all others arrive at once."""

@@ -272,6 +272,7 @@ def test_a_relay_does_not_vouch_for_a_leader_that_has_long_been_busy():
     assert cluster.node(3).leader_age_ticks is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(short_or_long(4, 60)))
 def test_a_random_schedule_breaks_no_rule(seed):
     """``python -m tests.unit.core.paxos.fuzz FIRST LAST`` plays more seeds."""

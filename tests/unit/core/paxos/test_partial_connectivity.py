@@ -42,6 +42,7 @@ def until_decided(cluster, leader):
     return cluster.now - start
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [2, 5])
 def test_quorum_loss(old):
     """Five servers reach only server 1. The old leader still runs, but without a quorum. Server 1 takes over."""
@@ -53,6 +54,7 @@ def test_quorum_loss(old):
     assert worst <= RESOLVED
 
 
+@pytest.mark.slow
 def test_constrained_election():
     """Only server 1 has a quorum of links, but its log is behind.
 
@@ -87,6 +89,7 @@ def test_chained(leader):
         assert min(decided) > 3 * T, f"seed {seed}: {decided}"
 
 
+@pytest.mark.slow
 def test_chained_without_a_leader():
     """The links are 2-1-3 from the start. One server is elected and stays the leader."""
     for seed in range(short_or_long(8, 60)):
@@ -142,6 +145,7 @@ def test_one_way_links(leader, cut):
             assert cluster.now - start <= RESOLVED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("streams_break", [False, True], ids=["silence", "broken streams"])
 @pytest.mark.parametrize("links", [((1, 3), (2, 3)), tuple((n, 5) for n in range(1, 5)), ((1, 3),)], ids=len)
 def test_links_that_flap_change_no_leader(links, streams_break):

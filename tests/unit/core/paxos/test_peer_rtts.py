@@ -246,6 +246,7 @@ def test_a_candidate_waits_for_a_promise_that_carries_a_large_entry_over_a_slow_
     cluster.until_led(2 * 200 + 4 * T)
 
 
+@pytest.mark.slow
 def test_a_distant_member_gets_many_chunks_in_a_round_trip_and_none_twice():
     cluster = NarrowLinks(9, 0)
     cluster.leave_behind(60)
@@ -261,6 +262,7 @@ def test_a_slow_link_has_only_two_chunks_ahead_of_a_new_proposal():
         assert cluster.free_at - cluster.now <= 2 * 12 + 9
 
 
+@pytest.mark.slow
 def test_a_catch_up_is_quick_again_after_a_stall_that_was_longer_than_its_timeout():
     cluster = NarrowLinks(9, 0)
     cluster.leave_behind(100)

@@ -18,6 +18,7 @@ def test_frames_come_back_as_they_were(frames):
     assert list(split_frames(join_frames(frames))) == frames
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(min_size=1, max_size=50), min_size=1), st.data())
 def test_a_batch_that_is_cut_off_is_reported(frames, data):
     whole = join_frames(frames)

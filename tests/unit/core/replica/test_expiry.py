@@ -93,6 +93,7 @@ def run_with_slow_disks(servers, syncs, ticks_each=20, before_each=lambda: None)
         servers.deliver_all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_at_leader", [True, False])
 def test_sessions_stay_while_their_large_frames_wait_for_capacity(is_at_leader):
     servers = elected(pending_bytes_max=1 << 20)
@@ -137,6 +138,7 @@ def test_with_a_growing_queue_only_the_session_of_a_client_that_is_gone_expires(
     assert (exists(servers, idle), exists(servers, gone)) == (True, False)
 
 
+@pytest.mark.slow
 def test_a_session_stays_although_a_full_queue_drops_its_keepalives(monkeypatch):
     proposed = set()
     monkeypatch.setattr(

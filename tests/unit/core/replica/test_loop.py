@@ -205,6 +205,7 @@ async def test_a_failing_log_stops_the_server_and_it_says_nothing_more():
         assert (written, sink.session) == ([], 0)
 
 
+@pytest.mark.slow
 @simulated
 async def test_a_leader_whose_disk_is_full_leads_no_more_and_reads_what_the_others_write():
     async with staged_cluster(3, Journal) as stages:

@@ -48,6 +48,7 @@ def test_equal_states_give_no_verdict():
     assert not any(servers[number].divergent for number in servers.servers)
 
 
+@pytest.mark.slow
 def test_a_server_whose_state_went_wrong_takes_anothers():
     for wrong in (1, 2, 3):
         servers, leader = stage()

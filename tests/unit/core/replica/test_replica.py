@@ -371,6 +371,7 @@ def test_a_leader_held_up_by_a_disk_leaves_if_another_member_hears_more_quick_on
     assert client.sink.answers == {1: b"1"}
 
 
+@pytest.mark.slow
 def test_a_leader_whose_disk_hangs_forever_leaves_though_the_others_are_slow():
     """They decide without it, so its queue for the disk would grow without end."""
     servers = led_by_the_first(3)
@@ -407,6 +408,7 @@ def test_a_malformed_batch_stops_the_server_with_an_error(servers):
         replica.apply(Effects(decided=[(slot, Batch(b"\0\0\0\x09cut"))]))
 
 
+@pytest.mark.slow
 def test_a_session_does_not_expire_while_its_server_waits_to_send_a_lost_frame_again():
     """The server once waited longer than the session lives, so the session expired with its client attached."""
     servers = Servers(3, resend_ticks=10_000, session_timeout_ms=4_000)

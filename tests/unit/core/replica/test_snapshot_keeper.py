@@ -126,6 +126,7 @@ HARM = {
 }
 
 
+@pytest.mark.slow
 @simulated
 @pytest.mark.parametrize("helper", ["both", "the leader", "the third member"])
 @pytest.mark.parametrize("harm", HARM)

@@ -283,6 +283,7 @@ def test_many_simultaneous_expiries_are_spread_over_ticks(timers, machine):
     assert [ticks.count(tick) for tick in sorted(set(ticks))] == [TIMEOUTS_MAX, TIMEOUTS_MAX, 1]
 
 
+@pytest.mark.slow
 def test_many_rearmed_timers_are_checked_over_several_ticks_and_all_expire(timers, machine):
     for timer in range(2 * CHECKS_MAX):
         machine.arm(timer, 1_000)
@@ -305,6 +306,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_never_early_and_never_forgotten(steps):
     """Compares with a simple model that checks every timer in every tick."""

@@ -191,6 +191,7 @@ def test_a_removed_server_stops_at_the_next_tick():
         stage.wake(0)
 
 
+@pytest.mark.slow
 def test_no_timer_of_the_machine_is_early_however_late_ticks_come():
     """Late ticks are played together. A timer that was set just before them has not waited during any of them."""
     duration_s, earliest_s = 0.2, 1.0

@@ -82,6 +82,7 @@ def test_a_member_that_lost_only_unsynced_votes_is_accepted(real, book):
     assert real.greet(book) is None
 
 
+@pytest.mark.slow
 def test_a_copy_of_a_running_machine_is_refused_if_it_lacks_one_counted_vote(real, book):
     snapshot = real.files.clone()
     real.vote(2, book)
@@ -121,6 +122,7 @@ def test_a_complete_copy_is_accepted_once_the_member_has_gone(real, book):
     assert moved.greet(book) is None
 
 
+@pytest.mark.slow
 def test_a_member_is_accepted_after_more_crashes_than_its_list_holds(real, book):
     for _ in range(BOOTS_MAX + 2):
         real.start()

@@ -118,6 +118,7 @@ async def test_others_are_asked_where_one_is_away_or_forming_or_has_yet_to_learn
     assert found.configuration == pending()
 
 
+@pytest.mark.slow
 async def test_a_server_that_comes_up_meanwhile_and_a_member_that_is_added_then_are_found():
     (port,) = free_ports(1)
     peer = make_peer(hello_of(1, port), [])
@@ -136,12 +137,14 @@ async def test_a_server_that_comes_up_meanwhile_and_a_member_that_is_added_then_
     assert (await asking).configuration == pending()
 
 
+@pytest.mark.slow
 async def test_the_refusal_of_a_server_that_was_not_added_outranks_unreachable_members():
     urls = [await member(configuration_of(N1, N2)), url_of(free_ports(1)[0]), await member(None)]
     with pytest.raises(RefusedByCluster, match="Add it first"):
         await describe(urls, check=lambda each: join_identity(each, "n3", url_of(2383)), lag_s=0.1)
 
 
+@pytest.mark.slow
 async def test_a_cluster_that_does_not_form_is_not_joined():
     urls = [url_of(free_ports(1)[0]), await member(None)]
     with pytest.raises(RefusedByCluster, match="still forming after 1 s") as found:

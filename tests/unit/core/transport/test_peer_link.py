@@ -133,6 +133,7 @@ async def test_what_was_queued_in_one_turn_goes_in_one_frame():
         await until(lambda: len(member.frames) == 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "large",
     [
@@ -280,6 +281,7 @@ async def test_a_stream_that_was_ended_here_before_the_answer_is_followed_by_ano
         await until(peer.transport.connected)
 
 
+@pytest.mark.slow
 async def test_the_reason_for_a_missing_report_follows_the_state_of_the_peer():
     peer, port = await caller(TransportOptions(handshake_timeout_ms=200))
 
@@ -342,6 +344,7 @@ async def connected(tell, case, *peers):
     tell(MEASURED, f"{case}: its streams are back after {time.monotonic() - began:.2f} s (goal 1 s)")
 
 
+@pytest.mark.slow
 async def test_a_peer_that_returns_after_long_is_met_at_once(record_property):
     """The pauses between attempts have an upper limit."""
     first, second = make_peers(2)
@@ -381,6 +384,7 @@ async def linked():
         await peer.transport.close()
 
 
+@pytest.mark.slow
 async def test_a_peer_whose_host_vanished_is_noticed_and_met_when_it_is_back(linked, record_property):
     """No connection is closed here. Only pings show that the host is gone, and attempts without an answer time out."""
     peer, member, link = linked
@@ -394,6 +398,7 @@ async def test_a_peer_whose_host_vanished_is_noticed_and_met_when_it_is_back(lin
     await until(lambda: member.messages)
 
 
+@pytest.mark.slow
 async def test_a_stream_blocked_by_a_dead_peer_is_ended(linked):
     peer, _, link = linked
     hold(link)

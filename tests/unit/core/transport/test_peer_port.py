@@ -37,6 +37,7 @@ async def called_url():
         await transport.close()
 
 
+@pytest.mark.slow
 async def test_only_a_call_of_the_own_cluster_counts(called_url, monkeypatch):
     decode = Mock(wraps=peer_port.decode_hello)
     monkeypatch.setattr(peer_port, "decode_hello", decode)

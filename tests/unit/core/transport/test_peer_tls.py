@@ -66,6 +66,7 @@ async def refused(a, b, caplog, *words):
     assert not a.up
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("who", "at_the_server", "at_the_client"),
     [
@@ -94,6 +95,7 @@ async def test_a_caller_without_the_members_certificate_is_refused(
     assert at_the_server in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_server_that_is_not_the_member_is_not_spoken_to(authority, caplog):
     one, two = hellos()
     a = make_peer(one, [one, two], tls=proof(authority, N1))
@@ -119,6 +121,7 @@ def test_what_a_certificate_has_to_prove():
         assert bool(words) == bool(refusal)
 
 
+@pytest.mark.slow
 async def test_further_rules_hold_for_both_streams(authority, caplog):
     one, two = hellos()
     a = make_peer(two, [one, two], tls=proof(authority, N2, allowed_names=("n1", "n2")))
@@ -126,6 +129,7 @@ async def test_further_rules_hold_for_both_streams(authority, caplog):
     await refused(a, b, caplog, "refused a stream", "not talking to the server", "refused by the peer")
 
 
+@pytest.mark.slow
 async def test_calls_without_a_stream_need_the_certificate_of_a_member(authority):
     """A server that joins asks for the members. A client's certificate does not suffice."""
     one, two = hellos()

@@ -80,6 +80,7 @@ def route(monkeypatch):
     return connected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("messages", [PARTS, CHUNKS], ids=["snapshot", "log"])
 async def test_a_backlog_for_a_distant_peer_travels_on_several_connections(route, side_frames, messages):
     async with route() as way:
@@ -91,6 +92,7 @@ async def test_a_backlog_for_a_distant_peer_travels_on_several_connections(route
         assert sent.sent_bytes == received.received_bytes > len(messages) * len(DATA)
 
 
+@pytest.mark.slow
 async def test_other_messages_keep_their_order_on_the_main_stream(route, side_frames):
     async with route() as way:
         way.send([message for pair in zip(ACCEPTS, CHUNKS, strict=True) for message in pair])
@@ -152,6 +154,7 @@ async def test_a_bug_in_a_side_stream_is_reported():
     assert {type(error) for error in errors} == {ZeroDivisionError}
 
 
+@pytest.mark.slow
 async def test_an_older_release_gets_everything_on_the_main_stream(route, monkeypatch):
     monkeypatch.setattr(side_streams, "SIDE_STREAM_METHOD", "/paxos_rsm.v1.Paxos/Unknown")
     monkeypatch.setattr(side_streams, "IDLE_S", 600)
@@ -163,6 +166,7 @@ async def test_an_older_release_gets_everything_on_the_main_stream(route, monkey
         assert way.link.accepted == accepted
 
 
+@pytest.mark.slow
 async def test_idle_side_streams_are_closed(route, side_frames, monkeypatch):
     async with route() as way:
         way.send(PARTS)
@@ -174,6 +178,7 @@ async def test_idle_side_streams_are_closed(route, side_frames, monkeypatch):
         assert not way.receiver.down
 
 
+@pytest.mark.slow
 async def test_side_streams_end_with_the_main_stream(route, side_frames):
     async with route() as way:
         way.send(PARTS)

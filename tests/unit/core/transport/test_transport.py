@@ -107,6 +107,7 @@ async def test_what_a_peer_does_not_understand_is_not_sent_to_it():
     assert [[message for _, message in peer.received] for peer in peers[1:]] == [[digest, read], [read]]
 
 
+@pytest.mark.slow
 async def test_a_server_that_reaches_no_member_warns_and_says_what_to_do(monkeypatch, caplog):
     monkeypatch.setattr(module, "ALONE_S", 0.5)
     caplog.set_level(logging.WARNING)
@@ -152,6 +153,7 @@ async def test_the_only_member_does_not_warn_of_missing_peers(monkeypatch, caplo
     assert caplog.text == ""
 
 
+@pytest.mark.slow
 async def test_both_members_warn_if_only_one_can_connect(monkeypatch, caplog):
     """One of the members listens at another address than it was added with."""
     monkeypatch.setattr(module, "ALONE_S", 0.5)
@@ -168,6 +170,7 @@ async def test_both_members_warn_if_only_one_can_connect(monkeypatch, caplog):
     assert "no other member" not in caplog.text
 
 
+@pytest.mark.slow
 async def test_a_stream_that_breaks_each_time_counts_as_missing(monkeypatch, caplog):
     monkeypatch.setattr(module, "ALONE_S", 0.5)
     peers = make_peers(2)
@@ -183,6 +186,7 @@ async def test_a_stream_that_breaks_each_time_counts_as_missing(monkeypatch, cap
     await until(has_warned)
 
 
+@pytest.mark.slow
 async def test_a_cluster_that_does_not_form_says_who_is_missing(monkeypatch, caplog):
     monkeypatch.setattr(module, "ALONE_S", 0.5)
     peers = make_peers(3)
@@ -453,6 +457,7 @@ async def test_open_streams_keep_a_second_process_out_only_while_the_first_is_he
     assert (a.down, len(a.up)) == ([b.node], 2)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("soon_parted")
 async def test_forming_ends_the_streams_of_incarnations_outside_the_configuration():
     a, b, c = make_peers(3)
@@ -516,6 +521,7 @@ async def test_an_added_member_is_connected_before_the_configuration_has_its_inc
     assert not a.down
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("soon_parted")
 async def test_a_joiner_stops_once_nobody_knows_it_any_more():
     (a, b), (port,) = make_peers(2), free_ports(1)
@@ -534,6 +540,7 @@ async def test_a_joiner_stops_once_nobody_knows_it_any_more():
     assert not joiner.transport.connected()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("soon_parted")
 async def test_a_removed_member_is_refused_and_no_longer_dialed():
     a, b, c = make_peers(3)
@@ -609,6 +616,7 @@ async def test_the_dial_option_overrides_a_peer_url():
     assert dialed(peer) == {2: url_of(2222), 3: url_of(other)}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("soon_parted")
 async def test_the_configuration_may_be_set_repeatedly_before_the_start():
     a, b, c = make_peers(3)

@@ -56,6 +56,7 @@ def lose_power(files, random):
         files.crash_keeping(last_segment(files), random.randrange(random.choice((64, 600, 3000))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_every_start_finds_the_synced_votes(seed):
     files, random, synced = MemoryFiles(), Random(seed), {}

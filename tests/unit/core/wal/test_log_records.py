@@ -79,6 +79,7 @@ def test_a_mark_round_trips():
     assert FORMAT.read(image(b"", 0, flags=MARK)[0], 0).is_mark
 
 
+@pytest.mark.slow
 def test_a_record_cut_at_any_byte_is_torn():
     """The power failed while the record was written, or while recovery overwrote a torn one with zeros."""
     for payload, start in product(PAYLOADS, STARTS):

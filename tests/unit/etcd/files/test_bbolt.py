@@ -100,6 +100,7 @@ def test_a_file_that_was_cut_anywhere_is_refused():
             read(data[:end])
 
 
+@pytest.mark.slow
 def test_a_page_overwritten_by_its_neighbour_is_detected():
     """Without a checksum of the file, a change may stay unnoticed only in keys and values."""
     buckets = {b"a": [(b"%05d" % number, b"v" * 50) for number in range(2_000)], b"z": [(b"a", b"1")]}

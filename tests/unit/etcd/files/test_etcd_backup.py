@@ -64,6 +64,7 @@ def test_a_file_that_was_cut_or_extended_is_refused(data):
                 read(file_of(changed), "b")
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_is_noticed(data):
     random = Random(1)
     for _ in range(300):

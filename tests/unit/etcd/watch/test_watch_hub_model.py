@@ -149,6 +149,7 @@ def command(draw, revision):
     return Compact(draw.randint(1, revision + 2))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", range(short_or_long(1, 4)))
 async def test_every_watch_gets_the_events_that_the_model_predicts(block):
     for seed in range(block * 40, block * 40 + 40):

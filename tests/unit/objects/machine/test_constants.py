@@ -79,6 +79,7 @@ def shop(monkeypatch):
     return build
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 @pytest.mark.parametrize("has_effects", [True, False])
 def test_servers_agree_through_deployments_rollbacks_and_replays(seed, has_effects, shop):

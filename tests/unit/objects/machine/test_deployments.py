@@ -135,6 +135,7 @@ def servers(request, monkeypatch):
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "statement", "missing"),
     [
@@ -177,6 +178,7 @@ def test_stored_values_keep_the_default_with_which_their_field_was_added(servers
     assert servers.get("self.items['bolt'].weight") == ["5"] * 2
 
 
+@pytest.mark.slow
 def test_a_rollback_needs_retired_and_drops_only_what_it_names(servers):
     added = {"field": "colour: str = ''", "attribute": "sold: list[int]"}
     servers.deploy(**added)

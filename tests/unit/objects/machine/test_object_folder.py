@@ -171,6 +171,7 @@ def test_a_command_that_clients_cannot_call_leaves_the_object_as_it_was(folder):
     assert carts.digest() == digest
 
 
+@pytest.mark.slow
 def test_a_snapshot_is_not_affected_by_later_changes(folder):
     carts = folder()
     for number in range(600):
@@ -285,6 +286,7 @@ def drawn_entry(rnd, calls, armed, slot):
     return [called() for _ in range(rnd.randint(1, 3))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(short_or_long(6, 40)))
 @pytest.mark.parametrize("has_effects", [True, False])
 def test_servers_have_the_same_objects_after_crashes_and_snapshots(seed, has_effects):

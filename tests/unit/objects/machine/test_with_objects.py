@@ -315,6 +315,7 @@ def test_timers_work_after_billions_of_them(activate):
     assert bell.rings == 3
 
 
+@pytest.mark.slow
 async def test_a_transaction_changes_keys_and_objects_or_nothing():
     async with InProcessCluster(3, machine=store) as cluster, cluster.client() as kv:
         shop = kv.object(Inventory, "shop")

@@ -16,6 +16,7 @@ def form_of(parts):
     return own_form(definition_of(made(parts)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", SAFE)
 def test_a_safe_change_is_accepted_but_undoing_an_addition_is_not(change):
     then, now = form_of({}), form_of(SAFE[change])
@@ -59,6 +60,7 @@ def test_new_fields_come_last():
     assert other.problems(earlier.content) == "Job.weight must come after the earlier fields"
 
 
+@pytest.mark.slow
 def test_a_changed_class_of_the_library_is_noticed():
     """Another release of paxos_rsm has another ``Queue.take``."""
     text = Path(queue.__file__).read_text()

@@ -24,6 +24,7 @@ def server(cls):
     return as_released(ObjectMachine(cls()))
 
 
+@pytest.mark.slow
 def test_new_code_does_the_same_as_old_code_until_all_servers_have_it():
     """MORE adds dataclass fields, an attribute and the command ``mark`` to OLD."""
     old, new = begun(server(OLD), server(MORE))

@@ -122,18 +122,21 @@ def encoded_argument(value):
     return b"\x91\xce" + value.to_bytes(4, "big")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [b"post", b"give", b"take_later"])
 def test_a_command_cannot_store_or_return_more_than_the_limit(name):
     assert outcome(name + b"\0" + encoded_argument(NESTING_MAX)) is Outcome.RETURNED
     assert outcome(name + b"\0" + encoded_argument(NESTING_MAX + 1)) is Outcome.FAILED
 
 
+@pytest.mark.slow
 def test_a_deeper_argument_is_refused():
     assert outcome(b"take\0\x91" + nested(NESTING_MAX)) is Outcome.RETURNED
     for levels in (NESTING_MAX + 1, 20_000, 300_000):
         assert outcome(b"take\0\x91" + nested(levels)) is Outcome.REFUSED
 
 
+@pytest.mark.slow
 def test_a_deep_exception_does_not_stop_the_servers():
     """A declared exception reaches the caller if its argument fits the limit. Otherwise the command fails."""
     assert outcome(b"throw\0" + encoded_argument(NESTING_MAX - 2)) is Outcome.RAISED
@@ -146,6 +149,7 @@ def test_the_log_names_the_attribute_and_the_nesting_limit(caplog):
     assert "Forum.last: a value may be nested 1000 levels deep at most" in caplog.text
 
 
+@pytest.mark.slow
 def test_the_deepest_state_is_saved_restored_and_read_with_a_short_stack():
     machine = strict(Forum)
     call(machine, "fill", NESTING_MAX)
@@ -162,6 +166,7 @@ def test_the_deepest_state_is_saved_restored_and_read_with_a_short_stack():
     assert [with_frames_left(80, lambda: unliked(undo)) for undo in (True, False)] == [1, 0]  # noqa: B023
 
 
+@pytest.mark.slow
 def test_the_deepest_state_of_a_folder_is_saved_and_restored_with_a_short_stack():
     folder = ObjectFolder(Forum())
     assert (

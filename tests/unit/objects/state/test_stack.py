@@ -135,6 +135,7 @@ def outcome(machine, name, *arguments):
     return Outcome(answer[0]), answer, machine.digest(), machine.running_digest()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("way", "deepest"),
     [
@@ -163,6 +164,7 @@ def test_a_command_that_goes_too_deep_fails_even_if_it_catches_the_error(caplog)
     assert "calls may be nested 10000 deep at most" in caplog.text
 
 
+@pytest.mark.slow
 def test_a_command_that_catches_exceptions_has_the_same_result_wherever_the_stack_runs_out():
     found = {
         with_frames_left(frames, lambda: outcome(strict(Diver), "guarded", 70)) for frames in range(65, 95)
@@ -203,6 +205,7 @@ def test_a_batch_has_the_same_limit():
         assert [Outcome(each[0]) for each in answers] == [Outcome.RETURNED, Outcome.FAILED, Outcome.RETURNED]
 
 
+@pytest.mark.slow
 def test_all_changes_are_undone_wherever_the_stack_runs_out():
     found = {
         with_frames_left(frames, lambda: outcome(strict(Diver), "descend", 40)) for frames in range(60, 75)
@@ -225,6 +228,7 @@ def test_a_repeated_command_draws_the_same_numbers_also_later_in_a_transaction()
     assert len(set(drawn(1))) == 3
 
 
+@pytest.mark.slow
 def test_a_query_has_the_same_depth():
     assert everywhere(lambda: call(strict(Diver), "sound", 2_000)) == 1_999
     with pytest.raises(CommandFailed, match="raised RecursionError"):
@@ -285,6 +289,7 @@ def test_a_forked_process_gets_its_own_large_stack_thread():
     assert os.waitpid(child, 0)[1] == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["plain", "comprehension"])
 def test_a_round_reaches_the_documented_depth_and_changes_the_state_once(way):
     machine = with_effects(Diver)

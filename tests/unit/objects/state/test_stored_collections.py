@@ -82,6 +82,7 @@ def test_in_an_old_log_a_lost_change_is_only_logged(caplog):
     assert message.startswith(REASON)
 
 
+@pytest.mark.slow
 def test_simulate_finds_a_change_after_storing():
     with pytest.raises(SimulationFailed, match=r"Rows\.fill raised TypeError"):
         simulate(Rows, seeds=1, hash_seeds=())

@@ -194,6 +194,7 @@ def test_once_it_is_alone_there_is_nothing_to_force():
     assert start(files).identity.incarnation == before.identity.incarnation
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", list(CrashMode))
 def test_a_loss_of_power_at_any_moment_leaves_the_old_member_or_the_new_cluster(mode):
     seen = set()

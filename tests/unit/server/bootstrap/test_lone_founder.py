@@ -53,6 +53,7 @@ async def test_empty_single_member_directories_are_set_aside_for_the_configured_
     assert (tmp_path / "n2/set-aside/1/machine").exists()
 
 
+@pytest.mark.slow
 async def test_a_single_member_with_data_refuses_new_cluster_settings_but_still_runs_alone(pair, tmp_path):
     n1 = pair["n1"]
     await used_alone(n1, unedited(n1), lambda client: client.put("a", "1"))
@@ -63,6 +64,7 @@ async def test_a_single_member_with_data_refuses_new_cluster_settings_but_still_
     assert not (tmp_path / "n1/set-aside").exists()
 
 
+@pytest.mark.slow
 async def test_an_empty_single_member_directory_is_set_aside_to_join_a_cluster(pair, tmp_path):
     n1, n2 = pair
     await used_alone(n2, unedited(n2), lambda client: client.get("a"))

@@ -126,6 +126,7 @@ async def test_new_code_continues_where_the_old_one_stopped(caplog):
         assert await client.submit(b"double") == b"10"
 
 
+@pytest.mark.slow
 async def test_a_new_member_does_not_execute_old_commands_in_the_new_way(tmp_path):
     installed = total(OLD)
     async with InProcessCluster(1, machine=lambda: installed()) as cluster, cluster.client() as client:

@@ -55,6 +55,7 @@ async def test_a_server_reports_its_round_trips_and_the_settings_that_must_fit_t
     assert (own.election_timeout_ms, own.request_timeout_ms, own.read_lease_ms) == (500, 7_000, 0)
 
 
+@pytest.mark.slow
 async def test_members_with_different_quota_or_retention_flags_are_named():
     async with staged_cluster(quota_backend_bytes=2**24) as (first, _, third):
         await third._stop()

@@ -121,6 +121,7 @@ async def wait_for_a_lock(world, cluster, records):
     assert not records.take()
 
 
+@pytest.mark.slow
 def test_a_write_without_a_quorum_is_logged_as_waiting_for_the_quorum():
     async def program(world):
         records = Records()

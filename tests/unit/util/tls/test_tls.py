@@ -102,6 +102,7 @@ async def test_a_server_with_a_ca_refuses_missing_foreign_and_expired_client_cer
         await connect(server, authority.client("former", days=EXPIRED_DAYS).for_client())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("request_bytes", "answer"),
     [(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"\x15\x03"), (b"GET / HTTP/1.1\r\n\r\n", b"Use https://")],
@@ -258,6 +259,7 @@ def test_inconsistent_files_and_options_are_explained(authority, tmp_path):
         Tls().for_server()
 
 
+@pytest.mark.slow
 def test_a_chain_in_the_wrong_order_is_explained(authority, tmp_path):
     """The key belongs to the last certificate of the file. The others may have keys of another kind."""
     server, file = authority.server(), tmp_path / "chain.pem"

@@ -162,6 +162,7 @@ async def test_a_reset_before_the_last_response_is_no_error(http):
     connection.connection_lost(None)
 
 
+@pytest.mark.slow
 async def test_a_client_that_sends_much_in_little_pieces_does_not_hold_up_the_server(http):
     """Each request has its turn of the event loop, and so has a number of chunks."""
     key = b'{"key": "Zm9v"}'.ljust(5_000)
