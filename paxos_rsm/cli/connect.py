@@ -195,8 +195,9 @@ class VoterCount(NamedTuple):
 
 
 def count_voters(rows: "Sequence[MemberStatus]") -> VoterCount:
-    """Counts the voters. An endpoint that does not answer counts as a voter, unless it is known to be a learner."""
-    voters = [row for row in rows if not row.learner]
+    """Counts the voters. A silent endpoint of no known member counts only if no server lists the members."""
+    has_member_list = any(not row.error and not row.hides_members for row in rows)
+    voters = [row for row in rows if not row.learner and (row.member_id or not has_member_list)]
     answering = sum(not row.error for row in voters)
     # The server that hears most voters is right: the others may be cut off.
     best = max((row for row in rows if row.hides_members), key=lambda row: row.connected_voters, default=None)
@@ -209,7 +210,8 @@ def count_voters(rows: "Sequence[MemberStatus]") -> VoterCount:
 def missing_quorum(rows: "Sequence[MemberStatus]") -> str:
     """Returns a message with the number of members that answer and are needed, or "" if a quorum answers."""
     count = count_voters(rows)
-    needed = count.total // 2 + 1
+    is_forming = {row.role for row in rows if not row.error} == {"forming"}
+    needed = count.total if is_forming else count.total // 2 + 1
     if count.answering >= needed or not count.total:
         return ""
     absent = [
@@ -218,7 +220,8 @@ def missing_quorum(rows: "Sequence[MemberStatus]") -> str:
         if row.error and not row.learner
     ]
     absent += [HIDDEN_MEMBERS] if count.hidden else []
-    return f"there is no quorum: {count}, and {needed} are needed ({'; '.join(absent)})"
+    purpose = " to form the cluster" if is_forming else ""
+    return f"there is no quorum: {count}, and {needed} are needed{purpose} ({'; '.join(absent)})"
 
 
 async def _with_quorum_details(

@@ -54,6 +54,10 @@ WITHOUT_A_MAJORITY = (
 )
 IF_FORKED = f"If its log reports a fork, keep its data directory. {SEE_FORKS}"
 REPAIR_LINKS = "Check the network and the firewalls between the servers"
+START_ALL = (
+    "A new or restored cluster forms only when all servers in `--initial-cluster` run and reach each other. "
+    "Start any missing server, and check the peer URLs and the firewalls"
+)
 NO_STATE = (
     "No member has loaded the state. If all their logs say that no snapshot covers the compacted part, the snapshots "
     "are damaged or lost: restore a backup (docs/operate/runbook.md#all-servers-are-lost)"
@@ -134,6 +138,8 @@ def problems_of(servers: Sequence[pb.ServerOverview], now_ms: int | None = None)
             without_alert += (
                 [_duplicate_server(name)] if refusal is not None and refusal.age_ms < DUPLICATE_MS else []
             )
+        elif _is_forming(servers):
+            alerts.append(_member_down(server, START))
         elif member is not None and not member.joined:
             alerts.append(_never_started(member))
         elif connected := _connected_servers(server, servers):
@@ -200,7 +206,8 @@ def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
         )
     # Members whose logs have forked refuse each other, and a member without a state is silent.
     forked = {each.member_id for each in _refusals(answering).values() if each.cause == each.CAUSE_FORKED}
-    linked = [server for server in answering if server.status.member_id not in forked]
+    # A server reports no connections until its cluster has formed.
+    linked = [each for each in answering if each.status.member_id not in forked and not _is_forming([each])]
     running = {server.status.member_id for server in linked if not _lacks_state(server)}
     for server in linked:
         for member in server.status.members:
@@ -375,6 +382,8 @@ def _of_quorum(servers: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, ...]
         silent = [server.status.name for server in servers if server.error]
         is_out_of_date = any(OUT_OF_DATE.search(server.error) for server in servers)
         remedy = REMEDIES["PaxosDiskFillsUp"] if full_disks else RENEW if is_out_of_date else ""
+        if not remedy and _is_forming(answering):
+            remedy = START_ALL
         if not remedy and not silent:
             remedy = _remedy_if_all_run(answering)
         if 2 * len(silent) < len(servers):
@@ -437,6 +446,10 @@ def _remedy_if_all_run(servers: Sequence[pb.ServerOverview]) -> str:
     if any(server.repair_error for server in servers):
         return "Do not stop the members that wait for their files. Their memory may hold the only copy of the data"
     return REPAIR_LINKS if any(map(_lacks_a_connection, servers)) else ""
+
+
+def _is_forming(servers: Sequence[pb.ServerOverview]) -> bool:
+    return {server.status.role for server in servers if not server.error} == {"forming"}
 
 
 def _lacks_state(server: pb.ServerOverview) -> bool:

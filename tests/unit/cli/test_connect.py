@@ -82,6 +82,27 @@ def test_a_majority_of_the_voters_must_answer():
         assert bool(message) == bool(words)
 
 
+def test_a_silent_endpoint_of_no_member_does_not_count_for_the_quorum():
+    running = [MemberStatus("n1", 1, "h:1"), MemberStatus("n2", 2, "h:2")]
+    stopped = MemberStatus("n3", 3, "h:3", error="Connection refused")
+    outdated = MemberStatus("", 0, "h:9", error="Connection refused")
+
+    assert missing_quorum([*running, stopped, outdated]) == ""
+    assert "0 of 1" in missing_quorum([outdated])
+
+
+def test_a_forming_cluster_needs_all_its_members():
+    running = [MemberStatus(f"n{number}", number, f"h:{number}", role="forming") for number in (1, 2)]
+    awaited = MemberStatus("n3", 3, "", error="it advertises no client URL")
+    its_endpoint = MemberStatus("", 0, "h:3", error="Connection refused")
+
+    message = missing_quorum([*running, awaited, its_endpoint])
+
+    assert "2 of 3" in message
+    assert "3 are needed to form" in message
+    assert missing_quorum(running) == ""
+
+
 def test_clusters_with_the_same_id_are_distinguished_by_their_incarnations():
     """d:1 has the cluster and member ID of a:1, but another incarnation, so it is a separate cluster."""
 

@@ -62,8 +62,8 @@ def test_without_a_quorum_the_missing_members_are_named(members):
         assert f"n3 at {members[2].endpoint}: connection refused" in alone.stderr
 
 
-def test_an_endpoint_without_a_member_has_a_row(server, nobody):
-    rows = shown("status", "--endpoints", f"{server.endpoint},{nobody}", code=1)
+def test_an_endpoint_without_a_member_has_a_row_but_is_not_needed_for_a_quorum(server, nobody):
+    rows = shown("status", "--endpoints", f"{server.endpoint},{nobody}")
     assert [(row["name"], row["endpoint"]) for row in rows[1:]] == [(None, nobody)]
 
 

@@ -253,6 +253,23 @@ def test_a_member_that_never_started_is_reported_with_the_command_to_remove_it()
     assert problem.remedy.endswith("`paxos-rsm member remove ab`")
 
 
+def test_a_forming_cluster_waits_for_all_members_and_is_not_a_network_problem():
+    running = [server(number, leader="", decided=0, voters=0) for number in (1, 2)]
+    for each in running:
+        each.status.role = "forming"
+        for number in (1, 2, 3):
+            is_itself = number == each.status.member_id
+            each.status.members.add(
+                member_id=number, name=f"n{number}", connected=is_itself, joined=is_itself
+            )
+
+    no_leader, missing = problems_of([*running, silent(3)], NOW)
+
+    assert (no_leader.alert, no_leader.remedy) == ("PaxosNoLeader", problems.START_ALL)
+    assert (missing.alert, missing.member) == ("PaxosMemberDown", "n3")
+    assert "member remove" not in missing.remedy
+
+
 def test_different_versions_are_reported_last():
     [*_, last] = problems_of([server(1, sync_p99_us=300_000), server(2), _older(3)], NOW)
     assert last.text == "the servers run different versions (n1, n2: ; n3: 0.0.9)"
