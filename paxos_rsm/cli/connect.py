@@ -194,9 +194,20 @@ class VoterCount(NamedTuple):
         return f"{self.answering} of {self.total} members answer{'s' * (self.answering == 1)}"
 
 
+def _awaits_founders(rows: "Sequence[MemberStatus]") -> bool:
+    """Whether a new cluster waits for a silent member.
+
+    The role ``forming`` is not enough. A server that has lost its snapshot has it, too, and so does a joining server,
+    which names no other member.
+    """
+    return any(row.error and row.member_id for row in rows) and all(
+        row.role == "forming" and row.applied_slot >= row.compacted_slot for row in rows if not row.error
+    )
+
+
 def count_voters(rows: "Sequence[MemberStatus]") -> VoterCount:
     """Counts the voters. A silent endpoint of no known member counts only if no server lists the members."""
-    has_member_list = any(not row.error and not row.hides_members for row in rows)
+    has_member_list = _awaits_founders(rows) or any(row.voters and not row.hides_members for row in rows)
     voters = [row for row in rows if not row.learner and (row.member_id or not has_member_list)]
     answering = sum(not row.error for row in voters)
     # The server that hears most voters is right: the others may be cut off.
@@ -210,7 +221,7 @@ def count_voters(rows: "Sequence[MemberStatus]") -> VoterCount:
 def missing_quorum(rows: "Sequence[MemberStatus]") -> str:
     """Returns a message with the number of members that answer and are needed, or "" if a quorum answers."""
     count = count_voters(rows)
-    is_forming = {row.role for row in rows if not row.error} == {"forming"}
+    is_forming = count.answering > 0 and _awaits_founders(rows)
     needed = count.total if is_forming else count.total // 2 + 1
     if count.answering >= needed or not count.total:
         return ""

@@ -449,7 +449,12 @@ def _remedy_if_all_run(servers: Sequence[pb.ServerOverview]) -> str:
 
 
 def _is_forming(servers: Sequence[pb.ServerOverview]) -> bool:
-    return {server.status.role for server in servers if not server.error} == {"forming"}
+    """Whether all that answer are founders of a new cluster. A joining server lists only itself."""
+    answering = [server for server in servers if not server.error]
+    return bool(answering) and all(
+        each.status.role == "forming" and len(each.status.members) > 1 and not _lacks_state(each)
+        for each in answering
+    )
 
 
 def _lacks_state(server: pb.ServerOverview) -> bool:

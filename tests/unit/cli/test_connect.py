@@ -83,7 +83,7 @@ def test_a_majority_of_the_voters_must_answer():
 
 
 def test_a_silent_endpoint_of_no_member_does_not_count_for_the_quorum():
-    running = [MemberStatus("n1", 1, "h:1"), MemberStatus("n2", 2, "h:2")]
+    running = [MemberStatus("n1", 1, "h:1", voters=3), MemberStatus("n2", 2, "h:2", voters=3)]
     stopped = MemberStatus("n3", 3, "h:3", error="Connection refused")
     outdated = MemberStatus("", 0, "h:9", error="Connection refused")
 
@@ -101,6 +101,22 @@ def test_a_forming_cluster_needs_all_its_members():
     assert "2 of 3" in message
     assert "3 are needed to form" in message
     assert missing_quorum(running) == ""
+
+
+def test_a_joining_server_alone_is_no_quorum():
+    joining = MemberStatus("n4", 4, "h:4", role="forming")
+    silent = [MemberStatus("", 0, f"h:{number}", error="Connection refused") for number in (1, 2, 3)]
+
+    message = missing_quorum([joining, *silent])
+
+    assert "no quorum" in message
+    assert "to form" not in message
+
+
+def test_servers_that_have_lost_their_snapshots_are_not_a_forming_cluster():
+    running = [MemberStatus(f"n{n}", n, f"h:{n}", role="forming", compacted_slot=90) for n in (1, 2)]
+
+    assert missing_quorum([*running, MemberStatus("n3", 3, "h:3", error="Connection refused")]) == ""
 
 
 def test_clusters_with_the_same_id_are_distinguished_by_their_incarnations():

@@ -270,6 +270,23 @@ def test_a_forming_cluster_waits_for_all_members_and_is_not_a_network_problem():
     assert "member remove" not in missing.remedy
 
 
+def test_servers_that_have_lost_their_snapshots_need_a_restore():
+    servers = [server(number, leader="", applied=0, voters=0) for number in (1, 2, 3)]
+    for each in servers:
+        each.status.role, each.status.compacted_slot = "forming", 90
+        each.status.members.extend(pb.MemberStatus(member_id=number) for number in (1, 2, 3))
+
+    assert problems_of(servers, NOW)[0].remedy == problems.NO_STATE
+
+
+def test_a_joining_server_is_not_taken_for_a_new_cluster():
+    joining = server(4, leader="", decided=0, voters=0)
+    joining.status.role = "forming"
+    joining.status.members.add(member_id=4, name="n4", connected=True, joined=True)
+
+    assert problems_of([joining], NOW)[0].remedy != problems.START_ALL
+
+
 def test_different_versions_are_reported_last():
     [*_, last] = problems_of([server(1, sync_p99_us=300_000), server(2), _older(3)], NOW)
     assert last.text == "the servers run different versions (n1, n2: ; n3: 0.0.9)"
