@@ -187,6 +187,7 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     reader.buy("db4")
     output = reader.type(inline("paxos-rsm setup db4="))
     reader.type("sh paxos/db4/install.sh db4 dist/*.whl")
+    computers["db4"].type("sed -i /COMPACTION/d /etc/default/paxos-rsm")  # as on the other servers
     reader.follow(output, "paxos-rsm member add")
     reader.type(f"ssh db4 systemctl enable --now paxos-rsm\n{renew}")
     reader.wait_until_well(4)
