@@ -195,10 +195,10 @@ class VoterCount(NamedTuple):
 
 
 def _awaits_founders(rows: "Sequence[MemberStatus]") -> bool:
-    """Whether a new cluster waits for a silent member.
+    """Whether a new cluster cannot form because one of its initial members does not answer.
 
-    The role ``forming`` is not enough. A server that has lost its snapshot has it, too, and so does a joining server,
-    which names no other member.
+    Two other kinds of server also report the role ``forming``. One has lost its snapshot, so its applied slot is below
+    its compacted slot. The other is joining a cluster, and lists no member but itself.
     """
     return any(row.error and row.member_id for row in rows) and all(
         row.role == "forming" and row.applied_slot >= row.compacted_slot for row in rows if not row.error
@@ -206,7 +206,7 @@ def _awaits_founders(rows: "Sequence[MemberStatus]") -> bool:
 
 
 def count_voters(rows: "Sequence[MemberStatus]") -> VoterCount:
-    """Counts the voters. A silent endpoint of no known member counts only if no server lists the members."""
+    """Counts the voters. If no server lists the members, each unreachable endpoint is assumed to be a voter."""
     has_member_list = _awaits_founders(rows) or any(row.voters and not row.hides_members for row in rows)
     voters = [row for row in rows if not row.learner and (row.member_id or not has_member_list)]
     answering = sum(not row.error for row in voters)

@@ -449,7 +449,7 @@ def _remedy_if_all_run(servers: Sequence[pb.ServerOverview]) -> str:
 
 
 def _is_forming(servers: Sequence[pb.ServerOverview]) -> bool:
-    """Whether all that answer are founders of a new cluster. A joining server lists only itself."""
+    """Whether every answering server waits for a new cluster to form, rather than for a snapshot or to join."""
     answering = [server for server in servers if not server.error]
     return bool(answering) and all(
         each.status.role == "forming" and len(each.status.members) > 1 and not _lacks_state(each)
