@@ -7,6 +7,7 @@ import resource
 import signal
 import time
 import uuid
+from dataclasses import dataclass
 from pathlib import Path
 
 from paxos_rsm import Replicated, command, query
@@ -50,6 +51,10 @@ class Risky(Replicated):
         logging.getLogger("shop").warning("from a command", extra={"order": 7})
         return os.getpid()
 
+    @command
+    def log_field(self, kind: str) -> None:
+        logging.getLogger("shop").warning("a field with %s", kind, extra={"field": FIELDS[kind]})
+
     @query
     def get(self, key: str) -> int:
         return self.totals.get(key, 0)
@@ -75,6 +80,18 @@ def _crash():
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     ctypes.string_at(0)
 
+
+@dataclass(frozen=True)
+class Article:
+    name: str
+
+
+FIELDS = {
+    "records as keys": {Article("bolt"): 3},
+    "tuples as keys": {(1, 2): 3},
+    "a huge number": 1 << 80,
+    "a surrogate": "\udc80",
+}
 
 BAD = {
     "loop": _loop,

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from paxos_rsm import AsyncClient, Client
+from paxos_rsm import AsyncClient, Client, Compare, Op
 from paxos_rsm.checker import Recorder, Verdict, check
 from paxos_rsm.checker.models import Counter
 from paxos_rsm.errors import ClientError, CommandFailed
@@ -22,7 +22,7 @@ from paxos_rsm.lab import chaos
 from paxos_rsm.lab.chaos.workload import Rates
 from paxos_rsm.lab.local.cluster import LocalCluster
 from tests.forms import short_or_long
-from tests.integration.bad_calls import Risky, descendants, is_running
+from tests.integration.bad_calls import FIELDS, Risky, descendants, is_running
 from tests.integration.clients import DEADLINE_S
 from tests.integration.conftest import ROOT
 from tests.integration.waiting import eventually, same_state, status_now
@@ -85,6 +85,23 @@ async def test_only_the_bad_call_of_a_batch_fails(limited, hurried, how, cause):
     assert "Risky.misbehave" in str(bad)
     assert cause in str(bad)
     eventually(lambda: same_state(cluster), "equal states")
+
+
+async def test_a_transaction_keeps_both_calls_if_its_duplicate_fails(limited):
+    async with AsyncClient(limited.endpoints, timeout_s=DEADLINE_S) as client:
+        risky = client.object(Risky, "risky")
+        await risky.add("bob")
+        steps = [Op.put("sent", ""), Op.call(risky, Risky.add, "ann"), Op.call(risky, Risky.add, "bob")]
+        results = await asyncio.gather(*(client.txn([Compare.missing("sent")], steps) for _ in range(2)))
+        assert list(map(bool, results)) == [True, False]
+        assert await risky.add("bob") == 3
+
+
+@pytest.mark.parametrize("kind", FIELDS)
+def test_a_command_can_log_any_field(limited, kind):
+    risky_in(limited).log_field(kind)
+    eventually(lambda: f'msg="a field with {kind}"' in "".join(limited.logs().values()), "message")
+    assert all(server.running for server in limited)
 
 
 def test_a_call_that_ran_out_of_time_is_not_run_again_at_once(hurried, tmp_path):

@@ -106,7 +106,8 @@ class Speculation:
         began, effects, outcome = time.perf_counter(), [], 0
         marks: dict[str, int] = {}
         for index, (name, call) in enumerate(job.calls):
-            marks.setdefault(name, self._begin(name))
+            if name not in marks:  # the state between two calls has no version
+                marks[name] = self._begin(name)
             call_seed = Position(seed.slot, seed.index + index)
             effect, outcome = self._objects[name].compute(call, version, time_ms, call_seed, job.stopped)
             effects.append(effect)

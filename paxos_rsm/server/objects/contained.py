@@ -4,6 +4,7 @@ The worker is disposable. If it hangs or ends, the running call fails, and a new
 """
 
 import asyncio
+import json
 import logging
 import os
 import signal
@@ -138,7 +139,7 @@ class ContainedExecutor(Executor):
                 data = await reader.readexactly(*LENGTH.unpack(await reader.readexactly(LENGTH.size)))
                 if not data.startswith(LOG_RECORD):
                     return DECODE_OUTCOMES(memoryview(data)[1:])
-                logging.getLogger().handle(logging.makeLogRecord(msgspec.msgpack.decode(data[1:])))
+                _forward(data[1:])
         finally:
             self._watching.cancel()
 
@@ -253,3 +254,11 @@ class ContainedExecutor(Executor):
         now = time.monotonic()
         self._timed_out = {each: until for each, until in self._timed_out.items() if until > now}
         return call in self._timed_out
+
+
+def _forward(record: bytes) -> None:
+    """Logs a record of the worker. Users' code has chosen its fields, so an error must not stop the server."""
+    try:
+        logging.getLogger().handle(logging.makeLogRecord(json.loads(record)))
+    except Exception as error:
+        log.warning("a log record of a command was dropped", extra={"error": type(error).__name__})

@@ -9,6 +9,7 @@ on request, and when the server has ended. The worker loads a copy of the object
 """
 
 import gc
+import json
 import logging
 import mmap
 import os
@@ -206,6 +207,15 @@ class _Forwarding(logging.Handler):
             fields = vars(record) | {"msg": record.getMessage(), "args": None, "exc_info": None}
             if record.exc_info:
                 fields["traceback"] = logging.Formatter().formatException(record.exc_info)
-            self._send(message(LOG_RECORD + msgspec.msgpack.encode(fields, enc_hook=str)))
-        except (TypeError, ValueError, OverflowError):
+            plain = {str(name): _as_json(value) for name, value in fields.items()}
+            self._send(message(LOG_RECORD + json.dumps(plain).encode()))
+        except Exception:
             self.handleError(record)
+
+
+def _as_json(value: object) -> object:
+    """Returns a field of a log record as plain JSON, or else as text."""
+    try:
+        return json.loads(json.dumps(value, default=str))
+    except (TypeError, ValueError):
+        return str(value)
