@@ -88,7 +88,7 @@ class Form(msgspec.Struct, frozen=True, omit_defaults=True):
 class ClassForm:
     """The form of a class as this process has it, which it compares with the forms in the log."""
 
-    def __init__(self, definition: Definition) -> None:
+    def __init__(self, definition: Definition, edition: Edition = NEWEST) -> None:
         self._definition = definition
         self._types: dict[str, TypeForm] = {}
         self._classes: dict[type, str] = {}
@@ -108,7 +108,7 @@ class ClassForm:
             parts={},
             uses={},
             computed=None if definition.packing.only_read else sorted(definition.packing.computed),
-            edition=int(NEWEST),
+            edition=int(edition),
             constants=dict(self._constants(_names_in(definition))),
             variants=self._variants(),
             required=[
@@ -247,8 +247,8 @@ class ClassForm:
 
 
 @cache
-def class_form(definition: Definition) -> ClassForm:
-    return ClassForm(definition)
+def class_form(definition: Definition, edition: Edition = NEWEST) -> ClassForm:
+    return ClassForm(definition, edition)
 
 
 def _has_default(cls: type, field: str) -> bool:

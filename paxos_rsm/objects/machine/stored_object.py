@@ -122,11 +122,12 @@ class StoredObject:
         return number == self._own.number or any(each.number == number for each in self._earlier_forms())
 
     def _earlier_forms(self) -> list[ClassForm]:
-        """Returns the forms that earlier releases compute for this class. They had no mutable records."""
+        """Returns the forms that earlier releases compute for this class, oldest first."""
         from paxos_rsm.objects.replay.old_calls import earlier_form
 
         editions = () if self._definition.has_records else (Edition.FIRST, Edition.PLAIN_PYTHON)
-        return [earlier_form(self._definition, each) for each in editions]
+        replayed = [earlier_form(self._definition, each) for each in editions]
+        return [*replayed, class_form(self._definition, Edition.EFFECTS)]
 
     @property
     def exists(self) -> bool:

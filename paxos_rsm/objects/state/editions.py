@@ -16,7 +16,9 @@ class Edition(IntEnum):
     """Decorators, exceptions and values behave as in plain Python. The form has the values of class constants."""
     EFFECTS = 2
     """The log has the effects of commands, and the state may contain mutable records."""
+    EXACT = 3
+    """The log has initial values of any size, and the running digest covers only the logged effects."""
 
 
-NEWEST = Edition.EFFECTS
+NEWEST = Edition.EXACT
 """The edition that servers begin."""
