@@ -90,9 +90,10 @@ groups:
         expr: >
           increase(paxos_rsm_object_timer_failures_total{job=~".*paxos.*"}[10m]) > 0
           or increase(paxos_rsm_executor_restarts_total{job=~".*paxos.*"}[10m]) > 0
+          or paxos_rsm_quarantined_objects{job=~".*paxos.*"} > 0
         labels: {severity: warning}
         annotations:
-          summary: "on {{ $labels.instance }}, a timer of an object has failed or the executor has restarted"
+          summary: "on {{ $labels.instance }}, an object is quarantined, its timer has failed, or the executor has restarted"
       - alert: PaxosClocksDiffer
         expr: >
           max by (job) (paxos_rsm_time_seconds{job=~".*paxos.*"} - timestamp(paxos_rsm_time_seconds))

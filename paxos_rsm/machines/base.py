@@ -253,10 +253,14 @@ class NewForm(Timeout):
 
     form: bytes
     """Everything that a member must know to execute the new form."""
+    split: Callable[[int], list[bytes]] | None
+    """Cuts ``form`` into parts of a given size, of which the last one stands for it. None: it must be logged whole."""
 
-    def __new__(cls, timer: int, armed: int, form: bytes) -> "NewForm":
+    def __new__(
+        cls, timer: int, armed: int, form: bytes, split: Callable[[int], list[bytes]] | None = None
+    ) -> "NewForm":
         timeout = super().__new__(cls, timer, armed)
-        timeout.form = form
+        timeout.form, timeout.split = form, split
         return timeout
 
 

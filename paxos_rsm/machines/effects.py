@@ -16,8 +16,14 @@ StateVersion: TypeAlias = tuple[int, int, int]
 A counter would not do. A deposed leader's second effect could then fit the state after its successor's first one.
 """
 
-Work: TypeAlias = tuple[bytes | Timeout, Caller | None]
-"""A command with its user, or a timeout."""
+
+class Work(NamedTuple):
+    """A command with its user, or a timeout."""
+
+    item: bytes | Timeout
+    caller: Caller | None = None
+    repeats: int = 0
+    """How often this leader has logged it in a frame that was stale."""
 
 
 class RoundStart(NamedTuple):
@@ -68,4 +74,4 @@ class EffectStateMachine(Protocol):
         """Applies the effects of timeouts. Returns False if one is stale."""
 
     def add_parts(self, parts: Sequence[bytes]) -> None:
-        """Keeps parts of a large effect in the state, until the effect follows."""
+        """Keeps parts of a large effect or form in the state, until the last one follows."""

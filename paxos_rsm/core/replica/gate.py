@@ -7,35 +7,37 @@
              |       +--------------- stale ----------------+
              +--> all other frames pass
 
-The gate holds the frames that need an effect, and all later frames of the same sessions. A round begins when the
+The gate holds the commands that need an effect, and all later commands of the same sessions. A round begins when the
 previous one is applied, so its effects are computed from the state that they will meet. Safety does not depend on that,
 because servers check each effect when they apply it (``machines/effects.py``). A wrong prediction only costs a round.
 
-The gate repeats stale frames itself. The servers that sent them repeat only frames that were lost.
+Sessions take turns. A round logs one frame for each, with only the commands that it has reached. The gate repeats stale
+commands itself. The servers that sent them repeat only frames that were lost, or that a full gate has dropped.
 
 Only the gate logs notices, and never while a round executes. So the time cannot overtake a command that has read it.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum, auto
 from itertools import islice
 
-from paxos_rsm.core.codec.frames import decode_frame, effects_field, encode_frame, timeouts_frame
+from paxos_rsm.core.codec.frames import decode_frame, effects_field, timeouts_frame
 from paxos_rsm.core.paxos.leading import Leading
 from paxos_rsm.core.paxos.types import Slot
+from paxos_rsm.core.replica.held_work import HeldCommands, HeldTimeouts
 from paxos_rsm.core.replica.notices import Notices
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
-from paxos_rsm.machines.base import CLOCK, Timeout
+from paxos_rsm.machines.base import CLOCK, NewForm, Timeout
 from paxos_rsm.machines.effects import EffectStateMachine, RoundStart, Work
 from paxos_rsm.machines.frames import BadFrame, Frame
 from paxos_rsm.machines.kv.machine import ARMINGS_MAX
 from paxos_rsm.machines.sessions import SessionMachine
-from paxos_rsm.util.structs import mutable
+from paxos_rsm.util.structs import record
 
 ROUND_COMMANDS = 1_024
-"""Number of commands after which a round takes no further frame."""
-PREDICTIONS_MAX = 10_000
-"""Number of sessions at which the gate forgets their predicted sequence numbers."""
+"""Number of commands after which a round takes no further session."""
+TIMEOUTS = 0
+"""Stands for a session when the timeouts of objects take their turn, as in ``Stale``."""
 
 
 class RoundPhase(Enum):
@@ -46,17 +48,17 @@ class RoundPhase(Enum):
     PROPOSED = auto()
 
 
-@mutable
-class HeldFrame:
-    data: bytes
-    frame: Frame
-    needs_effect: bool
-    skipped: int = 0
-    """Number of its first commands that the round does not run: duplicates, or all commands behind a gap."""
+@record
+class RoundShare:
+    """The work of one session in a round. Without work, it asks the log whether ``first_seq`` is behind a gap."""
+
+    session: int
+    first_seq: int
+    work: Sequence[Work]
 
 
 class Gate:
-    """The gate of one leadership. Invariant: frames of a session leave it in the order in which they came."""
+    """The gate of one leadership. Invariant: a round runs a session's commands only from its next one on."""
 
     def __init__(
         self,
@@ -75,93 +77,99 @@ class Gate:
         self._settings = settings
         self._draw_seed = draw_seed
         self._ask_turn = ask_turn
-        self._waiting: list[HeldFrame] = []
-        self._waiting_bytes = 0
-        self.held_sessions: set[int] = set()
-        """The sessions with frames that wait, or that are in the current round."""
-        self._held_timeouts: set[Timeout] = set()
-        """Timeouts are proposed every second until they are applied. The gate holds each one once."""
+        self._commands: dict[int, HeldCommands] = {}
+        self._timeouts = HeldTimeouts()
+        self._held_bytes = 0
+        """The size of the held commands. It may be too high, and is counted again at the limit."""
+        self.held_sessions: dict[int, None] = {}
+        """The sessions with work that waits or is in the current round, in the order of their turns."""
         self._passed: list[bytes] = []
         """Frames for the leader's queue, in order."""
-        self._next_seq: dict[int, int] = {}
-        """By session: its next command once the frames that have left the gate are applied. Only a prediction."""
         self._time_ms = 0
         """The highest time in any notice."""
         self._is_notice_due = False
         self._versions_used = 0
         # The current round.
         self._phase = RoundPhase.APPLIED
-        self._round: list[HeldFrame] = []
+        self._round: dict[int, RoundShare] = {}
         self._last_frame = 0
         """The number of its last frame in the leader's queue."""
         self._last_slot: Slot = leading.recovery_end
         """A slot at or after that of its last frame. Before the first round, the end of the leader's recovery."""
         self._stale: set[int] = set()
-        """The sessions whose frames were stale. 0 stands for timeouts."""
+        """The sessions whose frames were stale."""
 
     def offer(self, frames: Sequence[bytes]) -> int:
-        """Takes frames in order, unless the gate or the leader's queue is full. Returns how many."""
+        """Takes frames in order, unless the leader's queue is full. Returns how many."""
         self._flush()
         if self._passed:
             return 0
-        for taken, data in enumerate(frames):
-            if self._waiting_bytes > self._settings.pending_bytes_max:
-                return taken
+        for data in frames:
             frame = decode_frame(data)
             if isinstance(frame, BadFrame) or frame.effects:
                 continue  # only the gate creates effects
+            needs_effect = any(map(self._machine.needs_effect, frame.commands))
             if frame.timeouts:
                 self._admit_timeouts(frame.timeouts)
+            elif frame.session and (needs_effect or frame.session in self._commands):
+                self._hold(frame, needs_effect)
             else:
-                self._admit(HeldFrame(data, frame, any(map(self._machine.needs_effect, frame.commands))))
+                self._passed.append(data)
         return len(frames)
 
     def _admit_timeouts(self, timeouts: Sequence[Timeout]) -> None:
-        """Takes the time from a notice, or admits the timeouts that the gate does not hold yet."""
+        """Takes the time from a notice, or holds the timeouts of objects. Those of the store's leases pass."""
         if timeouts[0].timer == CLOCK and timeouts[0].armed > ARMINGS_MAX:  # a notice
             self._time_ms, self._is_notice_due = max(self._time_ms, timeouts[0].armed), True
             return
-        timeouts = [timeout for timeout in timeouts if timeout not in self._held_timeouts]
-        # Leases of the store must not wait for a round.
-        for needs_effect in (False, True):
-            group = [timeout for timeout in timeouts if self._machine.needs_effect(timeout) is needs_effect]
-            if group:
-                self._admit(_hold_timeouts(group, needs_effect))
+        if passing := [timeout for timeout in timeouts if not self._machine.needs_effect(timeout)]:
+            self._passed.append(timeouts_frame(passing))
+        if len(passing) < len(timeouts):
+            self._timeouts.add([*filter(self._machine.needs_effect, timeouts)])
+            self.held_sessions.setdefault(TIMEOUTS)
 
-    def _admit(self, held: HeldFrame) -> None:
-        """Holds a frame if it needs an effect or follows a held frame of its session. Otherwise lets it pass."""
-        session = held.frame.session  # 0: the frame belongs to no session
-        if held.needs_effect or (session and session in self.held_sessions):
-            self._waiting.append(held)
-            self._waiting_bytes += len(held.data)
-            self.held_sessions.add(session)
-            self._held_timeouts.update(held.frame.timeouts)
+    def _hold(self, frame: Frame, needs_effect: bool) -> None:
+        """Holds the commands of a frame. A full gate drops them, and reports the gap after the session's others."""
+        session = frame.session
+        if session not in self._commands:
+            self._commands[session] = HeldCommands(session, self._settings.frame_bytes_max // 2)
+            self.held_sessions[session] = None
+        held = self._commands[session]
+        if frame.commands and self._has_capacity(is_first=not held or frame.first_seq < held.first_seq):
+            held.add(frame, needs_effect=needs_effect)
+            self._held_bytes += sum(map(len, frame.commands))
         else:
-            self._predict(held.frame)
-            self._passed.append(held.data)
+            held.add_probe(frame)
+        self._release(session)
 
-    def _predict(self, frame: Frame) -> int:
-        """Notes that a frame is next in the log. Returns how many of its first commands will not be executed."""
-        info = self._sessions.session(frame.session)
-        if info is None:
-            return len(frame.commands)
-        next_seq = max(info.last_seq + 1, self._next_seq.get(frame.session, 0))
-        if frame.first_seq > next_seq:
-            return len(frame.commands)
-        if len(self._next_seq) >= PREDICTIONS_MAX:
-            self._next_seq.clear()
-        self._next_seq[frame.session] = max(next_seq, frame.first_seq + len(frame.commands))
-        return min(next_seq - frame.first_seq, len(frame.commands))
+    def _has_capacity(self, *, is_first: bool) -> bool:
+        """Whether another frame fits. The limit is doubled for a session's first one, so that none starves."""
+        bytes_max = self._settings.pending_bytes_max * (2 if is_first else 1)
+        if self._held_bytes > bytes_max:
+            self._held_bytes = sum(held.size_bytes for held in self._commands.values())
+        return self._held_bytes <= bytes_max
+
+    def _next_seq(self, session: int) -> int:
+        """Returns the next command of a session in the applied state, or 0 if that has no such session."""
+        info = self._sessions.session(session)
+        return 0 if info is None else info.last_seq + 1
+
+    def _release(self, session: int) -> None:
+        """Passes the commands that need no round. Executed ones are logged again, because that answers them."""
+        held = self._commands[session]
+        self._passed += held.take_below(self._next_seq(session))
+        if not held.has_calls and session not in self._round:
+            self._passed += held.take_all()
+            del self._commands[session], self.held_sessions[session]
 
     def note_stale(self, session: int) -> None:
         """Notes that a frame of this session was stale when it was applied, so that the gate repeats it."""
         self._stale.add(session)
-        self._next_seq.pop(session, None)
 
     @property
     def needs_turn(self) -> bool:
         """Whether a turn is needed to end the applied round or to begin another one."""
-        if self._phase is RoundPhase.APPLIED and not (self._waiting or self._is_notice_due):
+        if self._phase is RoundPhase.APPLIED and not (self.held_sessions or self._is_notice_due):
             return False
         return self._is_applied
 
@@ -176,10 +184,13 @@ class Gate:
         if self._is_applied:
             if self._phase is RoundPhase.PROPOSED:
                 self._end_round()
-            if self._waiting:
+            if self.held_sessions:
                 self._begin_round()
             elif self._is_notice_due:
-                self._passed.insert(0, self._notice(self._take_time()))
+                frames, has_form = self._notice(self._take_time())
+                self._passed[:0] = frames
+                if has_form:  # it may be large, and each notice would repeat it until it is applied
+                    self._await_passed()
         self._flush()
 
     def note_slots(self) -> None:
@@ -197,23 +208,37 @@ class Gate:
         self._time_ms, self._is_notice_due = max(self._time_ms, self._notices.time_ms()), False
         return self._time_ms
 
-    def _notice(self, time_ms: int) -> bytes:
-        """Returns a frame with this server's notice, in which ``time_ms`` replaces the time."""
-        return timeouts_frame([Timeout(CLOCK, time_ms), *self._notices.make()[1:]])
+    def _notice(self, time_ms: int) -> tuple[list[bytes], bool]:
+        """Returns the frames of this server's notice with ``time_ms`` as its time, and whether it has a new form."""
+        notice, frames = [Timeout(CLOCK, time_ms)], []
+        free_bytes = part_bytes = self._settings.frame_bytes_max // 2
+        announced = self._notices.make()[1:]
+        for each in announced:
+            if isinstance(each, NewForm) and each.split and (free_bytes := free_bytes - len(each.form)) < 0:
+                *parts, last = each.split(part_bytes)
+                frames += [effects_field([part]) for part in parts]
+                frames.append(timeouts_frame([notice[0], NewForm(each.timer, each.armed, last)]))
+            else:
+                notice.append(each)
+        return [*frames, timeouts_frame(notice)], any(isinstance(each, NewForm) for each in announced)
+
+    def _await_passed(self) -> None:
+        """Delays the next round until the frames that have passed so far are applied."""
+        self._phase = RoundPhase.QUEUED
+        self._last_frame = self.leading.queued_count + len(self._passed)
 
     def _begin_round(self) -> None:
-        """Starts to execute the waiting frames. Their effects are proposed when the state machine has computed them."""
+        """Starts to execute waiting work. Its effects are proposed when the state machine has computed them."""
         work: list[Work] = []
         joined: list[int] = []  # indexes of the commands that share a frame with the command before them
-        for held in self._waiting:
-            if len(work) >= ROUND_COMMANDS:
+        size_bytes = 0
+        for session in self.held_sessions:
+            if len(work) >= ROUND_COMMANDS or size_bytes >= self._settings.frame_bytes_max:
                 break
-            frame = held.frame
-            held.skipped = self._predict(frame)
-            joined += range(len(work) + 1, len(work) + len(frame.commands) - held.skipped)
-            work += [(item, frame.caller) for item in frame.timeouts or frame.commands[held.skipped :]]
-            self._round.append(held)
-        del self._waiting[: len(self._round)]
+            share = self._round[session] = self._share_of(session)
+            joined += range(len(work) + 1, len(work) + len(share.work))
+            work += share.work
+            size_bytes += sum(len(each.item) for each in share.work)
         self._phase, self._stale = RoundPhase.EXECUTING, set()
         version = (*self.leading.ballot, self._versions_used + 1)
         bytes_max = self._settings.frame_bytes_max // 4
@@ -221,59 +246,54 @@ class Gate:
         self._versions_used += len(work)
 
         def done(effects: Sequence[bytes], parts: Sequence[bytes]) -> None:
-            self._passed += [self._notice(start.time_ms), *(effects_field([part]) for part in parts)]
+            notice, _ = self._notice(start.time_ms)
+            self._passed += [*notice, *(effects_field([part]) for part in parts)]
             self._propose(effects)
 
         self._machine.begin_round(work, start, done)
 
+    def _share_of(self, session: int) -> RoundShare:
+        """Returns a session's work for a round. It has none while earlier commands are in flight or lost."""
+        if session == TIMEOUTS:
+            return RoundShare(session, 0, self._timeouts.peek())
+        held, next_seq = self._commands[session], self._next_seq(session)
+        self._passed += held.take_below(next_seq)
+        return RoundShare(session, held.first_seq, held.peek() if held.first_seq == next_seq else ())
+
     def _propose(self, effects: Sequence[bytes]) -> None:
-        """Adds the effects to the frames of the round. Frames that the executor has not reached wait again."""
-        remaining = iter(effects)
-        for index, held in enumerate(self._round):
-            frame = held.frame
-            count = len(frame.timeouts or frame.commands) - held.skipped
-            frame_effects = list(islice(remaining, count))
-            if frame_effects or not count:
-                self._passed += _with_effects(held, frame_effects)
-            if len(frame_effects) < count:
-                if (
-                    frame_effects and frame.timeouts
-                ):  # repeating those that stay pending could fill every round
-                    self._round.insert(index + 1, _hold_timeouts(frame.timeouts[len(frame_effects) :], True))
-                elif frame_effects:
-                    self._stale.add(frame.session)
-                kept = index + bool(frame_effects)
-                self._waiting[:0], self._round = self._round[kept:], self._round[:kept]
-                self._next_seq.clear()
+        """Logs the work that the round has reached. Its sessions go behind those that it has not reached."""
+        remaining, shares, self._round = iter(effects), self._round, {}
+        for session, share in shares.items():
+            own_effects = list(islice(remaining, len(share.work)))
+            if share.work and not own_effects:
                 break
-        self._phase = RoundPhase.QUEUED
-        self._last_frame = self.leading.queued_count + len(self._passed)
+            work = share.work[: len(own_effects)]
+            if session == TIMEOUTS:
+                self._passed += self._timeouts.take(work, own_effects)
+            else:
+                self._passed += self._commands[session].take(share.first_seq, work, own_effects)
+            self._round[session] = RoundShare(session, share.first_seq, work)
+            self.held_sessions[session] = self.held_sessions.pop(session)
+        self._await_passed()
         self._ask_turn()
 
     def _end_round(self) -> None:
-        """Admits the round's stale frames again, followed by the frames that have been waiting."""
-        again = [held for held in self._round if self._must_repeat(held.frame)] + self._waiting
-        self._phase, self._round, self._held_timeouts = RoundPhase.APPLIED, [], set()
-        self._waiting, self._waiting_bytes, self.held_sessions = [], 0, set()
-        for held in again:
-            self._admit(held)
-
-    def _must_repeat(self, frame: Frame) -> bool:
-        """Whether the frame was stale, and some of its commands are still not executed."""
-        if frame.session not in self._stale:
-            return False
-        info = self._sessions.session(frame.session)
-        return info is None or frame.first_seq + len(frame.commands) > info.last_seq + 1
-
-
-def _hold_timeouts(timeouts: Sequence[Timeout], needs_effect: bool) -> HeldFrame:
-    return HeldFrame(timeouts_frame(timeouts), Frame(timeouts=timeouts), needs_effect)
-
-
-def _with_effects(held: HeldFrame, effects: Sequence[bytes]) -> Iterable[bytes]:
-    """Returns the encoded frame with its effects added, or nothing if it consists of timeouts without effects."""
-    if not held.frame.timeouts:
-        return [held.data + effects_field([b""] * held.skipped + [*effects]) if any(effects) else held.data]
-    # A timeout without an effect is outdated, or its timer stays pending.
-    timeouts = [timeout for timeout, effect in zip(held.frame.timeouts, effects, strict=False) if effect]
-    return [encode_frame(Frame(timeouts=timeouts, effects=[*filter(None, effects)]))] if timeouts else []
+        """Holds the round's stale work again, and releases the sessions that need no further round."""
+        shares, self._round, self._phase = self._round, {}, RoundPhase.APPLIED
+        for session, share in shares.items():
+            stale = share.work if session in self._stale else ()
+            again = [each._replace(repeats=each.repeats + 1) for each in stale]
+            if session == TIMEOUTS:
+                if again:
+                    self._timeouts.put_first(again)
+                if not self._timeouts:
+                    del self.held_sessions[session]
+                continue
+            held = self._commands[session]
+            if again:
+                held.put(share.first_seq, again)
+            elif not share.work and held.first_seq == share.first_seq > self._next_seq(session):
+                # The log has reported a gap, so the server resends everything. Or the session has ended.
+                del self._commands[session], self.held_sessions[session]
+                continue
+            self._release(session)

@@ -79,6 +79,8 @@ class Attachment:
         self.nonce = nonce
         self.pending: deque[Pending] = deque()
         self.pending_bytes = 0
+        self.answered_below = 0
+        """The sink has the results of the first pending frame below this number. The leader may split a frame."""
         self.postponed = 0
         """Number of frames at the end of ``pending`` that are not sent yet, because too many bytes are in flight."""
         self.waits_since = 0
@@ -281,7 +283,7 @@ class LocalSessions:
 
     def _forget_first(self, session: Attachment) -> Pending:
         is_postponed = session.postponed == len(session.pending)
-        first = session.pending.popleft()
+        first, session.answered_below = session.pending.popleft(), 0
         session.pending_bytes -= len(first.frame)
         self.pending_bytes -= len(first.frame)
         if is_postponed:
@@ -388,8 +390,10 @@ class LocalSessions:
         pending = session.pending
         while pending:
             head = pending[0]
-            first_needed = max(head.first_seq, received)
-            if first_needed < head.end_seq and not first_seq <= first_needed < head.end_seq <= end_seq:
+            first_needed = max(head.first_seq, received, session.answered_below)
+            if first_seq <= first_needed < end_seq:
+                first_needed = session.answered_below = end_seq
+            if first_needed < head.end_seq:
                 break
             if head.first_seq < min(first_seq, received):
                 # The client acknowledged these results in a later frame, but still waits for this frame.

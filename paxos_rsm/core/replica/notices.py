@@ -11,6 +11,7 @@ from paxos_rsm.machines.base import (
     BeginStrict,
     ClockStateMachine,
     FormedStateMachine,
+    NewForm,
     StateMachine,
     StrictStateMachine,
     Timeout,
@@ -56,3 +57,7 @@ class Notices:
                 notice += strict
             return notice
         return [time, *map(Timeout._make, lowest.items())]
+
+    def for_leader(self) -> list[Timeout]:
+        """Returns the notice to send before commands. Forms that may exceed a frame are left to the leader's gate."""
+        return [each for each in self.make() if not (isinstance(each, NewForm) and each.split)]

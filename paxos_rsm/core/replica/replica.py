@@ -277,6 +277,7 @@ class Replica:
             timeouts = self.timers.tick(route.ballot if route else None, has_recovered, self.machine)
             if has_recovered and is_time_to_compare and self._has_new_form():
                 self.propose_time()  # so that the new form begins even if no command arrives
+                self._padding.changed(self.machine.applied_slot + 1)
         if timeouts and leading is not None:
             self._padding.changed(leading.next_slot)
         frames = expired + timeouts + self._padding.tick(self.machine.applied_slot)
@@ -437,7 +438,7 @@ class Replica:
         self._time_is_due = False
         # With a full queue, these frames are left from an earlier turn, which has put a notice before them.
         if self.notices is not None and not self._queue_is_full:
-            local.outgoing.insert(0, timeouts_frame(self.notices.make()))
+            local.outgoing.insert(0, timeouts_frame(self.notices.for_leader()))
         taken = self._propose(local.outgoing)
         self._queue_is_full = taken < len(local.outgoing)
         del local.outgoing[:taken]

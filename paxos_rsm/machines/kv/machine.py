@@ -445,6 +445,7 @@ class KeyValueMachine:
 
     def restore(self, chunks: Iterable[bytes]) -> None:
         """Replaces the whole state, or nothing. Raises MachineFailed if the chunks are damaged."""
+        chunks = store_snapshot.without_deleted_objects(chunks)
         restored = store_snapshot.read(SliceReader(chunks, "the key-value store"), self._store)
         restored.store.counts = self._store.counts
         self._store = store = restored.store

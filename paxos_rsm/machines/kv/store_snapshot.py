@@ -135,14 +135,23 @@ def split_objects(chunks: Iterable[bytes]) -> tuple[list[bytes], Iterator[bytes]
     return list(cut(object_parts)), reader.rest()
 
 
+def without_deleted_objects(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    """Returns the slices of the store. Raises MachineFailed if the snapshot has objects other than deleted ones."""
+    reader = SliceReader(chunks, "the key-value store")
+    if (head := reader.read(len(MAGIC_OBJECTS))) != MAGIC_OBJECTS:
+        return chain([head], reader.rest())
+    while reader.read(*PART_LENGTH.unpack(reader.read(PART_LENGTH.size))):  # the name of an object
+        if any(reader.read(PART_LENGTH.size)):
+            raise MachineFailed(OBJECTS_MISSING)
+    return reader.rest()
+
+
 def read(reader: SliceReader, replaced: MultiVersionStore | None = None) -> Restored:
     """Reads a whole snapshot. Raises MachineFailed if it is damaged or invalid.
 
     The result shares equal records with the store that it will replace, so that they are not in memory twice.
     """
     magic = reader.read(len(MAGIC))
-    if magic.startswith(MAGIC_OBJECTS):
-        raise MachineFailed(OBJECTS_MISSING)
     if magic not in (MAGIC, MAGIC_2, MAGIC_4, MAGIC_5, MAGIC_6):
         raise reader.damaged("it is not one of this version of paxos_rsm")
     revision, compacted, armings, lease_count = HEADER.unpack(reader.read(HEADER.size))

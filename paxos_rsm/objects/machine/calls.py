@@ -47,6 +47,8 @@ class MethodCalls:
         self._context = context
         self._constants = constants
         self._reported: set[tuple[str, str]] = set()
+        self.object_name = ""
+        """The object that the running call is for, with its folder."""
         queries = {name: each for name, each in definition.calls.items() if not each.is_command}
         self._queries = {name: self._guarded(copy(each)) for name, each in queries.items()}
         self.commands, retired = self._commands()
@@ -54,6 +56,10 @@ class MethodCalls:
         self._retired = {name.encode() for name in retired}
         hidden = self._retired | {name for name in self.commands if name.startswith(b"_")}
         self._for_clients = {name: each for name, each in self.commands.items() if name not in hidden}
+
+    @property
+    def log_fields(self) -> dict[str, str]:
+        return {"object": self.object_name} if self.object_name else {}
 
     def _commands(self) -> tuple[dict[bytes, Method], Iterable[str]]:
         calls = self._definition.calls
@@ -96,7 +102,11 @@ class MethodCalls:
                 answer = self._answer(replicated, method, arguments, outcome)
             if by_timer and answer[0] != Outcome.RETURNED:
                 why = answer[1:].decode() if isinstance(outcome, bytes) else self._cause(outcome)
-                log.error("a timer failed, and is not repeated: %s: %s", method.title, why)
+                log.error(
+                    "a timer failed, and is not repeated: %s: %s", method.title, why, extra=self.log_fields
+                )
+            if not isinstance(outcome, bytes):
+                _drop_frames(outcome)
             # The first byte is the Outcome. Error messages may differ between servers, so they are left out.
             journal.checksum = crc32(answer if answer[0] < WITHOUT_VALUES else answer[:1], journal.checksum)
             answers.append(answer)
@@ -115,7 +125,11 @@ class MethodCalls:
             outcome = _outcome_with_retry(partial(limit, method.run, replicated, arguments, waits))
         except MemoryError as error:
             outcome = error
-        return outcome if isinstance(outcome, bytes) else self._answer(replicated, method, arguments, outcome)
+        if isinstance(outcome, bytes):
+            return outcome
+        answer = self._answer(replicated, method, arguments, outcome)
+        _drop_frames(outcome)
+        return answer
 
     def not_callable(self, name: bytes) -> bytes:
         """Returns the refusal of a command that clients cannot call."""
@@ -137,7 +151,7 @@ class MethodCalls:
         if isinstance(error, CallRefused):
             return refusal(f"{method.title}: {error}")
         if isinstance(error, OutOfTime):
-            log.error("%s %s, at %s", method.title, error, self._source_line_of(error))
+            log.error("%s %s, at %s", method.title, error, self._source_line_of(error), extra=self.log_fields)
             return failure(f"{method.title} {error}")
         if not method.declares(error):
             line, kind = self._source_line_of(error), type(error).__name__
@@ -146,7 +160,8 @@ class MethodCalls:
                 hint = f". {safe_message(error)}" if safe_message(error) else ""
                 log.error(  # The line is also in the text, because tests and simulations show no fields.
                     f"a method {self._cause(error)} without declaring it; its changes were undone{hint}",
-                    extra={"method": f"{self._definition.name}.{method.name}", "error": kind, "at": line},
+                    extra={"method": f"{self._definition.name}.{method.name}", "error": kind, "at": line}
+                    | self.log_fields,
                 )
         in_detail = journal.edition >= Edition.PLAIN_PYTHON and arguments.startswith(WANTS_DETAILS)
         return method.raised(error, journal.is_strict, in_detail)
@@ -166,6 +181,12 @@ class MethodCalls:
 def failure(message: str) -> bytes:
     """Returns the answer to a call that was stopped."""
     return bytes([Outcome.FAILED]) + f"{message}. The state has not changed".encode()
+
+
+def _drop_frames(error: BaseException | None) -> None:
+    """Removes the tracebacks from a chain of exceptions. They form cycles that keep the call's arguments alive."""
+    while error is not None and error.__traceback__ is not None:
+        error = error.with_traceback(None).__context__
 
 
 def _attempt(journal: Journal, method: Method, replicated: Any, arguments: bytes) -> bytes:

@@ -1,7 +1,9 @@
-"""The executor: runs a round of calls ahead of the log, and records their effects. Its changes can always be undone."""
+"""The executor: runs a round of calls ahead of the log, records their effects, and undoes their changes."""
 
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from enum import IntEnum
 from itertools import pairwise
 from typing import Any, Protocol, TypeAlias
 
@@ -22,14 +24,13 @@ class Speculated(Protocol):
     """What rounds need of an ObjectMachine, which documents the members."""
 
     has_effects: bool
-    state_version: StateVersion
+    name: str
     changed_form_at: int
     parts: list[Any]
     executor: "Executor"
 
     def begin(self) -> int: ...
     def end(self, mark: int, *, undo: bool) -> None: ...
-    def pause(self) -> Callable[[], None]: ...
     def compute(
         self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
     ) -> tuple[bytes, int]: ...
@@ -42,6 +43,16 @@ class Speculated(Protocol):
 Objects: TypeAlias = Mapping[str, Speculated]
 
 
+class JobKind(IntEnum):
+    """Only a CALL shares its round with other jobs."""
+
+    CALL = 0
+    LOAD = 1
+    """The load of a dump, to which the limits of commands do not apply."""
+    BOOKKEEPING = 2
+    """A deletion, or a part of an upload. It runs no users' code, so it runs in the server even if no worker can."""
+
+
 class Job(msgspec.Struct, array_like=True):
     """A call or a timeout, or the calls of a transaction."""
 
@@ -52,6 +63,7 @@ class Job(msgspec.Struct, array_like=True):
     """Why an earlier attempt was stopped. If it is set, the first call fails without running."""
     joins: bool = False
     """Whether it may share the effect of the previous job, which is much cheaper."""
+    kind: JobKind = JobKind.CALL
 
 
 class Ran(msgspec.Struct, array_like=True):
@@ -65,18 +77,23 @@ class Ran(msgspec.Struct, array_like=True):
 
 
 class Speculation:
-    """Changes objects ahead of the log. The log then decides how many of the changes stay."""
+    """Runs rounds. Each job sees the changes of the earlier ones, and the end of the round undoes them all."""
 
     def __init__(self, objects: Objects, on_job: Callable[[int], None]) -> None:
         """``on_job`` gets the index of each job before it runs."""
         self._objects = objects
         self._on_job = on_job
-        self._marks: dict[str, dict[StateVersion, int]] = {}
-        """By object: the mark to which its journal must return for each earlier version."""
-        self._resumes: list[Callable[[], None]] = []
+        self._begun: dict[str, Speculated] = {}
 
     def run(self, jobs: Sequence[Job], start: RoundStart, seconds_max: float = float("inf")) -> list[Ran]:
         """Runs jobs until their effects exceed ``start.bytes_max`` or the time is up. Passes on a MemoryError."""
+        try:
+            return self._run_jobs(jobs, start, seconds_max)
+        finally:
+            while self._begun:
+                self._begun.popitem()[1].end(-1, undo=True)
+
+    def _run_jobs(self, jobs: Sequence[Job], start: RoundStart, seconds_max: float) -> list[Ran]:
         ran: list[Ran] = []
         size_bytes, deadline = 0, time.perf_counter() + seconds_max
         while (index := len(ran)) < len(jobs):
@@ -90,23 +107,19 @@ class Speculation:
             size_bytes += len(ran[index].effect)
             if size_bytes > start.bytes_max or time.perf_counter() > deadline:
                 break
-        # A thread that a command has left behind must not change the state, because no effect would have that change.
-        self._resumes = [self._objects[name].pause() for name in self._marks]
         return ran
 
     def _begin(self, name: str) -> int:
-        """Begins a transaction on an object, and remembers how to return to its version. Returns the undo mark."""
-        machine = self._objects[name]
-        mark = machine.begin()
-        self._marks.setdefault(name, {}).setdefault(machine.state_version, mark)
-        return max(mark, 0)
+        """Makes an object writable until the end of the round. Returns the mark that undoes its later changes."""
+        machine = self._begun[name] = self._objects[name]
+        return max(machine.begin(), 0)
 
     def _run_job(self, job: Job, version: StateVersion, time_ms: int, seed: Position) -> Ran:
         """Runs the calls of a job until one fails. A failed transaction is undone on all of its objects."""
         began, effects, outcome = time.perf_counter(), [], 0
         marks: dict[str, int] = {}
         for index, (name, call) in enumerate(job.calls):
-            if name not in marks:  # the state between two calls has no version
+            if name not in marks:
                 marks[name] = self._begin(name)
             call_seed = Position(seed.slot, seed.index + index)
             effect, outcome = self._objects[name].compute(call, version, time_ms, call_seed, job.stopped)
@@ -151,18 +164,6 @@ class Speculation:
         ran[0].effect = effect
         return ran
 
-    def settle(self, versions: Mapping[str, StateVersion]) -> bool:
-        """Undoes the changes after ``versions``, and keeps the others. Returns whether the objects now match them."""
-        while self._resumes:
-            self._resumes.pop()()
-        for name, marks in self._marks.items():
-            machine = self._objects[name]
-            if name in versions and machine.state_version != versions[name] and versions[name] in marks:
-                machine.end(max(marks[versions[name]], 0), undo=True)
-            machine.end(-1, undo=False)
-        self._marks = {}
-        return versions_of(self._objects) == versions
-
 
 def separate(jobs: Iterable[Job]) -> None:
     """Gives each job a separate effect, to find the one that exceeds a limit."""
@@ -170,16 +171,15 @@ def separate(jobs: Iterable[Job]) -> None:
         job.joins = False
 
 
-def versions_of(objects: Objects) -> dict[str, StateVersion]:
-    """Returns the versions of the objects that have effects."""
-    return {name: machine.state_version for name, machine in objects.items() if machine.has_effects}
-
-
 class Executor:
     """Runs rounds in this process, on the live state. ``server/objects/`` has an executor with limits."""
 
     restarts = 0
     """Number of times that a process of the executor has ended unexpectedly."""
+    memory_bytes = 0
+    """The limit on the memory of commands and their objects. 0: there is none."""
+    around_query: AbstractContextManager[None] = nullcontext()
+    """The context in which a query runs and its exception is handled."""
 
     def run(
         self, objects: Objects, jobs: list[Job], start: RoundStart, done: Callable[[list[Ran]], None]
@@ -189,7 +189,7 @@ class Executor:
         After a MemoryError, it runs the round again and fails the job that caused it.
         """
         begun: list[int] = []
-        speculation, versions = Speculation(objects, begun.append), versions_of(objects)
+        speculation = Speculation(objects, begun.append)
         while True:
             try:
                 ran = speculation.run(jobs, start)
@@ -201,8 +201,6 @@ class Executor:
                     raise
                 else:
                     jobs[begun[-1]].stopped = "ran out of memory"
-            finally:
-                speculation.settle(versions)
         done(ran)
 
     def stop(self) -> None:

@@ -110,6 +110,9 @@ class ObjectFolder(ObjectMachine):
     def _run(self, call: bytes, position: tuple[int, int]) -> list[bytes]:
         return self._calls.execute(self.object, [call], [position])
 
+    def _name_of(self, call: bytes | Timeout) -> str:
+        return self._split_name(call)[0] if isinstance(call, bytes) else str(self._timers[call.timer])
+
     def _split_name(self, call: bytes) -> tuple[str, bytes]:
         name, _, rest = call.partition(b"\0")
         return name.decode(errors="replace"), rest
@@ -146,16 +149,16 @@ class ObjectFolder(ObjectMachine):
 
     def query(self, request: bytes) -> bytes:
         """Runs a query of the named object, or of the template if it does not exist. An empty name is for Folder."""
-        name, _, call = request.partition(b"\0")
+        name, call = self._split_name(request)
         if call == DUMP:
-            return self._dump(name.decode(errors="replace"))
+            return self._dump(name)
         if not name:
             return self._folder_calls.query(self._folder, call, self.executor.limit_query)
-        entry: FolderEntry | None = self._objects.get(name.decode(errors="replace"))
+        entry: FolderEntry | None = self._objects.get(name)
         template = self.object
         self.object = template if entry is None else entry.object
         try:
-            return super().query(call)
+            return self._query(name, call)
         finally:
             self.object = template
 
@@ -192,7 +195,7 @@ class ObjectFolder(ObjectMachine):
         return Effect(answer, patches, journal.armed.copy(), name, deletes, timer_count)
 
     def _patch(self, effect: Effect) -> None:
-        """Applies an effect to the object that it names. The load of a whole folder has one step per object."""
+        """Applies an effect to the object that it names."""
         apply = super()._patch
 
         def patch_object() -> None:
@@ -204,8 +207,6 @@ class ObjectFolder(ObjectMachine):
             self._run_on(effect.name, patch_object)
         elif effect.timers_made > vars(self.object)[TIMERS_MADE]:
             self._set_timer_count(effect.timers_made)
-        for step in effect.steps:
-            self._patch(step)
 
     # ---- dump, load and delete -----------------------------------------------------------------------------
 
@@ -223,7 +224,7 @@ class ObjectFolder(ObjectMachine):
             return self._load_all(JsonReader().read(document, FolderDump, "$"))
         self._journal.begin_notes()
         self._run_on(name, lambda: replace_state(self.object, document, self._shapes))
-        return self._effect(RETURNED)
+        return msgspec.structs.replace(self._effect(RETURNED), replaces=True)
 
     def _load_all(self, dump: FolderDump) -> Effect:
         """Deletes all objects and loads those of a dump. Returns the effect."""

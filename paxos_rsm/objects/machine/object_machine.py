@@ -6,9 +6,8 @@ An *edition* is a version of the rules by which commands run; old logs keep thei
 
 import json
 import logging
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from itertools import chain, count, repeat
 from typing import Any
 from zlib import crc32
@@ -26,10 +25,10 @@ from paxos_rsm.machines.base import (
     Timeout,
     Timer,
 )
-from paxos_rsm.machines.effects import StateVersion
+from paxos_rsm.machines.effects import StateVersion, Work
 from paxos_rsm.objects.json_state import LEASES, TIMERS, state_to_json
-from paxos_rsm.objects.machine.calls import OutOfTime, failure
-from paxos_rsm.objects.machine.executor import SHARED, Job
+from paxos_rsm.objects.machine.calls import failure
+from paxos_rsm.objects.machine.executor import SHARED, Job, JobKind
 from paxos_rsm.objects.machine.forms import FIRST_VERSION
 from paxos_rsm.objects.machine.operations import (
     DELETE,
@@ -48,7 +47,6 @@ from paxos_rsm.objects.state.containers import ENCODE
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, Patch, PatchWriter, apply_patches
 from paxos_rsm.objects.state.field_filter import NotAgreed
-from paxos_rsm.objects.state.journal import READ_ONLY
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 MISSING = "that object does not exist"
@@ -92,7 +90,14 @@ class ObjectMachine(StoredObject, RunsRounds):
         """Executes a query of the object. If it begins with "?", the answer stays empty until the result is true."""
         if request == DUMP:
             return self._dump("")
-        return self._calls.query(self.object, request, self.executor.limit_query)
+        return self._query("", request)
+
+    def _query(self, name: str, request: bytes) -> bytes:
+        if name in self.quarantined:
+            return self._quarantine_failure(name)
+        self._calls.object_name = self.name + name
+        with self.executor.around_query:
+            return self._calls.query(self.object, request, self.executor.limit_query)
 
     def begin(self) -> int:
         """Begins a transaction of several calls. Returns its mark for :meth:`end`."""
@@ -101,11 +106,6 @@ class ObjectMachine(StoredObject, RunsRounds):
     def end(self, mark: int, *, undo: bool) -> None:
         """Ends a transaction. With ``undo``, the state is as it was at its beginning."""
         self._journal.end(mark, undo=undo)
-
-    def pause(self) -> Callable[[], None]:
-        """Makes the state read-only during a transaction. Returns what continues the transaction."""
-        changes, self._journal.changes = self._journal.changes, READ_ONLY
-        return partial(setattr, self._journal, "changes", changes)
 
     def has_changed(self) -> bool:
         """Whether a command was executed since the last call."""
@@ -122,11 +122,24 @@ class ObjectMachine(StoredObject, RunsRounds):
         """Whether work must go to the executor. All commands must, because effects may be switched on meanwhile."""
         return isinstance(work, bytes) or (work.timer > 0 and self._edition >= Edition.EFFECTS)
 
-    def _job_of(self, work: bytes | Timeout, _caller: Caller | None) -> Job | None:
-        """Returns the executor's job for a call or timeout, or None if the log has no effects yet."""
-        call = self.for_executor(work) if isinstance(work, bytes) else work
-        stopped = "is not possible with --machine; load a dump into a new cluster" if call == DELETE else ""
-        return Job([("", call)], stopped=stopped) if self.has_effects else None
+    def _jobs_of(self, work: Sequence[Work]) -> Iterator[Job | None]:
+        for each in work:
+            job = self.job_of(each.item)
+            if job is not None and each.item == DELETE:
+                job.stopped = "is not possible with --machine; load a dump into a new cluster"
+            yield job
+
+    def job_of(self, call: bytes | Timeout) -> Job | None:
+        """Returns the executor's job for a call or timeout, or None if the log has no effects yet.
+
+        The last part of an uploaded dump becomes the whole dump.
+        """
+        if not self.has_effects:
+            return None
+        if isinstance(call, bytes) and (rest := self._split_name(call)[1]).startswith(OPERATION):
+            kind = JobKind.LOAD if rest.startswith(LOAD) else JobKind.BOOKKEEPING
+            return Job([(self.name, call.removesuffix(rest) + collected(rest, self._upload))], kind=kind)
+        return Job([(self.name, call)])
 
     def apply_effects(
         self, _caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
@@ -158,8 +171,18 @@ class ObjectMachine(StoredObject, RunsRounds):
         answer = self.apply_effect(effect, at)
         if self.exists:
             self._journal.assign(self, "state_version", version)
+            if self.uncopied is not None:
+                self._journal.record(self.uncopied.pop)  # its transaction may still fail
+                self.uncopied.append(conditional)
             self._journal.end(mark)
         return answer
+
+    def follow(self, conditionals: Iterable[bytes]) -> None:
+        """Applies effects to the executor's copy, which gets no notices and counts down no timers."""
+        for conditional in conditionals:
+            _, self._journal.time_ms, _, _ = DECODE_CONDITIONAL(conditional)
+            self.apply_if_fresh(conditional, Position(0, 0))
+        self._journal.armed = []
 
     def compute(
         self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
@@ -174,10 +197,16 @@ class ObjectMachine(StoredObject, RunsRounds):
             journal.assign(journal, "field_filter", self._field_filter.refusing)
         if not isinstance(call, bytes) and not self._is_due(call):
             return b"", Outcome.RETURNED
+        name = self._name_of(call)
+        if name in self.quarantined and not isinstance(call, bytes):
+            return b"", Outcome.REFUSED
+        self._calls.object_name = self.name + name
         mark = self.begin()
         try:
             if isinstance(call, bytes) and not stopped and self._split_name(call)[1].startswith(OPERATION):
                 effect = self._run_operation(*self._split_name(call))
+            elif name in self.quarantined and not stopped:
+                effect = Effect(self._quarantine_failure(name), [], [])
             else:
                 effect = self.record(call, seed, stopped)
             if self._not_in_form and (unknown := self._not_in_form & _attributes_changed_by(effect)):
@@ -188,7 +217,9 @@ class ObjectMachine(StoredObject, RunsRounds):
             if not isinstance(call, bytes):
                 if str(error) not in self._pending_reported:
                     self._pending_reported.add(str(error))
-                    log.error("a timer cannot run, and stays pending: %s", error)
+                    log.error(
+                        "a timer cannot run, and stays pending: %s", error, extra=self._calls.log_fields
+                    )
                 return b"", Outcome.REFUSED
             effect = Effect(refusal(f"{self.title_of(call)}: {error}"), [], [])
         journal.assign(self, "state_version", version)
@@ -196,7 +227,7 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def can_batch(self, call: bytes | Timeout) -> bool:
         """Whether :meth:`compute_batch` can run a call. During a deployment, calls run one at a time."""
-        is_agreed = self._field_filter is None and not self._not_in_form
+        is_agreed = self._field_filter is None and not self._not_in_form and not self.quarantined
         return is_agreed and isinstance(call, bytes) and not call.startswith(OPERATION)
 
     def compute_batch(
@@ -206,6 +237,7 @@ class ObjectMachine(StoredObject, RunsRounds):
         journal, base = self._journal, self.state_version
         journal.assign(journal, "time_ms", time_ms)
         journal.begin_notes()
+        self._calls.object_name = self.name
 
         def without_caches() -> Iterator[bytes]:
             for call in calls:
@@ -231,7 +263,7 @@ class ObjectMachine(StoredObject, RunsRounds):
         """
         if stopped:
             prefix = "" if isinstance(call, bytes) else "a timer failed: "
-            log.error("%s%s %s", prefix, self.title_of(call), stopped)
+            log.error("%s%s %s", prefix, self.title_of(call), stopped, extra=self._calls.log_fields)
         self._journal.begin_notes()
         try:
             if not isinstance(call, bytes):
@@ -247,6 +279,10 @@ class ObjectMachine(StoredObject, RunsRounds):
         data = self._split_name(call)[1] if isinstance(call, bytes) else self._scheduled(call.timer).call
         return f"{self._name}.{name_in(data)[:100].decode(errors='replace')}"
 
+    def _name_of(self, _call: bytes | Timeout) -> str:
+        """Returns the name in its folder of the object that a call or a running timer is for."""
+        return ""
+
     def _split_name(self, call: bytes) -> tuple[str, bytes]:
         """Splits a call into the name of an object in a folder, if any, and the rest."""
         return "", call
@@ -259,18 +295,49 @@ class ObjectMachine(StoredObject, RunsRounds):
         """Applies an encoded effect to the state in which it was recorded, and returns its answer. Runs no command."""
         journal, effect = self._journal, DECODE_EFFECT(data)
         if effect.clears:
-            self.clear()
-            self.is_deleted, self.changed_form_at = True, at.slot
+            self.mark_deleted(in_snapshots=self._edition >= Edition.EXACT)
+            self.changed_form_at = at.slot
             return RETURNED + b"%d" % at.slot
         journal.at, journal.checksum = (at.slot, at.index), crc32(data, journal.checksum)
-        for each in (effect, *effect.steps) if self._lacking else ():
-            each.patches = _without(self._lacking, each.patches)
         mark = journal.begin_from_log()
-        self._patch(effect)
+        for each in (effect, *effect.steps):
+            self._patch_or_quarantine(each, at.slot)
         journal.end(mark)
         journal.armed += effect.armed
         self._later_answers = iter(effect.later_answers)
         return effect.answer
+
+    def _patch_or_quarantine(self, effect: Effect, slot: int) -> None:
+        """Applies the changes of one object. If they do not fit, undoes them and quarantines that object."""
+        journal, name = self._journal, effect.name
+        mark, checksum = journal.begin_from_log(), journal.checksum
+        if name in self.quarantined and (effect.replaces or effect.deletes):
+            others = {each: since for each, since in self.quarantined.items() if each != name}
+            journal.assign(self, "quarantined", others)
+        if name in self.quarantined:
+            effect.patches = []
+        elif self._lacking:
+            effect.patches = _without(self._lacking, effect.patches)
+        try:
+            self._patch(effect)
+        except Exception as error:
+            if isinstance(error, MemoryError) or (self._form and self._own.lacking_members(self._form)):
+                raise  # The cause is this server or its class, and the state must survive that.
+            journal.end(mark, undo=True)
+            journal.assign(self, "quarantined", {name: slot} | self.quarantined)
+            journal.checksum, self.uncopied = crc32(self._quarantine_bytes(), checksum), None
+            fields = {"object": self.name + name, "slot": slot, "error": type(error).__name__}
+            log.error("a logged change does not fit an object, which is now quarantined", extra=fields)
+            self._patch(msgspec.structs.replace(effect, patches=[]))  # a folder still counts its timers
+        else:
+            if self._edition >= Edition.EXACT:  # A dict adds its new keys, unless this server has retired it.
+                journal.checksum = checksum
+
+    def _quarantine_failure(self, name: str) -> bytes:
+        return failure(
+            f"{self.name + name or self._name} is quarantined, because a logged change did not fit its state. An "
+            "operator must dump and load it, or delete it (docs/operate/runbook.md#repair-or-remove-an-object)"
+        )
 
     def _patch(self, effect: Effect) -> None:
         apply_patches(vars(self.object), self._definition.shapes, effect.patches)
@@ -279,26 +346,15 @@ class ObjectMachine(StoredObject, RunsRounds):
     # ---- dump, load and delete (operations.py) -------------------------------------------------------------
 
     def _dump(self, name: str) -> bytes:
-        """Answers the DUMP query with JSON, within the time limit of queries."""
+        """Answers the DUMP query with JSON. It has no time limit, so that an object of any size can be repaired."""
         try:
-            return self.executor.limit_query(self._dumped, self, name.encode(), False)
-        except OutOfTime as error:
-            return failure(f"the dump {error}")
+            document = None if self.is_deleted else self._document(name)
+            return refusal(MISSING) if document is None else RETURNED + json.dumps(document).encode()
         except Exception as error:
             return failure(f"the dump raised {type(error).__name__}: {error}")
 
-    def _dumped(self, _machine: object, name: bytes, **_options: bool) -> bytes:
-        document = None if self.is_deleted else self._document(name.decode())
-        return refusal(MISSING) if document is None else RETURNED + json.dumps(document).encode()
-
     def _document(self, _name: str) -> dict[str, Any] | None:
         return state_to_json(self._definition, self.object)
-
-    def for_executor(self, call: bytes) -> bytes:
-        """Returns a call as the executor needs it: the last part of an uploaded dump becomes the whole dump."""
-        if OPERATION not in call or not (rest := self._split_name(call)[1]).startswith(OPERATION):
-            return call
-        return call.removesuffix(rest) + collected(rest, self._upload)
 
     def _run_operation(self, name: str, call: bytes) -> Effect:
         """Runs a load or a delete, and returns its effect. An error undoes it and becomes a refusal."""
@@ -320,7 +376,7 @@ class ObjectMachine(StoredObject, RunsRounds):
     def _load(self, _name: str, document: Any) -> Effect:
         self._journal.begin_notes()
         replace_state(self.object, document, self._shapes)
-        return self._effect(RETURNED)
+        return msgspec.structs.replace(self._effect(RETURNED), replaces=True)
 
     def _delete(self, _name: str) -> Effect:
         return Effect(RETURNED, [], [], clears=True)

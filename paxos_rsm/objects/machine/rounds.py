@@ -5,15 +5,14 @@ A *round* is a batch of calls that the executor runs together, to compute their 
 
 from abc import ABC, abstractmethod
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import field
 from itertools import pairwise
 
 import msgspec
 
-from paxos_rsm.machines.base import Caller, Timeout
 from paxos_rsm.machines.effects import RoundDone, RoundStart, StateVersion, Work
-from paxos_rsm.objects.machine.executor import Executor, Job, Objects, Ran
+from paxos_rsm.objects.machine.executor import Executor, Job, JobKind, Objects, Ran
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.containers import ENCODE
 from paxos_rsm.util.histogram import WAIT_SECONDS, Histogram
@@ -21,10 +20,12 @@ from paxos_rsm.util.structs import mutable
 
 PART = b"\0"
 """The first byte of an encoded EffectPart. Effects are lists, which begin with other bytes."""
+OF_FORM = 0
+"""Begins ``EffectPart.round`` in the parts of a form, before its size and checksum. No ballot has this round."""
 
 
 class EffectPart(msgspec.Struct, array_like=True):
-    """A part of a large effect. The last one stands for the effect, and the object keeps the others until then."""
+    """A part of a large effect or form. The last one stands for the whole, and the object keeps the others until then."""
 
     object: str
     round: StateVersion
@@ -53,6 +54,8 @@ class RunsRounds(ABC):
 
     def __init__(self, objects: Objects) -> None:
         self.objects = objects
+        for name, machine in objects.items():
+            machine.name = name
         self.executor = Executor()
         self.call_counts: defaultdict[str, CallCounts] = defaultdict(CallCounts)
 
@@ -63,8 +66,8 @@ class RunsRounds(ABC):
             machine.executor = executor
 
     @abstractmethod
-    def _job_of(self, work: bytes | Timeout, caller: Caller | None) -> Job | None:
-        """Returns what the executor must run. None: in the present state, the work needs no effect."""
+    def _jobs_of(self, work: Sequence[Work]) -> Iterator[Job | None]:
+        """Yields the jobs of the first items, at least one, until the round must end. None: no effect is needed."""
 
     @property
     def snapshot_wanted(self) -> int:
@@ -73,24 +76,37 @@ class RunsRounds(ABC):
 
     def begin_round(self, work: Sequence[Work], start: RoundStart, done: RoundDone) -> None:
         """Starts the executor. ``done`` gets an effect for each finished item, and the first parts of a large one."""
-        jobs = [(index, job) for index, each in enumerate(work) if (job := self._job_of(*each)) is not None]
+        jobs: list[tuple[int, Job]] = []
+        planned = 0
+        for job in self._jobs_of(work):
+            runs_alone = job is not None and job.kind is not JobKind.CALL
+            if runs_alone and jobs:
+                break
+            if job is not None:
+                jobs.append((planned, job))
+            planned += 1
+            if runs_alone:
+                break
         joined = set(start.joined)
         for (earlier_index, earlier), (index, job) in pairwise(jobs):
             job.joins = index == earlier_index + 1 and index in joined and self._can_share(earlier, job)
 
         def finish(outcomes: list[Ran]) -> None:
             # If the round ended early, report only the work before the first unfinished job.
-            effects = [b""] * (len(work) if len(outcomes) == len(jobs) else jobs[len(outcomes)][0])
+            effects = [b""] * (planned if len(outcomes) == len(jobs) else jobs[len(outcomes)][0])
             parts: list[bytes] = []
             for (index, job), ran in zip(jobs, outcomes, strict=False):
                 self._count(job, ran)
                 effects[index] = ran.effect
                 if len(ran.effect) > start.bytes_max:
-                    *parts, effects[index] = _parts_of(ran.effect, job.calls[0][0], start)
+                    *parts, effects[index] = split(
+                        ran.effect, job.calls[0][0], start.version, start.bytes_max
+                    )
             done(effects, parts)
 
         if jobs:
-            self.executor.run(self.objects, [job for _, job in jobs], start, finish)
+            executor = Executor() if jobs[0][1].kind is JobKind.BOOKKEEPING else self.executor
+            executor.run(self.objects, [job for _, job in jobs], start, finish)
         else:
             finish([])
 
@@ -118,10 +134,10 @@ class RunsRounds(ABC):
             counts.timer_failures += ran.outcome != Outcome.RETURNED
 
     def add_parts(self, parts: Sequence[bytes]) -> None:
-        """Keeps the first parts of a large effect until its last one arrives. Ignores a part that is out of order."""
+        """Keeps the first parts of a large effect or form until the last one arrives. Ignores those out of order."""
         for part in (DECODE_PART(each[1:]) for each in parts):
             machine = self.objects.get(part.object)
-            if machine is not None and machine.has_effects:
+            if machine is not None and (machine.has_effects or part.round[0] == OF_FORM):
                 if not part.index:
                     machine.parts = [part]
                 elif _follows(part, machine.parts):
@@ -133,18 +149,27 @@ class RunsRounds(ABC):
             return effect
         last = DECODE_PART(effect[1:])
         machine = self.objects.get(last.object)
-        if machine is None or not _follows(last, machine.parts):
-            return b""
-        parts, machine.parts = machine.parts, []
-        return b"".join([part.data for part in (*parts, last)])
+        return b"" if machine is None else join(machine.parts, last)
+
+
+def join(earlier: list[EffectPart], last: EffectPart) -> bytes:
+    """Reverses :func:`split`, and empties ``earlier``. Returns nothing if a part is missing."""
+    if not _follows(last, earlier):
+        return b""
+    data = b"".join([part.data for part in (*earlier, last)])
+    earlier.clear()
+    return data
 
 
 def _follows(part: EffectPart, earlier: Sequence[EffectPart]) -> bool:
     return len(earlier) == part.index and earlier[0].round == part.round
 
 
-def _parts_of(effect: bytes, name: str, start: RoundStart) -> list[bytes]:
+def split(data: bytes, name: str, identity: StateVersion, part_bytes: int) -> list[bytes]:
+    """Returns the encoded parts of an effect or form of the object ``name``. A small one stays as it is."""
+    if len(data) <= part_bytes:
+        return [data]
     return [
-        PART + ENCODE(EffectPart(name, start.version, index, effect[at : at + start.bytes_max]))
-        for index, at in enumerate(range(0, len(effect), start.bytes_max))
+        PART + ENCODE(EffectPart(name, identity, index, data[at : at + part_bytes]))
+        for index, at in enumerate(range(0, len(data), part_bytes))
     ]

@@ -10,6 +10,7 @@ from decimal import getcontext
 from functools import partial
 from hashlib import blake2b
 from typing import Any, TypeVar
+from zlib import crc32
 
 import msgspec
 
@@ -21,7 +22,7 @@ from paxos_rsm.objects.json_state import BOOKKEEPING, TIMERS
 from paxos_rsm.objects.machine.caches import Caches
 from paxos_rsm.objects.machine.calls import MethodCalls
 from paxos_rsm.objects.machine.forms import ClassForm, Form, class_form
-from paxos_rsm.objects.machine.rounds import EffectPart
+from paxos_rsm.objects.machine.rounds import DECODE_PART, OF_FORM, PART, EffectPart, join, split
 from paxos_rsm.objects.packing import LEFT_OUT, PackingFailed
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.constants import with_constants
@@ -38,8 +39,8 @@ LENGTH_BYTES = 4
 MANUAL = "(docs/build/changing-a-class.md)"
 FORMED = 1 << 31
 """Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
-FIRST_BYTES_MAX = 64 * 1024
-"""Maximum bytes of an attribute's initial value in the log. Each server takes a larger one from its class."""
+WHOLE_FORM_BYTES_MAX = 1 << 20
+"""Maximum size of a form for earlier releases, which cannot join parts. A larger object waits for the upgrade."""
 DECODE_NEW_FORM = msgspec.msgpack.Decoder(tuple[int, Form, dict[str, list[bytes]]]).decode
 """The number of the form, the form, and the initial values of its attributes."""
 
@@ -56,6 +57,9 @@ class StoredObject:
     A snapshot is a sequence of parts, each after its length: the header, then for each attribute its elements
     in lists, and an empty part. The header is a map, so that later versions can add to it.
     """
+
+    name: str
+    """The name in ``--object``. Empty for the object of ``--machine``."""
 
     def __init__(self, replicated: Replicated) -> None:
         self._definition = definition_of(type(replicated))
@@ -100,6 +104,11 @@ class StoredObject:
         store_loans(vars(replicated), self._definition.shapes)  # of the constructor
         self._configure_journal()
         self._journal.lock()
+        self.quarantined: dict[str, int] = {}
+        """The slot of the first effect that did not fit, by the object's name in its folder, or under an empty name.
+
+        A quarantined object follows the logged versions and answers, but keeps its last whole state.
+        """
         self._seen: tuple[int, ...] | None = None
         """The last command at the last call of :meth:`has_changed`. None: the state is new."""
 
@@ -140,6 +149,11 @@ class StoredObject:
         self._has_strict_notice = False
         self._replace(type(self.object)())
         self._journal.checksum = 0
+
+    def mark_deleted(self, *, in_snapshots: bool = True) -> None:
+        """Resets the state, and keeps leaders from creating the object again before its next command."""
+        self.clear()
+        self.is_deleted, self.has_tombstone = True, in_snapshots
 
     def _replace(self, other: Replicated) -> None:
         """Gives the object the state of another one. Values that its methods have cached are removed."""
@@ -193,11 +207,17 @@ class StoredObject:
         self._edition = edition
         self.is_deleted = False
         """Whether this server has applied a delete, and has had no command since. Not part of the state."""
+        self.has_tombstone = False
+        """Whether snapshots record that the object was deleted. A server without the object ignores that."""
+        self.uncopied: list[bytes] | None = None
+        """The applied effects that the executor's copy lacks (``copies.py``). None: no copy follows this state."""
+        self._next_forms: dict[int, NewForm] = {}
+        """By edition: the notice of the next form. It may be large, and is needed until that form begins."""
         self.has_effects = form is not None and edition >= Edition.EFFECTS
         """Whether the log has the effects of this object's commands."""
         self.state_version = 0, 0, 0
         self.parts: list[EffectPart] = []
-        """The first parts of a large effect."""
+        """The first parts of a large effect or form."""
         self._field_filter = None if form is None else own.field_filter(form)
         self._constants = {} if form is None else own.other_constants(form)
         """The logged values of the constants that differ in this server's class."""
@@ -250,6 +270,8 @@ class StoredObject:
 
     def _begin_form(self, data: bytes, slot: int) -> None:
         """Applies a NewForm notice, and converts the state. Ignores it if another server's notice came first."""
+        if data.startswith(PART) and not (data := join(self.parts, DECODE_PART(data[1:]))):
+            return
         number, form, first = DECODE_NEW_FORM(data)
         if number != self._forms_begun + 1:
             return
@@ -292,6 +314,9 @@ class StoredObject:
                 self._shapes.keys() - BOOKKEEPING,
                 lambda name, value: shapes[name].read(shapes[name].parts(value, field_filter), journal),
             )
+        # 5. Earlier editions did not log large initial values, so the servers compare their whole states once.
+        if old_edition < Edition.EXACT <= self._edition:
+            journal.checksum = crc32(self.digest(), journal.checksum)
         self._caches.end_queries()
         if (old_edition, old_constants, old_variants) != (self._edition, self._constants, form.variants):
             self._seen, self._queries_changed = None, number
@@ -348,12 +373,22 @@ class StoredObject:
             offered, agreeing = [*earlier, offered][0], {*agreeing, *(each.number for each in earlier)}
         if hashes <= agreeing or (is_first and is_alone):
             self._check_members()  # otherwise this form would stop every server, also in each replay
-            own = offered.content
-            added = own.attributes.keys() - (self._shapes.keys() if self.exists else ())
-            values = self._initial_values(added, own.edition)
-            first = {name: parts for name, parts in values.items() if sum(map(len, parts)) < FIRST_BYTES_MAX}
-            return NewForm(timer, FORMED + own.version, ENCODE((self._forms_begun + 1, own, first)))
+            form = self._new_form(timer, offered.content)
+            if form.split or len(form.form) <= WHOLE_FORM_BYTES_MAX:
+                return form
         return Timeout(timer, NO_VERSION if is_first else version)
+
+    def _new_form(self, timer: int, form: Form) -> NewForm:
+        """Returns the notice that begins a form, with the initial values of the attributes that it adds."""
+        if form.edition not in self._next_forms:
+            added = form.attributes.keys() - (self._shapes.keys() if self.exists else ())
+            data = ENCODE((self._forms_begun + 1, form, self._initial_values(added, form.edition)))
+            in_parts = partial(split, data, self.name, (OF_FORM, len(data), crc32(data)))
+            can_split = form.edition >= Edition.EXACT
+            self._next_forms[form.edition] = NewForm(
+                timer, FORMED + form.version, data, in_parts if can_split else None
+            )
+        return self._next_forms[form.edition]
 
     # ---- snapshots -----------------------------------------------------------------------------------------
 
@@ -381,9 +416,12 @@ class StoredObject:
         header |= {"time_ms": journal.time_ms, "checksum": journal.checksum}
         if self._has_strict_notice:
             header["strict"] = True
+        if self.has_effects or self.parts:
+            header["parts"] = [*self.parts]
         if self.has_effects:
-            header |= {"state_version": self.state_version, "parts": [*self.parts]}
-            header["lacking"] = sorted(self._lacking)
+            header |= {"state_version": self.state_version, "lacking": sorted(self._lacking)}
+        if self.quarantined:  # Releases that know no quarantine refuse a header without the version.
+            header["quarantine"] = {"state_version": header.pop("state_version"), "slots": self.quarantined}
         if self._form is not None:
             header |= {"version": FORMED + self._log_version, "form": self._form, "number": self._forms_begun}
         return header
@@ -423,7 +461,7 @@ class StoredObject:
         restored = type(self.object)()
         store_loans(vars(restored), self._definition.shapes)
         try:
-            without_filling(partial(self._read, unframed(chunks), restored))
+            quarantined = without_filling(partial(self._read, unframed(chunks), restored))
         except PackingFailed as error:
             raise MachineFailed(
                 f"{error}. If the class has changed, first start this server with the earlier code and only_read=True "
@@ -432,6 +470,7 @@ class StoredObject:
         except (TypeError, ValueError, LookupError, RecursionError) as error:
             raise self._snapshot_mismatch(error) from None
         self._replace(restored)
+        self.quarantined = quarantined
         self._check_timers(scheduled.call for scheduled in vars(self.object)[TIMERS].values())
         self._check_members()
 
@@ -439,8 +478,8 @@ class StoredObject:
         cause = f"{type(error).__name__}: {str(error)[:200]}"
         return MachineFailed(f"the snapshot does not have the state of this {self._name}: {cause}")
 
-    def _read(self, parts: Iterator[bytes], restored: Replicated) -> None:
-        """Reads a snapshot into a new object, and switches to its form. Omitted attributes are computed last."""
+    def _read(self, parts: Iterator[bytes], restored: Replicated) -> dict[str, int]:
+        """Reads a snapshot into a new object, and switches to its form. Returns :attr:`quarantined`."""
         packing, state = self._definition.packing, vars(restored)
         journal: Journal = state["_journal"]
         header: dict[str, Any] = msgspec.msgpack.decode(next(parts, b""), type=dict[str, Any])
@@ -450,11 +489,12 @@ class StoredObject:
         else:
             self._activate(int(header["version"]))
         self._has_strict_notice = "strict" in header
+        header |= header.get("quarantine", {})
+        self.parts = msgspec.convert(header.get("parts", []), list[EffectPart])
         if self._form is None:
             self._check_lacking(set(header["attributes"]) - self._shapes.keys())
         elif self.has_effects:
             self.state_version = msgspec.convert(header["state_version"], StateVersion)
-            self.parts = msgspec.convert(header["parts"], list[EffectPart])
             if dropped := set(header["lacking"]) - self._lacking:
                 raise MachineFailed(
                     f"the snapshot is of a server that has retired {min(dropped).decode()} of {self._name} and dropped "
@@ -481,6 +521,7 @@ class StoredObject:
             for name, expected in left_out.items()
             if name in shapes
         }
+        return msgspec.convert(header.get("slots", {}), dict[str, int])
 
     def size(self) -> tuple[int, int]:
         """Returns the number of objects, and an estimate of their memory in bytes."""
@@ -488,15 +529,18 @@ class StoredObject:
 
     def digest(self) -> bytes:
         """Returns a hash of the state, 16 bytes."""
-        digest = blake2b(digest_size=16)
+        digest = blake2b(self._quarantine_bytes(), digest_size=16)
         for part in self._parts(self._view(), {}):
             digest.update(part)
         return digest.digest()
 
     def running_digest(self) -> bytes:
-        """Returns a hash of the answers and of the values that were stored since the last call."""
+        """Returns a hash of the effects since the last call, or in old logs, of the answers and stored values."""
         checksum, self._journal.checksum = self._journal.checksum, 0
-        return checksum.to_bytes(4, "big")
+        return crc32(self._quarantine_bytes(), checksum).to_bytes(4, "big")
+
+    def _quarantine_bytes(self) -> bytes:
+        return ENCODE(self.quarantined) if self.quarantined else b""
 
 
 def name_in(call: bytes) -> bytes:

@@ -42,15 +42,17 @@ from paxos_rsm.machines.base import (
     Timeout,
     Timer,
 )
+from paxos_rsm.machines.effects import Work
 from paxos_rsm.machines.kv.access import OLD_REVISION
 from paxos_rsm.machines.kv.machine import CommandCodec, KeyValueMachine
 from paxos_rsm.machines.kv.permission_checks import refusal as denial
 from paxos_rsm.machines.kv.store_snapshot import MAGIC_OBJECTS
 from paxos_rsm.machines.kv.txn import conditions_hold
 from paxos_rsm.machines.kv.types import KvTxnResult, Put, Range, Txn
-from paxos_rsm.machines.kv.validation import check
+from paxos_rsm.machines.kv.validation import check, needs_quota
 from paxos_rsm.machines.slices import SliceReader, Slices
 from paxos_rsm.objects.machine.executor import Job
+from paxos_rsm.objects.machine.forecast import Forecast
 from paxos_rsm.objects.machine.object_machine import MISSING, ObjectMachine
 from paxos_rsm.objects.machine.operations import DELETE, OPERATION
 from paxos_rsm.objects.machine.rounds import RunsRounds
@@ -59,6 +61,8 @@ from paxos_rsm.objects.methods import Outcome, refusal
 
 TIMER_BITS = 31
 """The range of an object has 2 ** TIMER_BITS timers."""
+PREDICTIONS_MAX = 2
+"""Number of repeats after which a transaction runs its calls whatever its conditions say, so that it finishes."""
 DECODE_EFFECTS = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
@@ -70,7 +74,6 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     def __init__(self, codec: CommandCodec, objects: Mapping[str, ObjectMachine]) -> None:
         super().__init__(codec)
         RunsRounds.__init__(self, dict(sorted(objects.items())))
-        self._names = {machine: name for name, machine in objects.items()}
         self._by_timer = {_timer_base(name): machine for name, machine in self.objects.items()}
         if len(self._by_timer) != len(objects):
             raise ConfigError(
@@ -248,33 +251,47 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         owner = None if timeout.armed & ENDS_LEASE else self._owner_of(timeout.timer)
         return owner and (owner[0], Timeout(owner[1], timeout.armed & ~ENDS_OBJECT_TIMER))
 
-    def _job_of(self, work: bytes | Timeout, caller: Caller | None) -> Job | None:
-        """Returns the calls that the executor must run for some work, or None if no effect is needed.
+    def _jobs_of(self, work: Sequence[Work]) -> Iterator[Job | None]:
+        """Predicts permissions and conditions from the applied state, as far as ``forecast.py`` allows."""
+        forecast, has_transaction = Forecast(self._store), False
+        for item, caller, repeats in work:
+            if repeats and has_transaction:
+                return
+            if isinstance(item, Timeout):
+                owned = self._object_timeout(item)
+                yield owned and owned[0].job_of(owned[1])
+            elif not item.startswith(b"\0"):
+                forecast.add(self._codec.decode(item, self._ops_max))
+                yield None
+            elif not item.startswith(b"\0\0"):
+                yield next(self._jobs_of_calls([item], caller), None)
+            elif isinstance(parsed := self._transaction(item[2:]), bytes) or check(parsed[1], self._ops_max):
+                yield None
+            else:
+                _, txn, requests = parsed
+                if not forecast.knows_conditions(txn):
+                    return
+                holds = self._allows(caller, txn) and conditions_hold(self._store, txn)
+                runs = holds or (repeats >= PREDICTIONS_MAX and self._allows(caller, txn))
+                calls = [job.calls[0] for job in self._jobs_of_calls(requests if runs else (), caller)]
+                yield Job(calls, is_transaction=True) if calls else None
+                may_be_refused = len(calls) < len(requests) or (forecast.may_be_full and needs_quota(txn))
+                if repeats or (holds and may_be_refused):
+                    return
+                forecast.add(*(txn.success if holds else txn.failure))
+                has_transaction = True
 
-        Permissions and conditions are predicted from the current state, and checked again when the work is applied.
-        """
-        if isinstance(work, Timeout):
-            owned = self._object_timeout(work)
-            return Job([(self._names[owned[0]], owned[1])]) if owned and owned[0].has_effects else None
-        job, requests = Job([], work.startswith(b"\0\0")), [work] if work.startswith(b"\0") else []
-        if job.is_transaction:
-            parsed = self._transaction(work[2:])
-            if isinstance(parsed, bytes):
-                return None
-            _, txn, requests = parsed
-            is_valid = check(txn, self._ops_max) is None
-            if not (is_valid and self._allows(caller, txn) and conditions_hold(self._store, txn)):
-                return None
+    def _jobs_of_calls(self, requests: Iterable[bytes], caller: Caller | None) -> Iterator[Job]:
+        """Yields a job for each call that needs an effect, up to the first one that the servers will refuse."""
         for request in requests:
             name, machine, call = self._resolve(request, is_command=False)
             if isinstance(machine, bytes) or (caller and not self._may_call(caller, name, request)):
-                break
+                return
             if not machine.exists:
                 machine.is_deleted &= request.endswith(DELETE)  # the notice of this round then creates it
-                break
-            if machine.has_effects:
-                job.calls.append((self._names[machine], machine.for_executor(call)))
-        return job if job.calls else None
+                return
+            if job := machine.job_of(call):
+                yield job
 
     def _may_call(self, caller: Caller, name: bytes, request: bytes) -> bool:
         lacks_root = _is_operation(request) and self.access.may_administer(caller) is not None
@@ -397,11 +414,15 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
     def snapshot(self) -> Slices:
         """See KeyValueMachine. The objects come first."""
         store = super().snapshot()
-        return Slices(chain(self.objects_snapshot(), store), store.close) if self._existing() else store
+        return Slices(chain(self.objects_snapshot(), store), store.close)
 
     def objects_snapshot(self) -> Iterator[bytes]:
-        """See KeyValueMachine. Each object comes in parts after their length, and an empty part."""
-        parts = {name: machine.snapshot() for name, machine in self._existing().items()}
+        """See KeyValueMachine. Each object comes in parts after their length. A deleted one has no parts."""
+        parts = {
+            name: machine.snapshot() if machine.exists or machine.parts else ()
+            for name, machine in self.objects.items()
+            if machine.exists or machine.parts or machine.has_tombstone
+        }
         return _packed(parts) if parts else iter(())
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -417,11 +438,14 @@ class StoreWithObjects(KeyValueMachine, RunsRounds):
         if head == MAGIC_OBJECTS:
             head = b""
             while name := part().decode(errors="replace"):
-                if name not in self.objects:
+                if (first := part()) and name in self.objects:
+                    self.objects[name].restore(chain([first], iter(part, b"")))
+                elif name in self.objects:
+                    self.objects[name].mark_deleted()
+                elif first:
                     raise MachineFailed(
                         f"the cluster has the object {name[:100]!r}; name it with --object on this server, too"
                     )
-                self.objects[name].restore(iter(part, b""))
         super().restore(chain([head], reader.rest()))
 
     def digest(self) -> bytes:

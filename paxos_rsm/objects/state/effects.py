@@ -55,6 +55,8 @@ class Effect(msgspec.Struct, array_like=True):
     """Whether it deletes the object or folder that ``--object`` names."""
     later_answers: list[bytes] = []
     """The answers to the next calls of the frame, if this effect has their changes, too."""
+    replaces: bool = False
+    """Whether it loads a dump, which ends a quarantine."""
 
     def encoded(self) -> bytes:
         return ENCODE(self)

@@ -223,6 +223,8 @@ class Metrics(Collector):
         yield from (seconds, failures, timer_failures)
         text = "Times that the process which runs the commands of objects crashed or was killed."
         yield Counter("paxos_rsm_executor_restarts", text, self._objects.restarts())
+        text = "Objects whose calls fail until an operator loads or deletes them."
+        yield Gauge("paxos_rsm_quarantined_objects", text, len(self._objects.quarantined()))
         yield Gauge("paxos_rsm_objects_bytes", "Estimated memory of the objects.", self._objects_bytes)
 
     def _budget(self) -> Iterator[Metric]:

@@ -29,6 +29,13 @@ class ObjectFigures:
         """Returns how often the executor has ended unexpectedly."""
         return self._machine.executor.restarts if self._objects else 0
 
+    def memory_limit_bytes(self) -> int:
+        return self._machine.executor.memory_bytes if self._objects else 0
+
+    def quarantined(self) -> list[str]:
+        """Returns the full names of the quarantined objects."""
+        return [name + inner for name, machine in self._objects.items() for inner in machine.quarantined]
+
     def memory_bytes(self) -> int:
         """Estimates the memory of one copy of all objects. Returns 0 while a snapshot replaces them."""
         try:

@@ -39,6 +39,8 @@ from paxos_rsm.wire.http1.http_responses import Response, json_response
 from paxos_rsm.wire.inner_channel import OpenChannel
 from paxos_rsm.wire.server_call import ServerCall
 
+QUARANTINED_MAX = 20
+"""Maximum number of quarantined objects that a server names."""
 PEER_TIMEOUT_S = 0.7
 """Seconds for a near member to answer. Clients change to another server after one second of silence."""
 WATCHERS_SHOWN = 5
@@ -111,6 +113,8 @@ class OverviewBuilder:
             retention=self._retention(),
             memory_limit_bytes=samples.memory_limit_bytes,
             objects_bytes=samples.objects.memory_bytes(),
+            object_memory_bytes=samples.objects.memory_limit_bytes(),
+            quarantined_objects=samples.objects.quarantined()[:QUARANTINED_MAX],
             timer_failures=timer_failures,
             executor_restarts=executor_restarts,
             disk_free_bytes=samples.disk_free_bytes,
@@ -194,6 +198,8 @@ class OverviewBuilder:
             readable = [busy for busy in server.busy_keys if self._may_read(caller, busy.key, b"")]
             server.ClearField("busy_keys")
             server.busy_keys.extend(readable)
+            names = server.quarantined_objects
+            names[:] = [name for name in names if self._may_read(caller, b"objects/" + name.encode(), b"")]
         return pb.OverviewResponse(
             asked=own.status.name,
             servers=servers,

@@ -103,6 +103,8 @@ BEHIND_SLOTS = 10_000
 SLOW_SYNC_US = 250_000
 DISK_FREE_BYTES = 1_000_000_000
 """Bytes that should be free besides twice the log. On a small disk, half of it is enough."""
+OBJECTS_SHARE_MAX = 0.6
+"""Share of ``--object-memory-bytes`` above which the objects are a problem. Their size is only an estimate."""
 SHARE_MAX = 0.8
 """Used share of the quota, or of the file descriptors, that is a problem."""
 OLD_SHARE = 0.1
@@ -367,6 +369,7 @@ def _of_cluster(servers: Sequence[pb.ServerOverview], now_ms: int) -> Iterator[t
     yield from _of_states(servers)
     yield from _of_quota(answering)
     yield from _of_memory(answering)
+    yield from _of_objects(answering)
     ages_ms = ((each.at_ms or now_ms) - (each.backup_at_ms or each.started_at_ms) for each in answering)
     if (age_ms := min(ages_ms, default=0)) > BACKUP_DAYS * DAY_MS:
         yield "PaxosBackupOld", "", f"no backup was taken for {age_ms // DAY_MS} days"
@@ -570,6 +573,26 @@ def _of_memory(answering: Iterable[pb.ServerOverview]) -> Iterator[tuple[str, ..
             remedy = f"{REMEDIES['PaxosQuotaExceedsMemory']}: `--quota-backend-bytes {fitting >> 20}MiB` fits"
             yield "PaxosQuotaExceedsMemory", name, text, remedy
             return  # the remedy for the smallest member suits all
+
+
+def _of_objects(answering: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, ...]]:
+    """Yields a problem for each quarantined object, and one if the objects are close to a member's limit."""
+    for each in sorted({each for server in answering for each in server.quarantined_objects}):
+        members = ", ".join(server.status.name for server in answering if each in server.quarantined_objects)
+        text = (
+            f"the object {each!r} is quarantined on {members}, because a logged change did not fit its state"
+        )
+        remedy = (
+            "Dump the object, correct the file and load it, or delete the object. That change and all later calls are "
+            "missing from the dump (docs/operate/runbook.md#repair-or-remove-an-object)"
+        )
+        yield "PaxosObjectsFail", "", text, remedy
+    for server in answering:
+        if server.objects_bytes > OBJECTS_SHARE_MAX * server.object_memory_bytes > 0:
+            name, limit = server.status.name, human_bytes(server.object_memory_bytes)
+            text = f"the objects use about {human_bytes(server.objects_bytes)}, and commands fail at {limit} on {name}"
+            yield "PaxosObjectsFail", name, text, "Shrink the objects, or raise `--object-memory-bytes`"
+            return
 
 
 def _of_server(server: pb.ServerOverview, now_ms: int) -> Iterator[tuple[str, ...]]:

@@ -13,33 +13,47 @@ import time
 from collections.abc import Callable, Collection, Hashable
 from contextlib import suppress
 from functools import partial
-from itertools import chain
+from itertools import takewhile
 from types import FrameType
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from paxos_rsm.config import Tuning
 from paxos_rsm.machines.effects import RoundStart
 from paxos_rsm.objects.machine.calls import OutOfTime
-from paxos_rsm.objects.machine.executor import WHOLE_BATCH, Executor, Job, Objects, Ran, separate, versions_of
+from paxos_rsm.objects.machine.copies import CopyFeed, Machines
+from paxos_rsm.objects.machine.executor import WHOLE_BATCH, Executor, Job, JobKind, Objects, Ran, separate
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.stack import LARGE_STACK
 from paxos_rsm.server.objects import worker
-from paxos_rsm.server.objects.worker import LENGTH, LOG_RECORD, NO_JOB, Machines, WorkerProgress, message
+from paxos_rsm.server.objects.garbage import YoungCollections
+from paxos_rsm.server.objects.worker import LENGTH, LOADING, LOG_RECORD, NO_JOB, WorkerProgress, message
 from paxos_rsm.util.memory_limit import memory_limit_bytes
 
 REMEMBERED_S = 60.0
 """Seconds during which a call that ran out of time fails at once, because its caller may retry."""
 IDLE_S = 10.0
-"""Minimum seconds that a worker may be silent outside of a call, for example while it loads the objects."""
+"""Minimum seconds that an idle worker may take to begin a round."""
+LOADING_S = 600.0
+"""Minimum seconds that a worker may take to load objects or a dump."""
 STARTS_MAX = 3
-"""Number of workers that may end outside of a call, before the calls of the round fail."""
+"""Number of workers that may end outside of a call, before the first call of the round fails."""
+BACK_OFF_S, BACK_OFF_MAX_S = 1.0, 60.0
+"""Seconds during which calls fail at once after their objects could not be loaded. The time doubles each time."""
 INTERRUPT_AGAIN_S = 0.1
 """Seconds after which a query that has caught its interruption is interrupted again."""
 DECODE_OUTCOMES = msgspec.msgpack.Decoder(list[Ran]).decode
 
 log = logging.getLogger(__name__)
+
+
+class FailedStart(NamedTuple):
+    """Why no worker could load some objects, and when the next one may try."""
+
+    why: str
+    back_off_s: float
+    until: float
 
 
 class ContainedExecutor(Executor):
@@ -52,11 +66,15 @@ class ContainedExecutor(Executor):
         self._objects = objects
         self._timeout_s = tuning.object_timeout_ms / 1000
         self._too_slow = f"took longer than {self._timeout_s:g} s (--object-timeout)"
-        self._memory_bytes = tuning.object_memory_bytes or memory_limit_bytes() // 2
+        self.memory_bytes = tuning.object_memory_bytes or memory_limit_bytes() // 2
         self._kept = kept
         self._on_failed = on_failed
         self._timed_out: dict[Hashable, float] = {}
         """The calls that ran out of time, and until when they fail at once."""
+        self._failed_starts: dict[Hashable, FailedStart] = {}
+        """By :meth:`_objects_of`."""
+        self._feed = CopyFeed(objects)
+        self.around_query = YoungCollections()
         self._round: asyncio.Task[None] | None = None
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         """To the worker, if there is one."""
@@ -84,32 +102,50 @@ class ContainedExecutor(Executor):
 
     async def _outcomes(self, jobs: list[Job], start: RoundStart) -> list[Ran]:
         """Runs a round. If the worker hangs or ends, marks the job at fault as stopped and tries a new worker."""
+        names = self._objects_of(jobs[0])
+        failed = self._failed_starts.get(names)
+        if failed and time.monotonic() < failed.until:
+            return self._fail_first_job(jobs, start, failed.why)
+        if self._failed_starts:  # those objects must not end the worker of other calls
+            jobs = [
+                jobs[0],
+                *takewhile(lambda job: self._objects_of(job) not in self._failed_starts, jobs[1:]),
+            ]
         starts, was_killed = 0, False
         while starts < STARTS_MAX:
             try:
-                return await self._ask_worker(jobs, start)
-            except (OSError, EOFError) as error:
+                outcomes = await self._ask_worker(jobs, start)
+                self._failed_starts.pop(names, None)
+                return outcomes
+            except (OSError, EOFError, msgspec.DecodeError) as error:
                 state, is_late = self._progress.read(), isinstance(error, TimeoutError)
             self._stop_worker()
             why = self._too_slow if is_late else self._cause(state)
-            is_killed = not is_late and state.exit_code == -signal.SIGKILL
-            self.restarts += is_late or state.job != NO_JOB or state.lacks_memory or state.exit_code != 0
+            is_killed = not is_late and -state.exit_code in (signal.SIGKILL, signal.SIGTERM)
+            self.restarts += 1
             if state.job == WHOLE_BATCH:  # any call of the batch may be the cause
                 separate(jobs)
             elif not 0 <= state.job < len(jobs) or jobs[state.job].stopped:
-                starts += 1  # no job is at fault, so the worker has failed to start
+                starts, jobs = starts + 1, jobs[:1]  # no job is at fault, but one of their objects may be
             elif is_killed and not was_killed:
                 was_killed = True  # perhaps by an operator, so the call gets another attempt
             else:
                 jobs[state.job].stopped = why
                 if is_late:
                     self._remember_timeout(tuple(jobs[state.job].calls))
-        return self._fail_first_job(jobs, start, f"was not run, because loading the objects {why}")
+        why = f"was not run, because loading its object {why}"
+        back_off_s = min(2 * failed.back_off_s, BACK_OFF_MAX_S) if failed else BACK_OFF_S
+        self._failed_starts[names] = FailedStart(why, back_off_s, time.monotonic() + back_off_s)
+        return self._fail_first_job(jobs, start, why)
+
+    def _objects_of(self, job: Job) -> Hashable:
+        """Identifies the objects of a job. After a deletion or a new form, they count as other ones."""
+        return frozenset((name, self._objects[name].changed_form_at) for name, _ in job.calls)
 
     def _cause(self, state: worker.WorkerState) -> str:
         """Says why the worker has ended, for the error message of its call."""
         if state.lacks_memory:
-            return f"needed more than {self._memory_bytes >> 20} MiB (--object-memory-bytes)"
+            return f"needed more than {self.memory_bytes >> 20} MiB (--object-memory-bytes)"
         if state.exit_code < 0:
             # The kernel kills a process if memory runs out, and some libraries crash then.
             name = signal.strsignal(-state.exit_code)
@@ -128,29 +164,42 @@ class ContainedExecutor(Executor):
     async def _ask_worker(self, jobs: list[Job], start: RoundStart) -> list[Ran]:
         """Sends a round to the worker, and returns its outcomes. Meanwhile it forwards the worker's log records.
 
-        Raises TimeoutError if the worker hangs, and another OSError or EOFError if it has ended.
+        Raises TimeoutError if the worker hangs, DecodeError if its answer is garbled, and another OSError or EOFError
+        if it has ended.
         """
-        versions = versions_of(self._objects)
+        if self._feed.is_outdated:
+            self._stop_worker()
         reader, writer = self._streams or await self._start_worker()
-        writer.write(message(msgspec.msgpack.encode((versions, jobs, start))))
-        self._watch(reader, time.monotonic())
-        try:
-            while True:
-                data = await reader.readexactly(*LENGTH.unpack(await reader.readexactly(LENGTH.size)))
-                if not data.startswith(LOG_RECORD):
-                    return DECODE_OUTCOMES(memoryview(data)[1:])
-                _forward(data[1:])
-        finally:
-            self._watching.cancel()
+        messages = self._feed.messages(jobs, start)
+        writer.write(message(next(messages)))
+        async with asyncio.timeout(None) as deadline:
+            self._watch(deadline, time.monotonic(), jobs[0].kind)
+            try:
+                for part in messages:
+                    writer.write(message(part))
+                    await writer.drain()
+                    await asyncio.sleep(0)  # lets the server do other work
+                while (data := await _receive(reader)).startswith(LOG_RECORD):
+                    _forward(data[1:])
+            finally:
+                self._watching.cancel()
+        outcomes = DECODE_OUTCOMES(memoryview(data)[1:])
+        if not 0 < len(outcomes) <= len(jobs):
+            raise msgspec.DecodeError(f"{len(outcomes)} outcomes for {len(jobs)} jobs")
+        return outcomes
 
-    def _watch(self, reader: asyncio.StreamReader, asked_at: float) -> None:
-        """Fails the reader once the worker has spent too long on one job, or outside of jobs."""
-        state = self._progress.read()
-        limit_s = max(self._timeout_s, IDLE_S) if state.job == NO_JOB else self._timeout_s
+    def _watch(self, deadline: asyncio.Timeout, asked_at: float, kind: JobKind) -> None:
+        """Lets the deadline pass once the worker has spent too long on one job, or outside of jobs."""
+        state, limit_s = self._progress.read(), self._timeout_s
+        if state.job == NO_JOB:
+            limit_s = max(limit_s, IDLE_S)
+        elif state.job == LOADING or kind is JobKind.LOAD:
+            limit_s = max(limit_s, LOADING_S)
         if (left_s := max(state.since, asked_at) + limit_s - time.monotonic()) <= 0:
-            reader.set_exception(TimeoutError())
-        loop = asyncio.get_running_loop()
-        self._watching = loop.call_later(min(left_s, self._timeout_s), self._watch, reader, asked_at)
+            deadline.reschedule(0)
+        else:
+            again = partial(self._watch, deadline, asked_at, kind)
+            self._watching = asyncio.get_running_loop().call_later(min(left_s, self._timeout_s), again)
 
     # ---- the processes -------------------------------------------------------------------------------------
 
@@ -158,12 +207,10 @@ class ContainedExecutor(Executor):
         self._progress = WorkerProgress()
         self._control, theirs = socket.socketpair()
         with theirs:
-            arguments = theirs, self._objects, self._progress, self._memory_bytes, self._kept
+            arguments = theirs, self._objects, self._progress, self.memory_bytes, self._kept
             self._supervisor = worker.fork(partial(worker.supervise, *arguments))
 
     async def _start_worker(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        """Starts a worker, and sends it the objects as they are at this call."""
-        snapshots = [each.snapshot() if each.has_effects else None for each in self._objects.values()]
         ours, theirs = socket.socketpair()
         with theirs:
             try:
@@ -172,33 +219,28 @@ class ContainedExecutor(Executor):
                 self._end_supervisor()
                 self._start_supervisor()
                 socket.send_fds(self._control, [b"+"], [theirs.fileno()])
-        _, writer = self._streams = await asyncio.open_unix_connection(sock=ours)
-        for parts in snapshots:
-            writer.write(message(b"" if parts is None else b"+"))
-            for part in () if parts is None else chain(filter(None, parts), [b""]):
-                writer.write(message(part))
-                async with asyncio.timeout(max(self._timeout_s, IDLE_S)):
-                    await writer.drain()
-                await asyncio.sleep(0)  # lets the server do other work
+        self._streams = await asyncio.open_unix_connection(sock=ours)
         return self._streams
 
     def _stop_worker(self) -> None:
         """Drops the connection to the worker, and asks the supervisor to kill it."""
+        self._feed.close()
         if self._streams is not None:
             self._streams[1].transport.abort()
             self._streams = None
             try:
                 self._control.send(b"-")
             except OSError:  # the supervisor was killed
-                self._kill_group()
+                self._kill_processes()
 
-    def _kill_group(self) -> None:
-        with suppress(OSError):
-            os.killpg(self._supervisor, signal.SIGKILL)
+    def _kill_processes(self) -> None:
+        worker.kill_group(self._supervisor)
+        worker.kill_group(self._progress.read().group)
+        self._progress.write(worker.STARTING)
 
     def _end_supervisor(self) -> None:
         self._control.close()
-        self._kill_group()
+        self._kill_processes()
         with suppress(ChildProcessError):  # the program ignores SIGCHLD
             os.waitpid(self._supervisor, 0)
 
@@ -254,6 +296,10 @@ class ContainedExecutor(Executor):
         now = time.monotonic()
         self._timed_out = {each: until for each, until in self._timed_out.items() if until > now}
         return call in self._timed_out
+
+
+async def _receive(reader: asyncio.StreamReader) -> bytes:
+    return await reader.readexactly(*LENGTH.unpack(await reader.readexactly(LENGTH.size)))
 
 
 def _forward(record: bytes) -> None:

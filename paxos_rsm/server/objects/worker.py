@@ -5,7 +5,7 @@
     server ---- forks at its start ----> supervisor ---- forks on request ----> worker
 
 The supervisor has the code that the server imported, but none of its state, threads or descriptors. It kills the worker
-on request, and when the server has ended. The worker loads a copy of the objects, and then runs rounds.
+with its process group on request, and when the server has ended. The worker runs rounds on a copy of the objects.
 """
 
 import gc
@@ -19,20 +19,20 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from struct import Struct
 from threading import Lock
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 
-from paxos_rsm.machines.effects import RoundStart, StateVersion
-from paxos_rsm.objects.machine.executor import Job, Speculation
-from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.copies import DECODE_REQUEST, Machines, ObjectCopies
+from paxos_rsm.objects.machine.executor import JobKind, Speculation
 from paxos_rsm.objects.state.stack import LARGE_STACK
+from paxos_rsm.server.objects.garbage import PYTHON_THRESHOLDS
 from paxos_rsm.util.system import descriptors
 
 LENGTH = Struct(">Q")
@@ -42,8 +42,10 @@ LOG_RECORD, OUTCOMES = b"l", b"o"
 ROUND_S = 0.05
 """Seconds after which a round takes no further call, so that its first callers get their answers."""
 NO_JOB = -1
-DECODE_ROUND = msgspec.msgpack.Decoder(tuple[dict[str, StateVersion], list[Job], RoundStart]).decode
-Machines: TypeAlias = Mapping[str, ObjectMachine]
+LOADING = -3
+"""In place of the index of a job, while the worker brings its copy up to date."""
+HEADROOM_SHARE = 8
+"""After a load, commands get at least 1/HEADROOM_SHARE of the memory limit, so that they can shrink a full object."""
 
 log = logging.getLogger(__name__)
 
@@ -52,12 +54,14 @@ class WorkerState(NamedTuple):
     """What the worker does, or did when it ended."""
 
     job: int
-    """The index of the running job, or NO_JOB."""
+    """The index of the running job, or NO_JOB, LOADING or WHOLE_BATCH."""
     since: float
     """When that began, by ``time.monotonic``."""
     lacks_memory: bool
     exit_code: int
     """Negative for a signal. It stays at that of SIGKILL if the supervisor was killed, too."""
+    group: int = 0
+    """The process group of the worker and of the processes that commands have started. 0: it has ended."""
 
 
 STARTING = WorkerState(NO_JOB, 0.0, False, -signal.SIGKILL)
@@ -66,7 +70,7 @@ STARTING = WorkerState(NO_JOB, 0.0, False, -signal.SIGKILL)
 class WorkerProgress:
     """A WorkerState in shared memory. The server can read it while the worker hangs, and after a crash."""
 
-    _LAYOUT, _JOB = Struct("=qd?q"), Struct("=qd")
+    _LAYOUT, _JOB = Struct("=qd?qq"), Struct("=qd")
 
     def __init__(self) -> None:
         self._memory = mmap.mmap(-1, self._LAYOUT.size)
@@ -111,18 +115,25 @@ def supervise(
         for connection in request[1]:
             progress.write(STARTING)
             ended, alive = os.pipe()  # `ended` becomes readable when the worker has exited
-            worker = fork(partial(_work, control, connection, objects, progress, memory_bytes))
+            worker = fork(partial(_work, control, connection, alive, objects, progress, memory_bytes))
             os.close(alive)
             either = select.poll()
             either.register(control, select.POLLIN)
             either.register(ended, select.POLLIN)
             either.poll()  # until the next request, or the end of the worker
             os.kill(worker, signal.SIGKILL)
+            kill_group(worker)
             exit_code = os.waitstatus_to_exitcode(os.waitpid(worker, 0)[1])
-            progress.write(progress.read()._replace(exit_code=exit_code))
+            progress.write(progress.read()._replace(exit_code=exit_code, group=0))
             os.close(connection)  # only now, so that the server finds the exit code
             os.close(ended)
-    os.killpg(0, signal.SIGKILL)  # also ends the processes that commands have started
+
+
+def kill_group(group: int) -> None:
+    """Kills the processes of a group, if it has any. 0 stands for no group."""
+    if group:
+        with suppress(OSError):
+            os.killpg(group, signal.SIGKILL)
 
 
 def _detach_from_server(kept: set[int]) -> None:
@@ -142,10 +153,19 @@ def _detach_from_server(kept: set[int]) -> None:
 
 
 def _work(
-    control: socket.socket, descriptor: int, objects: Machines, progress: WorkerProgress, memory_bytes: int
+    control: socket.socket,
+    descriptor: int,
+    alive: int,
+    objects: Machines,
+    progress: WorkerProgress,
+    memory_bytes: int,
 ) -> None:
-    """The main function of the worker: receives the objects' snapshots, and then runs rounds until they differ."""
+    """The main function of the worker: runs rounds until it is killed. The pipe ``alive`` closes with it."""
     control.close()
+    os.setpgid(0, 0)
+    progress.write(STARTING._replace(group=os.getpid()))
+    _restore_defaults()
+    os.register_at_fork(after_in_child=partial(_detach_from_worker, descriptor, alive))
     os.set_inheritable(descriptor, False)
     connection, sending = socket.socket(fileno=descriptor), Lock()
     connection.setblocking(True)
@@ -160,39 +180,82 @@ def _work(
             os._exit(0)
         return stream.read(*LENGTH.unpack(length))
 
-    logging.getLogger().handlers[:] = [_Forwarding(send)]
+    forwarding = _Forwarding(send)
+    logging.getLogger().handlers[:] = [forwarding]
     try:
-        _limit_memory(memory_bytes)
-        for machine in objects.values():
-            machine.may_drop_data = True  # the server has decided that already
-            if receive():
-                machine.restore(iter(receive, b""))
-            elif machine.exists:
-                machine.clear()
-        gc.freeze()
-        speculation = Speculation(objects, progress.begin)
+        memory, copies = _MemoryLimit(memory_bytes), ObjectCopies(objects)
+        speculation, is_load = Speculation(objects, progress.begin), False
         while True:
-            versions, jobs, start = DECODE_ROUND(receive())
-            if not speculation.settle(versions):
-                return  # The log has other changes, such as a new form. The next worker loads them.
-            outcomes = message(OUTCOMES + msgspec.msgpack.encode(speculation.run(jobs, start, ROUND_S)))
+            data = receive()
+            progress.begin(LOADING)
+            request = DECODE_REQUEST(data)
+            forwarding.is_muted = True
+            copies.update(request, receive)
+            forwarding.is_muted = False
+            if request.loads or is_load:  # a snapshot, or the effect of the last round's dump
+                gc.collect()
+                gc.freeze()
+                gc.collect()  # Python postpones full collections in proportion to the survivors of the last one
+                memory.leave_headroom()
+            is_load = request.jobs[0].kind is JobKind.LOAD
+            memory.enforce(not is_load)
+            outcomes = speculation.run(request.jobs, request.start, ROUND_S)
+            memory.enforce(False)
             progress.begin(NO_JOB)  # a server that is slow to read must not blame the last call
-            send(outcomes)
+            send(message(OUTCOMES + msgspec.msgpack.encode(outcomes)))
+            del data, request, outcomes  # they may be large
     except MemoryError:
         progress.write(progress.read()._replace(lacks_memory=True))
     except Exception:
+        forwarding.is_muted = False
         log.exception("the executor of the objects has failed")
 
 
-def _limit_memory(memory_bytes: int) -> None:
-    """Limits the growth of this process, and makes it the kernel's first choice if memory runs out. Needs Linux."""
-    with suppress(MemoryError):
-        LARGE_STACK.run(int)  # its stack is address space, not memory
-    with suppress(OSError):
-        Path("/proc/self/oom_score_adj").write_text("1000")
-    with suppress(OSError, ValueError):  # a lower limit stays
-        used_bytes = int(Path("/proc/self/statm").read_text().split()[0]) * mmap.PAGESIZE
-        resource.setrlimit(resource.RLIMIT_AS, (used_bytes + memory_bytes,) * 2)
+def _restore_defaults() -> None:
+    """Gives users' code the signal handlers and the garbage collection of an ordinary Python program."""
+    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGALRM):
+        signal.signal(number, signal.SIG_DFL)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    gc.set_threshold(*PYTHON_THRESHOLDS)
+
+
+def _detach_from_worker(*inherited: int) -> None:
+    """Keeps a process that a command has forked from writing to the server, and from hiding the worker's end."""
+    with open(os.devnull, "rb") as nothing:
+        for each in inherited:
+            os.dup2(nothing.fileno(), each, inheritable=False)
+    logging.getLogger().handlers[:] = [logging.StreamHandler()]
+
+
+class _MemoryLimit:
+    """Limits the growth of this process while commands run. Whatever they have stored can be loaded. Needs Linux."""
+
+    def __init__(self, memory_bytes: int) -> None:
+        with suppress(MemoryError):
+            LARGE_STACK.run(int)  # its stack is address space, not memory
+        with suppress(OSError):  # the kernel's first choice if memory runs out
+            Path("/proc/self/oom_score_adj").write_text("1000")
+        self._inherited = resource.getrlimit(resource.RLIMIT_AS)
+        self._empty_bytes = _address_space_bytes()
+        self._configured_bytes = self._allowed_bytes = memory_bytes
+
+    def leave_headroom(self) -> None:
+        """Raises the limit above what a load has used, but at most to twice the configured size."""
+        wanted_bytes = _address_space_bytes() - self._empty_bytes + self._configured_bytes // HEADROOM_SHARE
+        self._allowed_bytes = min(max(wanted_bytes, self._configured_bytes), 2 * self._configured_bytes)
+
+    def enforce(self, is_on: bool) -> None:
+        (soft, hard), limit = self._inherited, self._empty_bytes + self._allowed_bytes
+        if self._empty_bytes and (soft == resource.RLIM_INFINITY or limit < soft):
+            resource.setrlimit(resource.RLIMIT_AS, (limit if is_on else soft, hard))
+
+
+def _address_space_bytes() -> int:
+    """Returns the size of this process, or 0 if it is unknown."""
+    try:
+        return int(Path("/proc/self/statm").read_text().split()[0]) * mmap.PAGESIZE
+    except OSError:
+        return 0
 
 
 class _Forwarding(logging.Handler):
@@ -201,8 +264,12 @@ class _Forwarding(logging.Handler):
     def __init__(self, send: Callable[[bytes], None]) -> None:
         super().__init__()
         self._send = send
+        self.is_muted = False
+        """Set while the copy is updated. The server has logged the same, and reads nothing while it sends."""
 
     def emit(self, record: logging.LogRecord) -> None:
+        if self.is_muted:
+            return
         try:
             fields = vars(record) | {"msg": record.getMessage(), "args": None, "exc_info": None}
             if record.exc_info:

@@ -4,7 +4,7 @@ from itertools import count
 
 from paxos_rsm.core.codec.frames import decode_frame, timeouts_frame
 from paxos_rsm.machines.base import VERSION, Position
-from paxos_rsm.machines.effects import RoundStart
+from paxos_rsm.machines.effects import RoundStart, Work
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import DECODE_CONDITIONAL, ObjectMachine
 from paxos_rsm.objects.replay.old_calls import earlier_form
@@ -20,7 +20,9 @@ def effects_of(machine, work, caller=None, seed=1, *, is_one_frame=True):
     """Returns the effects of commands or timeouts. The machine stays as it is."""
     joined = range(1, len(work)) if is_one_frame else ()
     found, start = [], RoundStart((next(BALLOTS), 1, 1), machine.time_ms, seed, 1 << 30, joined)
-    machine.begin_round([(each, caller) for each in work], start, lambda effects, _: found.extend(effects))
+    machine.begin_round(
+        [Work(each, caller) for each in work], start, lambda effects, _: found.extend(effects)
+    )
     return found
 
 

@@ -6,9 +6,11 @@ PUT is a plain command.
 
 from collections import defaultdict
 from functools import partial
+from random import Random
 from types import SimpleNamespace
 
 import msgspec
+import pytest
 
 from paxos_rsm.core.codec.frames import (
     commands_frame,
@@ -22,8 +24,8 @@ from paxos_rsm.core.replica.gate import Gate
 from paxos_rsm.core.replica.notices import Notices
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.machines.base import CLOCK, Timeout
-from paxos_rsm.machines.frames import Stale
-from paxos_rsm.machines.kv.types import CompareTarget, DeleteRange, KvCompare, Put, Txn
+from paxos_rsm.machines.frames import Executed, Gap, Stale
+from paxos_rsm.machines.kv.types import CompareTarget, DeleteRange, KvCompare, Put, SetQuota, Txn
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.objects import Replicated, Retired, command
 from paxos_rsm.objects.definition import definition_of
@@ -65,7 +67,7 @@ class ShortRounds(Executor):
 
     def run(self, objects, jobs, start, done):
         answer = done if self.late is None else lambda ran: self.late.append(partial(done, ran))
-        super().run(objects, jobs[:JOBS_PER_ROUND], start, answer)
+        super().run(objects, jobs[: self.jobs_max], start, answer)
 
     def answer(self):
         [done], self.late = self.late, None
@@ -80,16 +82,23 @@ def call(name, *arguments):
 ADD, PUT = call("add"), encode_command(Put(b"key", b"value"))
 
 
+def add_if_absent(key, *writes, range_end=b""):
+    """Returns a transaction with a call."""
+    txn = Txn((KvCompare(key, CompareTarget.VERSION, operand=0, range_end=range_end),), writes)
+    return b"\0\0" + msgspec.msgpack.encode((encode_command(txn), [ADD]))
+
+
 class Leader:
     """A gate whose queue is applied at once, with the sessions ``session`` and ``other``."""
 
     ballot = (1, 1)
 
-    def __init__(self, recovery_end=1):
+    def __init__(self, recovery_end=1, jobs_max=JOBS_PER_ROUND, **settings):
         self.recovery_end = recovery_end
         self.machine = StoreWithObjects(KvCodec(), {"clock": ObjectMachine(Clockwork())})
         self.object = self.machine.objects["clock"].object
         self.executor = ShortRounds()
+        self.executor.jobs_max = jobs_max
         self.machine.use_executor(self.executor)
         self.sessions = SessionMachine(self.machine, decode_frame)
         versions = self.machine.versions
@@ -102,9 +111,15 @@ class Leader:
         first = [timeouts_frame(notices.make()), register_frame(1, 1_000), register_frame(2, 1_000)]
         self.session, self.other = (each.session for each in self.sessions.apply_slot(1, first)[1:])
         self.gate = Gate(
-            self, self.sessions, self.machine, notices, ReplicaSettings(frame_bytes_max=4_000), int, int
+            self,
+            self.sessions,
+            self.machine,
+            notices,
+            ReplicaSettings(frame_bytes_max=4_000, **settings),
+            int,
+            int,
         )
-        self.queue, self.logged = [], []
+        self.queue, self.logged, self.outcomes = [], [], []
         self.queued_count = self.dequeued_count = 0
         self.next_slot, self.next_seq = 2, defaultdict(lambda: 1)
 
@@ -130,6 +145,7 @@ class Leader:
             self.gate.note_slots()
             self.logged += map(decode_frame, frames)
             for outcome in self.sessions.apply_slot(self.next_slot - 1, frames):
+                self.outcomes.append(outcome)
                 if type(outcome) is Stale:
                     self.gate.note_stale(outcome.session)
 
@@ -137,6 +153,12 @@ class Leader:
     def commands(self):
         """The logged commands, with their sessions."""
         return [(frame.session, each) for frame in self.logged for each in frame.commands]
+
+    @property
+    def answered(self):
+        """The sequence numbers of ``session`` whose results the log has yielded."""
+        own = [each for each in self.outcomes if type(each) is Executed and each.session == self.session]
+        return [seq for each in own for seq, _ in enumerate(each.results, each.first_seq)]
 
     @property
     def runs(self):
@@ -152,12 +174,12 @@ def test_a_slow_call_delays_its_own_session_but_no_other():
     leader.send(PUT, session=leader.other)
     leader.run(2)
     assert leader.commands == [(leader.other, PUT)]
-    assert leader.gate.held_sessions == {leader.session}
+    assert set(leader.gate.held_sessions) == {leader.session}
 
     leader.executor.answer()
     leader.run(2)
     assert leader.commands[1:] == [(leader.session, ADD), (leader.session, PUT)]
-    assert (leader.object.count, leader.gate.held_sessions) == (1, set())
+    assert (leader.object.count, leader.gate.held_sessions) == (1, {})
 
 
 def test_the_first_round_waits_for_the_recovery():
@@ -190,7 +212,8 @@ def test_a_repeated_frame_and_a_frame_behind_a_gap_run_nothing():
     leader.run(2)
     leader.gate.offer([frame])
     leader.run(2)
-    assert len(leader.commands) == 4  # their senders learn the outcomes from the log
+    assert len(leader.commands) == 2  # the late copy is logged, because its sender needs the result
+    assert Gap(leader.session, 3, 2) in leader.outcomes
     assert (leader.object.count, leader.runs) == (1, 1)
 
 
@@ -199,8 +222,7 @@ def test_after_a_wrong_prediction_the_gate_repeats_the_stale_call_in_order():
     leader.executor.late = []
 
     # The first call runs only if the key is absent. The gate predicts that it is.
-    if_absent = encode_command(Txn((KvCompare(b"key", CompareTarget.VERSION, operand=0),)))
-    leader.send(b"\0\0" + msgspec.msgpack.encode((if_absent, [ADD])), ADD)
+    leader.send(add_if_absent(b"key"), ADD)
     leader.send(encode_command(DeleteRange(b"key")))
     leader.run(1)
     leader.send(PUT, session=leader.other)  # passes, and makes the condition fail
@@ -251,4 +273,74 @@ def test_a_frame_that_is_applied_is_not_logged_again():
         leader.send(*[ADD] * JOBS_PER_ROUND)
     leader.run(30)
     assert leader.object.count == 41
-    assert sum(frame.first_seq == 1 for frame in leader.logged) == 1
+    assert len(leader.commands) == 41
+
+
+def test_the_first_calls_of_a_frame_are_answered_before_the_others_run():
+    leader = Leader()
+    leader.send(*[ADD] * 5)
+    leader.run(1)
+    assert leader.answered == [1, 2]
+
+
+def test_sessions_take_turns():
+    leader = Leader()
+    leader.send(*[ADD] * 50)
+    leader.send(ADD, session=leader.other)
+    leader.run(2)
+    assert (leader.other, ADD) in leader.commands
+
+
+def test_a_call_behind_a_put_in_flight_runs_once():
+    leader = Leader()
+    leader.send(PUT)
+    leader.send(add_if_absent(b"key"), ADD)
+    leader.run(2)
+    assert (leader.answered, leader.runs) == ([1, 2, 3], 1)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_conditions_on_writes_of_the_same_round_repeat_nothing(seed):
+    leader, rnd = Leader(jobs_max=100), Random(seed)
+    leader.send(ADD)
+    for _ in range(60):
+        key, end = b"%d" % rnd.randrange(8), rnd.choice([b"", b"", b"5", b"\0"])
+        write = rnd.choice([Put(key), Put(b"3"), DeleteRange(key, end), Txn(success=(Put(key),))])
+        leader.send(rnd.choice([add_if_absent(key, write, range_end=end), encode_command(write)]))
+    leader.run(60)
+    assert (len(leader.commands), leader.runs) == (61, leader.object.count)
+
+
+def test_a_store_that_fills_up_repeats_nothing():
+    leader = Leader(jobs_max=100)
+    leader.machine.execute(SetQuota(2_000))
+    leader.send(*[add_if_absent(b"absent", Put(b"%d" % number)) for number in range(40)])
+    leader.run(40)
+    assert 1 < leader.object.count < len(leader.commands) == leader.runs == 40
+
+
+@pytest.mark.parametrize("flips", [1, 2])
+def test_transactions_finish_although_another_client_falsifies_every_prediction(flips):
+    leader, count = Leader(jobs_max=100), 20
+    leader.send(*[add_if_absent(b"key"), ADD] * count)
+    for _ in range(4 * count):
+        if flips == 2:  # every round then predicts that the condition fails
+            leader.machine.execute(Put(b"key"))
+        leader.send(encode_command(DeleteRange(b"key")) if len(leader.machine) else PUT, session=leader.other)
+        leader.run(1)
+    assert leader.answered == list(range(1, 2 * count + 1))
+    assert leader.runs <= 2 * 2 * count
+    assert not any(type(each) is Gap for each in leader.outcomes)
+
+
+def test_a_full_gate_takes_other_sessions_and_reports_what_it_has_dropped():
+    leader = Leader(pending_bytes_max=5 * len(ADD))
+    frames = [leader.send(ADD) for _ in range(10)]
+    leader.send(PUT, session=leader.other)
+    leader.send(ADD, session=leader.other)
+    leader.run(6)
+    assert leader.commands[0] == (leader.other, PUT)
+    assert (leader.object.count, leader.outcomes[-1]) == (7, Gap(leader.session, 11, 7))
+    leader.gate.offer(frames[6:])
+    leader.run(2)
+    assert leader.object.count == 11

@@ -1,0 +1,68 @@
+"""Decides where a round must end, so that a transaction does not make the effects after it stale.
+
+The effect of a transaction applies only if its conditions hold and the store accepts its writes. The leader predicts
+that from the applied state, so a round ends before a condition on a key that the round has written. It also ends after
+a transaction that a full store may refuse.
+
+Other clients' writes pass the gate, and can falsify any prediction. Work that was stale therefore never follows a
+transaction again, and a transaction that was stale ends its round. So no command is stale twice because of another one.
+"""
+
+from paxos_rsm.machines.kv.records import RECORD_BYTES
+from paxos_rsm.machines.kv.store import MultiVersionStore
+from paxos_rsm.machines.kv.types import (
+    Command,
+    DeleteRange,
+    KvError,
+    LeaseKeepAlive,
+    Operation,
+    Put,
+    Range,
+    Txn,
+)
+from paxos_rsm.util.key_ranges import Span, span
+
+
+class Forecast:
+    """What the work of a round may have done to the key-value store so far."""
+
+    def __init__(self, store: MultiVersionStore) -> None:
+        self._free_bytes = store.free_bytes
+        self._keys: set[bytes] = set()
+        self._spans: list[Span] = []
+
+    @property
+    def may_be_full(self) -> bool:
+        return self._free_bytes <= 0
+
+    def knows_conditions(self, txn: Txn) -> bool:
+        """Whether the round leaves the keys in a transaction's conditions as they are in the applied state."""
+        for compare in txn.compare:
+            read = span(compare.key, compare.range_end)
+            written = [*self._spans, *map(span, self._keys)] if compare.range_end else self._spans
+            if compare.key in self._keys or any(_overlap(read, each) for each in written):
+                return False
+        return True
+
+    def add(self, *commands: Command | Operation | KvError) -> None:
+        """Notes the writes of commands. For a transaction, both branches count."""
+        for command in commands:
+            match command:
+                case Put(key, value):
+                    self._keys.add(key)
+                    self._free_bytes -= len(key) + len(value) + RECORD_BYTES
+                case DeleteRange(key, b""):
+                    self._keys.add(key)
+                case DeleteRange(key, range_end):
+                    self._spans.append(span(key, range_end))
+                case Txn(_, success, failure):
+                    self.add(*success, *failure)
+                case Range() | LeaseKeepAlive() | KvError():
+                    pass
+                case _:  # for example, revoking a lease may delete any key
+                    self._spans = [(b"", None)]
+
+
+def _overlap(first: Span, second: Span) -> bool:
+    start = max(first[0], second[0])
+    return all(end is None or start < end for _, end in (first, second))
