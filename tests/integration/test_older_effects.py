@@ -7,7 +7,11 @@ from decimal import Decimal
 from itertools import islice
 from uuid import UUID
 
+import pytest
+
+from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.objects import Folder
+from paxos_rsm.recipes import Counter as ReplicatedCounter
 from tests.compatibility.effect_log.classes import (
     NOON,
     SCALARS,
@@ -19,6 +23,7 @@ from tests.compatibility.effect_log.classes import (
     Depot,
     Job,
     Library,
+    Mails,
     Padded,
     Place,
     Price,
@@ -30,7 +35,7 @@ from tests.compatibility.effect_log.classes import (
 from tests.compatibility.effect_log.record import FOLDER, OBJECTS, STORED_IN, reach_next_digest
 from tests.compatibility.record import unpack
 from tests.integration.clients import DEADLINE_S, client_at
-from tests.integration.command_line import printed
+from tests.integration.command_line import ask, printed
 from tests.integration.test_older_data import started
 from tests.integration.waiting import eventually, same_state
 
@@ -188,3 +193,69 @@ def test_a_healthy_cluster_keeps_its_values_and_timers(new_cluster, tmp_path):
     assert dump_of(cluster, "shop")["state"] == {"sold": 6}
     check_no_alarm(cluster)
     assert not any("level=error" in log for log in cluster.logs().values())
+
+
+def quarantines(cluster):
+    """Returns the lines in which ``doctor`` reports a quarantine."""
+    lines = ask(cluster, "doctor", *TIMEOUT).stdout.decode().splitlines()
+    assert lines
+    return [line for line in lines if "quarantined" in line]
+
+
+def check_quarantined(cluster):
+    for server in cluster:
+        with client_at(server.endpoint) as client:
+            mails = client.object(Mails, "mails")
+            with pytest.raises(PaxosRsmError, match="quarantined"):
+                mails.put("refused")
+            with pytest.raises(PaxosRsmError, match="quarantined"):
+                mails.size()
+    assert any("mails" in line for line in quarantines(cluster))
+
+
+def check_last_whole_state(dump):
+    assert dump["state"]["waiting"] == {"0": [{"id": 3, "item": "c", "priority": 0, "attempt": 0}]}
+    assert dump["state"]["taken"] == {
+        "1": [{"id": 1, "item": "a", "priority": 1, "attempt": 1}, 1],
+        "2": [{"id": 2, "item": "b", "priority": 1, "attempt": 1}, 2],
+    }
+    assert [timer["arguments"] for timer in dump["timers"]] == [{"id": 1}, {"id": 2}]
+    assert (dump["state"]["made"], dump["timers_made"]) == (3, 2)
+
+
+@pytest.mark.parametrize(("repair", "size", "first"), [("load", 3, "c"), ("delete", 0, "new")])
+def test_a_poisoned_queue_is_quarantined_until_it_is_repaired(new_cluster, tmp_path, repair, size, first):
+    cluster = opened("poisoned", new_cluster, tmp_path)
+    client = cluster.client(timeout_s=DEADLINE_S)
+    mails, sent = client.object(Mails, "mails"), client.object(ReplicatedCounter, "sent")
+
+    # The transaction with the bad effect has also written the key `last`, and added 2 to the counter's 5.
+    keys = {b"first": b"kept", b"batch": b"taken", b"last": b"logged"}
+    assert keys_of(client) == keys
+    assert sent.add(1) == 8
+    client.put("new", "value")
+    reach_next_digest(client)
+    check_quarantined(cluster)
+    check_last_whole_state(dump := dump_of(cluster, "mails"))
+
+    for from_snapshot in (False, True):
+        restart(cluster, from_snapshot=from_snapshot)
+        check_quarantined(cluster)
+        assert dump_of(cluster, "mails") == dump
+
+    if repair == "load":
+        file = tmp_path / "mails.json"
+        file.write_text(json.dumps(dump))
+        printed(cluster, "object", "load", "mails", str(file), *TIMEOUT)
+        assert dump_of(cluster, "mails") == dump
+    else:
+        printed(cluster, "object", "delete", "mails", *TIMEOUT)
+    assert mails.put("new") == size + 1
+
+    restart(cluster, from_snapshot=False)
+    assert mails.size() == size + 1
+    assert mails.take(YEARS_S).item == first
+    assert keys_of(client) == keys | {b"new": b"value"}
+    assert sent.read() == 8
+    check_no_alarm(cluster)
+    assert not quarantines(cluster)

@@ -14,6 +14,7 @@ import attrs
 import pydantic
 
 from paxos_rsm.objects import Events, Leased, Replicated, Retired, command, query
+from paxos_rsm.recipes import Queue
 
 SHOP_VERSION = "SHOP_VERSION"
 """The environment variable that selects an earlier version of ``Shop`` during the recording."""
@@ -304,3 +305,7 @@ class Shop(Replicated):
         if _shop_version < 3:
             self.vouchers[self.sold] = "voucher"
         return self.sold
+
+
+class Mails(Queue[str]):
+    pass

@@ -5,16 +5,27 @@
 Never record the data again with later code: that would hide the changes that the data must find.
 """
 
+import asyncio
 import sys
 import tarfile
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 
-from paxos_rsm import Op
+from paxos_rsm import AsyncClient, Compare, Op, UnknownOutcome
 from paxos_rsm.objects import Folder
+from paxos_rsm.recipes import Counter
 from paxos_rsm.testing import LocalCluster
-from tests.compatibility.effect_log.classes import DELAY_S, SCALARS, SHOP_VERSION, Depot, Library, Shop
+from tests.compatibility.effect_log.classes import (
+    DELAY_S,
+    SCALARS,
+    SHOP_VERSION,
+    YEARS_S,
+    Depot,
+    Library,
+    Mails,
+    Shop,
+)
 from tests.compatibility.object_log.record import anonymous
 from tests.integration.clients import DEADLINE_S
 from tests.integration.command_line import printed
@@ -25,6 +36,7 @@ STORED_IN = ("both", "log", "snapshot")
 """The names of the depots, also in the folder. All get the same calls, and a name says where their effects are."""
 OBJECTS = {
     "healthy": {**dict.fromkeys(STORED_IN, Depot), "depots/": Depot, "library": Library, "shop": Shop},
+    "poisoned": {"mails": Mails, "sent": Counter},
 }
 
 
@@ -79,8 +91,45 @@ def record_healthy(cluster, client):
     assert not any("level=error" in each for each in cluster.logs().values())
 
 
+async def poison(endpoints):
+    """Makes the leader log an effect that increments ``made``, and then appends to a deque that no longer exists."""
+    async with AsyncClient(endpoints, timeout_s=10) as client:
+        mails, sent = client.object(Mails, "mails"), client.object(Counter, "sent")
+        take = Op.call(mails, Mails.take, YEARS_S)
+        # When the duplicate fails its condition, the leader's child also undoes the second call of the original.
+        twice = [
+            client.txn([Compare.missing("batch")], [Op.put("batch", "taken"), take, take]) for _ in range(2)
+        ]
+        assert list(map(bool, await asyncio.gather(*twice))) == [True, False]
+        put = Op.call(mails, Mails.put, "d", 1)
+        with suppress(UnknownOutcome):
+            await client.txn([], [put, Op.put("last", "logged"), Op.call(sent, Counter.add, 2)])
+
+
+def record_poisoned(cluster, client):
+    cluster.start()
+    client.put("first", "kept")
+    client.object(Counter, "sent").add(5)
+    for item, priority in (("a", 1), ("b", 1), ("c", 0)):
+        client.object(Mails, "mails").put(item, priority)
+    asyncio.run(poison(cluster.endpoints))
+
+    def has_each_died_twice():
+        """Restarts dead servers, because the last one may need a majority to learn of the effect."""
+        for server in cluster:
+            if not server.running:
+                deaths[server.name] += "KeyError" in server.log()
+                server.log_path.unlink()
+                server.start()
+        return min(deaths.values()) >= 2
+
+    deaths = dict.fromkeys(cluster.names, 0)
+    eventually(has_each_died_twice, "repeated KeyError on every server")
+    cluster.kill()
+
+
 def main(name):
-    record = {"healthy": record_healthy}[name]
+    record = {"healthy": record_healthy, "poisoned": record_poisoned}[name]
     with closing(LocalCluster(3, objects=OBJECTS[name], options={"log-segment-bytes": 64 << 10})) as cluster:
         record(cluster, cluster.client(timeout_s=DEADLINE_S))
         members = cluster.directory / "initial-cluster"
