@@ -2,11 +2,13 @@
 
 import ctypes
 import logging
+import multiprocessing
 import os
 import resource
 import signal
 import time
 import uuid
+import weakref
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -55,6 +57,34 @@ class Risky(Replicated):
     def log_field(self, kind: str) -> None:
         logging.getLogger("shop").warning("a field with %s", kind, extra={"field": FIELDS[kind]})
 
+    @command
+    def terminate_a_child(self) -> int:
+        child = _waiting_child()
+        child.terminate()
+        child.join()
+        return child.exitcode
+
+    @command
+    def crash_beside_a_child(self, pid_file: str) -> None:
+        Path(pid_file).write_text(str(_waiting_child().pid))
+        os._exit(3)
+
+    @command
+    def litter(self) -> int:
+        return self.litter_in_query()
+
+    @query
+    def litter_in_query(self) -> int:
+        """Builds a large cycle, and returns how many of those are in memory."""
+        cycle = Cycle()
+        cycle.parts = [[cycle] for _ in range(250_000)]
+        CYCLES.add(cycle)
+        return len(CYCLES)
+
+    @command
+    def set_text(self, number: int, size: int) -> None:
+        self.texts[number] = "x" * size
+
     @query
     def get(self, key: str) -> int:
         return self.totals.get(key, 0)
@@ -66,6 +96,42 @@ class Risky(Replicated):
     @query
     def spin(self) -> None:
         _loop()
+
+
+class Cycle:
+    pass
+
+
+CYCLES = weakref.WeakSet()
+
+
+def _waiting_child():
+    child = multiprocessing.get_context("fork").Process(target=signal.pause)
+    child.start()
+    return child
+
+
+@dataclass(frozen=True)
+class Fuse:
+    """Ends any process but the server that decodes it, once the marker file exists. Each end adds a byte to that."""
+
+    marker: str
+    server: int
+
+    def __post_init__(self):
+        if Path(self.marker).exists() and os.getpid() != self.server:
+            with open(self.marker, "a") as file:
+                file.write("x")
+            os._exit(4)
+
+
+class Unloadable(Replicated):
+    fuses: list[Fuse]
+
+    @command
+    def add(self, marker: str, server: int) -> int:
+        self.fuses.append(Fuse(marker, server))
+        return len(self.fuses)
 
 
 def _loop():

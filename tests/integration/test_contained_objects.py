@@ -21,8 +21,10 @@ from paxos_rsm.errors import ClientError, CommandFailed
 from paxos_rsm.lab import chaos
 from paxos_rsm.lab.chaos.workload import Rates
 from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.objects.machine.operations import DELETE, DUMP, load_calls
+from paxos_rsm.objects.methods import RETURNED
 from tests.forms import short_or_long
-from tests.integration.bad_calls import FIELDS, Risky, descendants, is_running
+from tests.integration.bad_calls import FIELDS, Risky, Unloadable, descendants, is_running
 from tests.integration.clients import DEADLINE_S
 from tests.integration.conftest import ROOT
 from tests.integration.waiting import eventually, same_state, status_now
@@ -182,6 +184,54 @@ def test_commands_run_after_any_process_of_the_executor_was_killed(new_cluster):
 
 def test_a_call_whose_process_is_killed_once_runs_again(limited, tmp_path):
     assert risky_in(limited).die_once(str(tmp_path / "died")) == 1
+
+
+def test_a_command_can_terminate_its_child(limited):
+    assert risky_in(limited).terminate_a_child() == -signal.SIGTERM
+
+
+def test_the_child_of_a_crashed_command_ends_too(limited, tmp_path):
+    with pytest.raises(CommandFailed, match="exit code 3"):
+        risky_in(limited).crash_beside_a_child(str(tmp_path / "pid"))
+    eventually(lambda: not is_running((tmp_path / "pid").read_text()), "end of the child")
+
+
+@pytest.mark.parametrize("method", [Risky.litter, Risky.litter_in_query])
+def test_cyclic_garbage_is_collected(limited, method):
+    risky = risky_in(limited)
+    assert max(risky.call(method) for _ in range(8)) < 5
+
+
+def test_an_object_that_has_grown_to_the_limit_can_be_restarted_reloaded_and_shrunk(new_cluster):
+    cluster = new_cluster(1, objects=OBJECTS, options=LIMITS | {"object-memory-bytes": "24MiB"})
+    cluster.start()
+    client, risky = cluster.client(timeout_s=DEADLINE_S), risky_in(cluster)
+    with pytest.raises(CommandFailed, match="--object-memory-bytes"):
+        any(risky.set_text(number, 200_000) for number in range(1_000))
+    sizes = risky.sizes()
+    cluster.restart()
+    risky.set_text(1, 0)
+    dump = client.query(b"\0risky\0" + DUMP)[1:].decode()
+    for call in (DELETE, *load_calls(dump)):
+        assert client.submit(b"\0risky\0" + call).startswith(RETURNED)
+    risky.set_text(2, 0)
+    assert risky.sizes() == sizes
+
+
+def test_an_object_that_no_worker_can_load_fails_alone_and_can_be_deleted(new_cluster, tmp_path):
+    cluster = new_cluster(1, objects=OBJECTS | {"bad": "tests.integration.bad_calls:Unloadable"})
+    cluster.start()
+    client, marker, calls = cluster.client(timeout_s=DEADLINE_S), tmp_path / "ends", 40
+    bad = client.object(Unloadable, "bad")
+    bad.add(str(marker), cluster["n1"].pid)
+    marker.touch()
+    for total in range(1, calls):
+        with pytest.raises(CommandFailed, match="loading"):
+            bad.add("/absent", 0)
+        assert client.object(Risky, "risky").add("a") == total
+    assert len(marker.read_text()) < calls  # the starts back off
+    client.submit(b"\0bad\0" + DELETE)
+    assert bad.add("/absent", 0) == 1
 
 
 def count_until(stop, cluster, recorder, number):

@@ -29,6 +29,7 @@ from paxos_rsm.objects.machine.stored_object import framed, unframed
 from paxos_rsm.objects.methods import RETURNED, refusal
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.containers import ANYTHING, NodeLocation, TrackedDict
+from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.effects import Effect, PatchWriter
 from paxos_rsm.objects.state.journal import Journal, Mutation, View
 from paxos_rsm.objects.state.shapes import Shape, encodable, encoder_of, pieces
@@ -204,6 +205,8 @@ class ObjectFolder(ObjectMachine):
             self._journal.assign(self._journal, "deletes", effect.deletes)  # also keeps a new object
 
         if effect.name:
+            if self._edition >= Edition.EXACT:  # earlier, an undone transaction still counted its timers
+                self._note_object(effect.name)
             self._run_on(effect.name, patch_object)
         elif effect.timers_made > vars(self.object)[TIMERS_MADE]:
             self._set_timer_count(effect.timers_made)

@@ -18,7 +18,7 @@ BALLOTS = count(1)
 
 def effects_of(machine, work, caller=None, seed=1, *, is_one_frame=True):
     """Returns the effects of commands or timeouts. The machine stays as it is."""
-    joined = range(1, len(work)) if is_one_frame else ()
+    joined = [*range(1, len(work))] if is_one_frame else ()
     found, start = [], RoundStart((next(BALLOTS), 1, 1), machine.time_ms, seed, 1 << 30, joined)
     machine.begin_round(
         [Work(each, caller) for each in work], start, lambda effects, _: found.extend(effects)

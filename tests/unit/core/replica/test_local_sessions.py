@@ -413,3 +413,14 @@ def test_frames_of_a_session_leave_in_order_whatever_waits(crowded, seed):
             for pending in list(session.pending)[: len(session.pending) - session.postponed]:
                 crowded.applied(Executed(session.session, pending.first_seq, [b"r"], pending.end_seq))
     assert (crowded.pending_bytes, crowded.sent_bytes) == (0, 0)
+
+
+@pytest.mark.parametrize(("answered", "is_finished"), [((1, 2, 3), True), ((1, 2), False), ((1, 3), False)])
+def test_a_frame_that_the_leader_splits_is_kept_until_each_command_has_a_result(
+    sessions, answered, is_finished
+):
+    session, _ = opened(sessions)
+    session.submit(b"frame", 1, 3)
+    for seq in answered:
+        sessions.applied(Executed(NUMBER, seq, [b"result"], seq + 1))
+    assert (not session.pending) is is_finished

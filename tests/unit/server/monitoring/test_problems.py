@@ -454,3 +454,13 @@ def test_the_objects_count_twice_toward_the_memory():
     assert remedies(256) == []
     assert "--quota-backend-bytes 511MiB" in remedies(257)[0]
     assert "shrink the objects" in remedies(1024)[0]
+
+
+def test_objects_near_the_limit_of_the_executor_are_one_warning():
+    def problems(limit_mib):
+        sizes = {"objects_bytes": 70 << 20, "object_memory_bytes": limit_mib << 20}
+        return problems_of([server(number, **sizes) for number in (1, 2, 3)], NOW)
+
+    assert problems(0) == problems(200) == []
+    [problem] = problems(100)
+    assert "--object-memory-bytes" in problem.remedy
