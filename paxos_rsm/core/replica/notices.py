@@ -58,6 +58,7 @@ class Notices:
             return notice
         return [time, *map(Timeout._make, lowest.items())]
 
-    def for_leader(self) -> list[Timeout]:
-        """Returns the notice to send before commands. Forms that may exceed a frame are left to the leader's gate."""
-        return [each for each in self.make() if not (isinstance(each, NewForm) and each.split)]
+
+def for_leader(notice: list[Timeout]) -> list[Timeout]:
+    """Returns a notice without the forms that may exceed a frame. The leader's gate logs those itself."""
+    return [each for each in notice if not (isinstance(each, NewForm) and each.split)]

@@ -40,7 +40,7 @@ from paxos_rsm.core.replica.forked_logs import LogForked, LogSamples
 from paxos_rsm.core.replica.gate import Gate
 from paxos_rsm.core.replica.local_sessions import Attachment, LocalSessions, SessionSink, expired_message
 from paxos_rsm.core.replica.member_requests import MemberRequests
-from paxos_rsm.core.replica.notices import Notices
+from paxos_rsm.core.replica.notices import Notices, for_leader
 from paxos_rsm.core.replica.padding import Padding
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.core.replica.surroundings import Peers
@@ -438,7 +438,7 @@ class Replica:
         self._time_is_due = False
         # With a full queue, these frames are left from an earlier turn, which has put a notice before them.
         if self.notices is not None and not self._queue_is_full:
-            local.outgoing.insert(0, timeouts_frame(self.notices.for_leader()))
+            local.outgoing.insert(0, timeouts_frame(for_leader(self.notices.make())))
         taken = self._propose(local.outgoing)
         self._queue_is_full = taken < len(local.outgoing)
         del local.outgoing[:taken]
