@@ -65,9 +65,9 @@ class Risky(Replicated):
         return child.exitcode
 
     @command
-    def crash_beside_a_child(self, pid_file: str) -> None:
+    def fail_beside_a_child(self, how: str, pid_file: str) -> None:
         Path(pid_file).write_text(str(_waiting_child().pid))
-        os._exit(3)
+        BAD[how]()
 
     @command
     def litter(self) -> int:
@@ -80,6 +80,10 @@ class Risky(Replicated):
         cycle.parts = [[cycle] for _ in range(250_000)]
         CYCLES.add(cycle)
         return len(CYCLES)
+
+    @command
+    def remove_text(self, number: int) -> None:
+        del self.texts[number]
 
     @command
     def set_text(self, number: int, size: int) -> None:
@@ -165,6 +169,7 @@ BAD = {
     "hog": lambda: [bytearray(1 << 20) for _ in range(10_000)],
     "exit": lambda: os._exit(3),
     "crash": _crash,
+    "raise": lambda: 1 / 0,
 }
 
 

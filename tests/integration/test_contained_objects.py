@@ -190,9 +190,10 @@ def test_a_command_can_terminate_its_child(limited):
     assert risky_in(limited).terminate_a_child() == -signal.SIGTERM
 
 
-def test_the_child_of_a_crashed_command_ends_too(limited, tmp_path):
-    with pytest.raises(CommandFailed, match="exit code 3"):
-        risky_in(limited).crash_beside_a_child(str(tmp_path / "pid"))
+@pytest.mark.parametrize(("how", "cause"), [("exit", "exit code 3"), ("raise", "ZeroDivisionError")])
+def test_the_child_of_a_failed_command_ends_too(limited, tmp_path, how, cause):
+    with pytest.raises(CommandFailed, match=cause):
+        risky_in(limited).fail_beside_a_child(how, str(tmp_path / "pid"))
     eventually(lambda: not is_running((tmp_path / "pid").read_text()), "end of the child")
 
 
@@ -206,11 +207,15 @@ def test_an_object_that_has_grown_to_the_limit_can_be_restarted_reloaded_and_shr
     cluster = new_cluster(1, objects=OBJECTS, options=LIMITS | {"object-memory-bytes": "24MiB"})
     cluster.start()
     client, risky = cluster.client(timeout_s=DEADLINE_S), risky_in(cluster)
-    with pytest.raises(CommandFailed, match="--object-memory-bytes"):
-        any(risky.set_text(number, 200_000) for number in range(1_000))
-    sizes = risky.sizes()
+    for number in range(300):
+        with suppress(CommandFailed):
+            risky.set_text(number, 200_000)
+    assert 12 << 20 < risky.sizes()[0] * 200_000 < 24 << 20
     cluster.restart()
-    risky.set_text(1, 0)
+    with pytest.raises(CommandFailed, match="--object-memory-bytes"):
+        risky.fill(300, 200_000)
+    risky.remove_text(1)
+    sizes = risky.sizes()
     dump = client.query(b"\0risky\0" + DUMP)[1:].decode()
     for call in (DELETE, *load_calls(dump)):
         assert client.submit(b"\0risky\0" + call).startswith(RETURNED)

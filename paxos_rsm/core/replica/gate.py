@@ -111,11 +111,19 @@ class Gate:
             needs_effect = any(map(self._machine.needs_effect, frame.commands))
             if frame.timeouts:
                 self._admit_timeouts(frame.timeouts)
-            elif frame.session and (needs_effect or frame.session in self._commands):
+            elif (
+                frame.session
+                and (needs_effect or frame.session in self._commands)
+                and not self._is_executed(frame)
+            ):
                 self._hold(frame, needs_effect)
             else:
                 self._passed.append(data)
         return len(frames)
+
+    def _is_executed(self, frame: Frame) -> bool:
+        """Whether a frame only needs its results. It stays whole, because servers of 0.3 wait for that outcome."""
+        return frame.first_seq < frame.first_seq + len(frame.commands) <= self._next_seq(frame.session)
 
     def _admit_timeouts(self, timeouts: Sequence[Timeout]) -> None:
         """Takes the time from a notice, or holds the timeouts of objects. Those of the store's leases pass."""
@@ -132,7 +140,7 @@ class Gate:
         """Holds the commands of a frame. A full gate drops them, and reports the gap after the session's others."""
         session = frame.session
         if session not in self._commands:
-            self._commands[session] = HeldCommands(session, self._settings.frame_bytes_max // 2)
+            self._commands[session] = HeldCommands(session, self._settings.frame_bytes_max * 3 // 4)
             self.held_sessions[session] = None
         held = self._commands[session]
         if frame.commands and self._has_capacity(is_first=not held or frame.first_seq < held.first_seq):

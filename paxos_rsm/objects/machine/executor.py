@@ -1,9 +1,10 @@
 """The executor: runs a round of calls ahead of the log, records their effects, and undoes their changes."""
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from enum import IntEnum
+from functools import partial
 from itertools import pairwise
 from typing import Any, Protocol, TypeAlias
 
@@ -13,11 +14,13 @@ from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.effects import RoundStart, StateVersion
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.objects.state.containers import ENCODE
+from paxos_rsm.objects.state.effects import DECODE_EFFECT, DELETE, WITH_VALUE
 
 SHARED = b"\1"
 """In place of the effect of a call whose changes and answer are in the effect of an earlier call of its frame."""
 WHOLE_BATCH = -2
 """In place of the index of a job, while the effect of a batch is encoded. Any of its calls may be too large."""
+FULL = "would add to an object that has reached --object-memory-bytes"
 
 
 class Speculated(Protocol):
@@ -34,6 +37,7 @@ class Speculated(Protocol):
     def compute(
         self, call: bytes | Timeout, version: StateVersion, time_ms: int, seed: Position, stopped: str
     ) -> tuple[bytes, int]: ...
+    def size(self) -> tuple[int, int]: ...
     def can_batch(self, call: bytes | Timeout) -> bool: ...
     def compute_batch(
         self, calls: Iterable[bytes], version: StateVersion, time_ms: int, seed: Position
@@ -84,6 +88,8 @@ class Speculation:
         self._objects = objects
         self._on_job = on_job
         self._begun: dict[str, Speculated] = {}
+        self.full: Collection[str] = ()
+        """The objects that calls may not enlarge."""
 
     def run(self, jobs: Sequence[Job], start: RoundStart, seconds_max: float = float("inf")) -> list[Ran]:
         """Runs jobs until their effects exceed ``start.bytes_max`` or the time is up. Passes on a MemoryError."""
@@ -99,7 +105,7 @@ class Speculation:
         while (index := len(ran)) < len(jobs):
             version = *start.version[:2], start.version[2] + index  # the same ballot, a later number
             seed = Position(start.seed, index << 32)  # the low bits count the calls of a job or batch
-            if index + 1 < len(jobs) and jobs[index + 1].joins and not jobs[index].stopped:
+            if index + 1 < len(jobs) and jobs[index + 1].joins and not (jobs[index].stopped or self.full):
                 ran += self._run_batch(jobs, index, deadline, version, start.time_ms, seed)
             else:
                 self._on_job(index)
@@ -122,7 +128,12 @@ class Speculation:
             if name not in marks:
                 marks[name] = self._begin(name)
             call_seed = Position(seed.slot, seed.index + index)
-            effect, outcome = self._objects[name].compute(call, version, time_ms, call_seed, job.stopped)
+            machine = self._objects[name]
+            compute = partial(machine.compute, call, version, time_ms, call_seed)
+            if name in self.full and isinstance(call, bytes) and not job.stopped:
+                effect, outcome = _without_growth(machine, compute)
+            else:
+                effect, outcome = compute(job.stopped)
             effects.append(effect)
             if outcome != Outcome.RETURNED:
                 break
@@ -163,6 +174,20 @@ class Speculation:
         ran = [Ran(SHARED, answer[0], each) for answer, each in zip(answers, seconds, strict=True)]
         ran[0].effect = effect
         return ran
+
+
+def _without_growth(machine: Speculated, compute: Callable[[str], tuple[bytes, int]]) -> tuple[bytes, int]:
+    """Computes the effect of a call, or that of its failure if the call enlarges its object."""
+    mark, (_, size_bytes) = machine.begin(), machine.size()
+    conditional, outcome = compute("")
+    effect = DECODE_EFFECT(msgspec.msgpack.decode(conditional)[-1])
+    mutations = [mutation for patch in effect.patches if patch.path for mutation, _, _ in patch.steps]
+    # The size is estimated from a sample, so a removal may seem to raise it.
+    removes = effect.deletes or mutations.count(DELETE) >= max(sum(map(mutations.count, WITH_VALUE)), 1)
+    if removes or machine.size()[1] <= size_bytes:
+        return conditional, outcome
+    machine.end(mark, undo=True)
+    return compute(FULL)
 
 
 def separate(jobs: Iterable[Job]) -> None:

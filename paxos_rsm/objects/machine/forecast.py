@@ -8,6 +8,8 @@ Other clients' writes pass the gate, and can falsify any prediction. Work that w
 transaction again, and a transaction that was stale ends its round. So no command is stale twice because of another one.
 """
 
+from bisect import bisect_left, insort
+
 from paxos_rsm.machines.kv.records import RECORD_BYTES
 from paxos_rsm.machines.kv.store import MultiVersionStore
 from paxos_rsm.machines.kv.types import (
@@ -22,13 +24,16 @@ from paxos_rsm.machines.kv.types import (
 )
 from paxos_rsm.util.key_ranges import Span, span
 
+SPANS_MAX = 16
+"""Number of deleted ranges above which every condition ends the round, because each is compared with all of them."""
+
 
 class Forecast:
     """What the work of a round may have done to the key-value store so far."""
 
     def __init__(self, store: MultiVersionStore) -> None:
         self._free_bytes = store.free_bytes
-        self._keys: set[bytes] = set()
+        self._keys: list[bytes] = []  # sorted
         self._spans: list[Span] = []
 
     @property
@@ -39,8 +44,9 @@ class Forecast:
         """Whether the round leaves the keys in a transaction's conditions as they are in the applied state."""
         for compare in txn.compare:
             read = span(compare.key, compare.range_end)
-            written = [*self._spans, *map(span, self._keys)] if compare.range_end else self._spans
-            if compare.key in self._keys or any(_overlap(read, each) for each in written):
+            nearest = bisect_left(self._keys, compare.key)
+            written = [*self._spans, *map(span, self._keys[nearest : nearest + 1])]
+            if any(_overlap(read, each) for each in written):
                 return False
         return True
 
@@ -49,11 +55,11 @@ class Forecast:
         for command in commands:
             match command:
                 case Put(key, value):
-                    self._keys.add(key)
+                    insort(self._keys, key)
                     self._free_bytes -= len(key) + len(value) + RECORD_BYTES
                 case DeleteRange(key, b""):
-                    self._keys.add(key)
-                case DeleteRange(key, range_end):
+                    insort(self._keys, key)
+                case DeleteRange(key, range_end) if len(self._spans) < SPANS_MAX:
                     self._spans.append(span(key, range_end))
                 case Txn(_, success, failure):
                     self.add(*success, *failure)

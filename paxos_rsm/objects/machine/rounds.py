@@ -25,7 +25,7 @@ OF_FORM = 0
 
 
 class EffectPart(msgspec.Struct, array_like=True):
-    """A part of a large effect or form. The last one stands for the whole, and the object keeps the others until then."""
+    """A part of a large effect or form. The object keeps the parts until the last one, which stands for the whole."""
 
     object: str
     round: StateVersion

@@ -590,7 +590,7 @@ def _of_objects(answering: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, .
     for server in answering:
         if server.objects_bytes > OBJECTS_SHARE_MAX * server.object_memory_bytes > 0:
             name, limit = server.status.name, human_bytes(server.object_memory_bytes)
-            text = f"the objects use about {human_bytes(server.objects_bytes)}, and commands fail at {limit} on {name}"
+            text = f"the objects use about {human_bytes(server.objects_bytes)}, close to the limit of {limit} on {name}"
             yield "PaxosObjectsFail", name, text, "Shrink the objects, or raise `--object-memory-bytes`"
             return
 

@@ -186,6 +186,8 @@ class ContainedExecutor(Executor):
         outcomes = DECODE_OUTCOMES(memoryview(data)[1:])
         if not 0 < len(outcomes) <= len(jobs):
             raise msgspec.DecodeError(f"{len(outcomes)} outcomes for {len(jobs)} jobs")
+        if data.startswith(worker.LAST_OUTCOMES):  # a failed command may have left processes behind
+            self._stop_worker()
         return outcomes
 
     def _watch(self, deadline: asyncio.Timeout, asked_at: float, kind: JobKind) -> None:

@@ -13,7 +13,6 @@ import json
 import logging
 import mmap
 import os
-import resource
 import select
 import signal
 import socket
@@ -22,7 +21,6 @@ import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from struct import Struct
 from threading import Lock
 from typing import NamedTuple
@@ -31,21 +29,20 @@ import msgspec
 
 from paxos_rsm.objects.machine.copies import DECODE_REQUEST, Machines, ObjectCopies
 from paxos_rsm.objects.machine.executor import JobKind, Speculation
-from paxos_rsm.objects.state.stack import LARGE_STACK
+from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.server.objects.garbage import PYTHON_THRESHOLDS
+from paxos_rsm.server.objects.worker_memory import WorkerMemory
 from paxos_rsm.util.system import descriptors
 
 LENGTH = Struct(">Q")
 """Precedes each message between server and worker."""
-LOG_RECORD, OUTCOMES = b"l", b"o"
-"""The first byte of the worker's messages."""
+LOG_RECORD, OUTCOMES, LAST_OUTCOMES = b"l", b"o", b"e"
+"""The first byte of the worker's messages. After LAST_OUTCOMES, the server replaces the worker."""
 ROUND_S = 0.05
 """Seconds after which a round takes no further call, so that its first callers get their answers."""
 NO_JOB = -1
 LOADING = -3
 """In place of the index of a job, while the worker brings its copy up to date."""
-HEADROOM_SHARE = 8
-"""After a load, commands get at least 1/HEADROOM_SHARE of the memory limit, so that they can shrink a full object."""
 
 log = logging.getLogger(__name__)
 
@@ -183,7 +180,7 @@ def _work(
     forwarding = _Forwarding(send)
     logging.getLogger().handlers[:] = [forwarding]
     try:
-        memory, copies = _MemoryLimit(memory_bytes), ObjectCopies(objects)
+        memory, copies = WorkerMemory(memory_bytes), ObjectCopies(objects)
         speculation, is_load = Speculation(objects, progress.begin), False
         while True:
             data = receive()
@@ -198,17 +195,27 @@ def _work(
                 gc.collect()  # Python postpones full collections in proportion to the survivors of the last one
                 memory.leave_headroom()
             is_load = request.jobs[0].kind is JobKind.LOAD
+            speculation.full = () if is_load else memory.full(objects)
             memory.enforce(not is_load)
             outcomes = speculation.run(request.jobs, request.start, ROUND_S)
             memory.enforce(False)
             progress.begin(NO_JOB)  # a server that is slow to read must not blame the last call
-            send(message(OUTCOMES + msgspec.msgpack.encode(outcomes)))
+            has_orphans = any(each.outcome == Outcome.FAILED for each in outcomes) and _has_children()
+            send(message((LAST_OUTCOMES if has_orphans else OUTCOMES) + msgspec.msgpack.encode(outcomes)))
             del data, request, outcomes  # they may be large
     except MemoryError:
         progress.write(progress.read()._replace(lacks_memory=True))
     except Exception:
         forwarding.is_muted = False
         log.exception("the executor of the objects has failed")
+
+
+def _has_children() -> bool:
+    try:
+        os.waitpid(-1, os.WNOHANG)
+    except ChildProcessError:
+        return False
+    return True
 
 
 def _restore_defaults() -> None:
@@ -225,37 +232,6 @@ def _detach_from_worker(*inherited: int) -> None:
         for each in inherited:
             os.dup2(nothing.fileno(), each, inheritable=False)
     logging.getLogger().handlers[:] = [logging.StreamHandler()]
-
-
-class _MemoryLimit:
-    """Limits the growth of this process while commands run. Whatever they have stored can be loaded. Needs Linux."""
-
-    def __init__(self, memory_bytes: int) -> None:
-        with suppress(MemoryError):
-            LARGE_STACK.run(int)  # its stack is address space, not memory
-        with suppress(OSError):  # the kernel's first choice if memory runs out
-            Path("/proc/self/oom_score_adj").write_text("1000")
-        self._inherited = resource.getrlimit(resource.RLIMIT_AS)
-        self._empty_bytes = _address_space_bytes()
-        self._configured_bytes = self._allowed_bytes = memory_bytes
-
-    def leave_headroom(self) -> None:
-        """Raises the limit above what a load has used, but at most to twice the configured size."""
-        wanted_bytes = _address_space_bytes() - self._empty_bytes + self._configured_bytes // HEADROOM_SHARE
-        self._allowed_bytes = min(max(wanted_bytes, self._configured_bytes), 2 * self._configured_bytes)
-
-    def enforce(self, is_on: bool) -> None:
-        (soft, hard), limit = self._inherited, self._empty_bytes + self._allowed_bytes
-        if self._empty_bytes and (soft == resource.RLIM_INFINITY or limit < soft):
-            resource.setrlimit(resource.RLIMIT_AS, (limit if is_on else soft, hard))
-
-
-def _address_space_bytes() -> int:
-    """Returns the size of this process, or 0 if it is unknown."""
-    try:
-        return int(Path("/proc/self/statm").read_text().split()[0]) * mmap.PAGESIZE
-    except OSError:
-        return 0
 
 
 class _Forwarding(logging.Handler):

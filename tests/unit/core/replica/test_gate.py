@@ -344,3 +344,12 @@ def test_a_full_gate_takes_other_sessions_and_reports_what_it_has_dropped():
     leader.gate.offer(frames[6:])
     leader.run(2)
     assert leader.object.count == 11
+
+
+def test_an_executed_frame_is_answered_whole_for_servers_that_cannot_join_results():
+    leader = Leader(jobs_max=300)
+    frame = leader.send(*[ADD] * 300)
+    leader.run(20)
+    leader.gate.offer([frame])
+    leader.run(1)
+    assert len(leader.outcomes[-1].results) == leader.runs == 300
