@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from paxos_rsm._proto import kv_pb2 as pb
     from paxos_rsm.wire.codes import RpcError
 
-PACKAGE = "paxos_rsm.v1"
-
 
 async def ask(endpoint: str, method: str, timeout_s: float, /, **fields: Any) -> Any:
     """Returns the answer of one server. Raises ClientError with the server's message."""
@@ -33,11 +31,11 @@ async def ask_each(
 ) -> dict[str, Any]:
     """Calls all ``endpoints`` at the same time. Returns the answer or the ClientError of each, in their order."""
     from paxos_rsm.client.transport import calls
-    from paxos_rsm.core.codec.services import message_types
+    from paxos_rsm.rpc.services import message_types, path_of
     from paxos_rsm.wire.codes import RpcError
 
     request_type, answer_type = message_types(method)
-    path = f"/{PACKAGE}.{method}"
+    path = path_of(method)
     answers = await calls.ask_each(endpoints, path, request_type(**fields), answer_type, timeout_s)
     return {
         endpoint: error_from(answer, endpoint, method, timeout_s) if isinstance(answer, RpcError) else answer

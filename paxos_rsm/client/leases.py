@@ -15,12 +15,13 @@ from paxos_rsm.client.undoable import UndoableCommand
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.locking.kept_alive import KeptAlive
 from paxos_rsm.locking.lease_ids import with_lease_id
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.arguments import checked_timeout
 from paxos_rsm.util.clean_up import UNDO_S
 from paxos_rsm.util.steady_clock import steady_s
 
-TIME_TO_LIVE = "/paxos_rsm.v1.Lease/LeaseTimeToLive"
-LEASES = "/paxos_rsm.v1.Lease/LeaseLeases"
+TIME_TO_LIVE = path_of("Lease/LeaseTimeToLive")
+LEASES = path_of("Lease/LeaseLeases")
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,16 +17,16 @@ from google.protobuf.message import Message
 from paxos_rsm._proto import admin_pb2, maintenance_pb2
 from paxos_rsm._proto import cluster_pb2 as pb
 from paxos_rsm.client.transport.calls import Calls, ask_each, ask_one
-from paxos_rsm.client.transport.credentials import STATUS
 from paxos_rsm.client.transport.endpoints import endpoints_of_members
 from paxos_rsm.client.transport.failures import error_of
 from paxos_rsm.errors import InvalidArgument, Unavailable
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
 
 T = TypeVar("T")
 
-SERVICE = "/paxos_rsm.v1.Cluster/"
-MOVE_LEADER = "/paxos_rsm.v1.Maintenance/MoveLeader"
+STATUS = path_of("Admin/Status")
+MOVE_LEADER = path_of("Maintenance/MoveLeader")
 
 NOT_LEADER = "etcdserver: not leader"
 DONE_ALREADY = {
@@ -128,7 +128,7 @@ async def list_members(calls: Calls, timeout_s: float) -> list[Member]:
 
 async def _list(calls: Calls, timeout_s: float) -> pb.MemberListResponse:
     request = pb.MemberListRequest(linearizable=True)
-    return await calls.ask(f"{SERVICE}MemberList", request, pb.MemberListResponse, timeout_s)
+    return await calls.ask(path_of("Cluster/MemberList"), request, pb.MemberListResponse, timeout_s)
 
 
 async def member_names(calls: Calls, timeout_s: float) -> list[tuple[str, int]]:
@@ -204,7 +204,11 @@ async def _request_change(calls: Calls, method: str, timeout_s: float, **fields:
     attempts: list[None] = []
     try:
         return await calls.ask(
-            SERVICE + method, request, answer_type, timeout_s, on_attempt=lambda: attempts.append(None)
+            path_of(f"Cluster/{method}"),
+            request,
+            answer_type,
+            timeout_s,
+            on_attempt=lambda: attempts.append(None),
         )
     except InvalidArgument as refusal:
         if len(attempts) == 1 or str(refusal) != DONE_ALREADY.get(method):

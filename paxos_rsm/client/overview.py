@@ -12,8 +12,9 @@ from paxos_rsm.client.core import ClientCore
 from paxos_rsm.client.members import Member, MemberStatus, from_message, status_of
 from paxos_rsm.client.transport.endpoints import endpoints_of_members
 from paxos_rsm.errors import Unavailable
+from paxos_rsm.rpc.services import path_of
 
-METHOD = "/paxos_rsm.v1.Admin/Overview"
+METHOD = path_of("Admin/Overview")
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,6 +34,7 @@ from paxos_rsm.errors import (
     ResourceExhausted,
     Unavailable,
 )
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.steady_clock import steady_s
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
@@ -55,7 +56,7 @@ RESTART = "read the current state and start a new watch from its revision"
 class WatchStream(ServerStream[pb.WatchResponse]):
     """Carries a client's watches to any reachable server. ``read_key`` makes a linearizable read of one key."""
 
-    METHOD = "/paxos_rsm.v1.Watch/Watch"
+    METHOD = path_of("Watch/Watch")
     ANSWER = pb.WatchResponse
     METADATA = (("hasleader", "true"), ("eager-progress", "true"))
     """With the first, a server without a leader ends the stream (as in etcd). Otherwise it would send no events."""

@@ -9,6 +9,7 @@ The checks before the log are the functions that the state machine uses again la
 write enters the log as the received bytes behind one tag. RangeStream begins like Range (``range_stream.py``).
 """
 
+from collections.abc import Callable
 from functools import partial
 from typing import cast
 
@@ -22,15 +23,15 @@ from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import Command, Operation, Range, Txn
 from paxos_rsm.machines.kv.validation import check, is_read_only
 from paxos_rsm.util.varint import length_delimited
-from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+from paxos_rsm.wire.server_call import ServerCall
 
 # Field in KvCommand and request type of each unary method.
 METHODS: dict[str, tuple[int, type[Request]]] = {
-    "Range": (1, pb.RangeRequest),
-    "Put": (2, pb.PutRequest),
-    "DeleteRange": (3, pb.DeleteRangeRequest),
-    "Txn": (4, pb.TxnRequest),
-    "Compact": (5, pb.CompactionRequest),
+    "Range": (pb.KvCommand.RANGE_FIELD_NUMBER, pb.RangeRequest),
+    "Put": (pb.KvCommand.PUT_FIELD_NUMBER, pb.PutRequest),
+    "DeleteRange": (pb.KvCommand.DELETE_RANGE_FIELD_NUMBER, pb.DeleteRangeRequest),
+    "Txn": (pb.KvCommand.TXN_FIELD_NUMBER, pb.TxnRequest),
+    "Compact": (pb.KvCommand.COMPACT_FIELD_NUMBER, pb.CompactionRequest),
 }
 
 EXPENSIVE_TXN_BYTES = 8 * 1024
@@ -45,10 +46,9 @@ class KvService:
         self._begin_stream = partial(begin_stream, machine, calls)
         self._calls = calls
 
-    def methods(self) -> dict[str, RpcMethod]:
-        unary = {name: RpcMethod(partial(self._begin, *each)) for name, each in METHODS.items()}
-        stream = RpcMethod(partial(self._begin, *METHODS["Range"], is_stream=True), gives_stream=True)
-        return unary | {"RangeStream": stream}
+    def methods(self) -> dict[str, Callable[[ServerCall], None]]:
+        unary = {name: partial(self._begin, *each) for name, each in METHODS.items()}
+        return {**unary, "RangeStream": partial(self._begin, *METHODS["Range"], is_stream=True)}
 
     def _begin(
         self,

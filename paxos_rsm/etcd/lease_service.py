@@ -9,7 +9,7 @@ Only the leader knows the remaining time.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from typing import Any
 
@@ -21,7 +21,7 @@ from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.locking.lease_ids import new_lease_id
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.util.futures import settle
-from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+from paxos_rsm.wire.server_call import ServerCall
 
 AGAIN_S = 0.05
 """Seconds before the leader is asked again for the remaining time of a lease."""
@@ -35,9 +35,9 @@ class LeaseService:
         self._keep_alives = KeepAlives(replica, machine, calls, self._renew)
         self.clients = self._keep_alives.clients
 
-    def streams(self) -> dict[str, RpcMethod]:
+    def streams(self) -> dict[str, Callable[[ServerCall], None]]:
         """Returns the methods without a task, by name."""
-        return {"LeaseKeepAlive": RpcMethod(self._keep_alives.begin, takes_stream=True, gives_stream=True)}
+        return {"LeaseKeepAlive": self._keep_alives.begin}
 
     async def _change(self, request: Any, call: ServerCall) -> Any:
         self._calls.refuse(None, request.ByteSize())

@@ -15,7 +15,7 @@ from paxos_rsm.core.api.identity import CallOrigin
 from paxos_rsm.core.api.observers import RequestSampler
 from paxos_rsm.core.api.own_sessions import OwnSessions
 from paxos_rsm.core.api.queries import Queries
-from paxos_rsm.core.api.rpc import Methods, by_path, methods_of
+from paxos_rsm.core.api.rpc import Methods, methods_of
 from paxos_rsm.etcd.auth_service import AuthService
 from paxos_rsm.etcd.autocompaction import AutoCompaction
 from paxos_rsm.etcd.cluster_service import ClusterService
@@ -34,19 +34,14 @@ from paxos_rsm.etcd.watch.watch_hub import WatchHub
 from paxos_rsm.etcd.watch.watch_service import WatchService
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.rpc.handlers import by_path
+from paxos_rsm.rpc.services import names_of
 from paxos_rsm.settings.definitions import ServerConfig
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import RpcMethod
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
 
 ANY_MACHINE = ("Auth", "Cluster", "Maintenance")
 STORE_ONLY = ("KV", "Watch", "Lease", "Lock", "Election")
-PACKAGES = {"Lock": "v3lockpb", "Election": "v3electionpb"}
-"""etcd's packages for these services. The others are in ``etcdserverpb``."""
-
-
-def names_of(service: str) -> tuple[str, str]:
-    """Returns our full name of a service, and etcd's."""
-    return f"paxos_rsm.v1.{service}", f"{PACKAGES.get(service, 'etcdserverpb')}.{service}"
 
 
 class EtcdServices:
@@ -143,10 +138,9 @@ def _without_store(machine: StateMachine) -> Methods:
         "send its commands with the paxos_rsm client's submit and query"
     )
 
-    # A stream suits all kinds of calls.
-    refuse = RpcMethod(
-        lambda call: call.fail(StatusCode.UNIMPLEMENTED, message), takes_stream=True, gives_stream=True
-    )
+    def refuse(call: ServerCall) -> None:
+        call.fail(StatusCode.UNIMPLEMENTED, message)
+
     methods: dict[str, RpcMethod] = {}
     for service in STORE_ONLY:
         methods |= by_path(names_of(service), dict.fromkeys(RIGHTS[service], refuse))

@@ -23,7 +23,7 @@ import click
 from paxos_rsm.cli.admin.server import server_options
 from paxos_rsm.cli.answers import print_fields, print_values
 from paxos_rsm.cli.connect import dial
-from paxos_rsm.cli.direct import PACKAGE, ask_each, error_from
+from paxos_rsm.cli.direct import ask_each, error_from
 from paxos_rsm.cli.failures import Failure, require_servers
 from paxos_rsm.cli.files import InputPath, OutputFile, OutputPath, seekable
 from paxos_rsm.cli.options import GlobalOptions, WholeRange, command_group, option, subcommand
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
     from paxos_rsm.machines.kv.store_snapshot import Restored
 
 CHECKSUM_BYTES = hashlib.sha256().digest_size
-ETCD_PACKAGE = "etcdserverpb"
 METHOD = "Maintenance/Snapshot"
 MEMBER_OPTIONS = frozenset(
     ["name", "data_dir", "initial_cluster", "initial_cluster_token", "initial_advertise_peer_urls"]
@@ -127,16 +126,17 @@ def _with_endpoint(endpoint: str, error: ClientError) -> str:
     return text if endpoint in text else f"{endpoint}: {text}"
 
 
-async def _stream_chunks(endpoint: str, timeout_s: float, package: str = PACKAGE) -> AsyncIterator[bytes]:
+async def _stream_chunks(endpoint: str, timeout_s: float, at_etcd: bool = False) -> AsyncIterator[bytes]:
     """Yields the parts that a server streams. Raises ClientError if it refuses or a part takes too long."""
     from paxos_rsm._proto import maintenance_pb2
     from paxos_rsm.client.transport.endpoints import open_channel
+    from paxos_rsm.rpc.services import path_of
     from paxos_rsm.wire.codes import RpcError, StatusCode
 
     channel = open_channel(endpoint)
     try:
         async with asyncio.timeout(timeout_s):
-            call = await channel.stream(f"/{package}.{METHOD}")
+            call = await channel.stream(path_of(METHOD, at_etcd=at_etcd))
         call.write_nowait(maintenance_pb2.SnapshotRequest().SerializeToString(), end=True)
         while True:
             async with asyncio.timeout(timeout_s):
@@ -147,10 +147,10 @@ async def _stream_chunks(endpoint: str, timeout_s: float, package: str = PACKAGE
     except TimeoutError:
         raise Unavailable(f"{endpoint}: the snapshot stalled: no data for {timeout_s:.3g} s") from None
     except RpcError as error:
-        if error.code != StatusCode.UNIMPLEMENTED or package == ETCD_PACKAGE:
+        if error.code != StatusCode.UNIMPLEMENTED or at_etcd:
             raise error_from(error, endpoint, METHOD, timeout_s) from None
         # The server may be an etcd. Its backups end with their SHA-256, too.
-        async for blob in _stream_chunks(endpoint, timeout_s, ETCD_PACKAGE):
+        async for blob in _stream_chunks(endpoint, timeout_s, at_etcd=True):
             yield blob
     finally:
         await channel.close()

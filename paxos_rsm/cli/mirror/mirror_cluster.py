@@ -8,7 +8,7 @@ from paxos_rsm.cli.direct import error_from
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client.transport.endpoints import credentials_of, may_repeat, open_channel
 from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER
-from paxos_rsm.core.codec.services import message_types
+from paxos_rsm.rpc.services import message_types, path_of
 from paxos_rsm.util.key_ranges import ALL_FROM
 from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError
@@ -24,7 +24,7 @@ class MirroredCluster:
     def __init__(self, settings: GlobalOptions) -> None:
         self._endpoints = list(settings.endpoints)
         for credentials in filter(None, map(credentials_of, self._endpoints)):
-            credentials.method = "/etcdserverpb.Auth/Authenticate"
+            credentials.method = path_of("Auth/Authenticate", at_etcd=True)
         self._channels = list(map(open_channel, self._endpoints))
         self._timeout_s = settings.command_timeout_s
         self._method = ""
@@ -58,7 +58,7 @@ class MirroredCluster:
         """Returns the responses to requests in one call. A unary method takes only one."""
         self._method, self.has_failed = method, True
         request_type, response_type = message_types(method)
-        stream = await self._channels[0].stream(f"/etcdserverpb.{method}", timeout_s=self._timeout_s)
+        stream = await self._channels[0].stream(path_of(method, at_etcd=True), timeout_s=self._timeout_s)
         try:
             for number, fields in enumerate(requests, 1):
                 stream.write_nowait(request_type(**fields).SerializeToString(), end=number == len(requests))
@@ -74,7 +74,7 @@ class MirroredCluster:
 
     async def watch(self, start_revision: int) -> ChannelCall:
         """Watches all keys."""
-        watch = await self._channels[0].stream("/etcdserverpb.Watch/Watch")
+        watch = await self._channels[0].stream(path_of("Watch/Watch", at_etcd=True))
         request = watch_pb2.WatchCreateRequest(key=b"\0", range_end=ALL_FROM, start_revision=start_revision)
         watch.write_nowait(watch_pb2.WatchRequest(create_request=request).SerializeToString())
         return watch

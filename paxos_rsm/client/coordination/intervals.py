@@ -28,6 +28,7 @@ from paxos_rsm.client.txn import Compare, Op, TxnResult
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import InvalidArgument, LeaseLost
 from paxos_rsm.locking.queue_entries import shown
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.arguments import checked_flag, is_seconds
 from paxos_rsm.util.clean_up import is_cancelled, result_of
 
@@ -145,13 +146,13 @@ class Timetable:
 
 async def clock_ms(client: RecipeClient, *, median: bool = False) -> int:
     """Returns the time of one server, or the median of all. Earlier releases report it only in their overview."""
-    ask, admin, timeout_s = client.core.calls.ask, "/paxos_rsm.v1.Admin/", client.timeout()
+    ask, timeout_s = client.core.calls.ask, client.timeout()
     if not median:
-        status = await ask(admin + "Status", pb.StatusRequest(), pb.StatusResponse, timeout_s)
+        status = await ask(path_of("Admin/Status"), pb.StatusRequest(), pb.StatusResponse, timeout_s)
         if status.at_ms:
             return status.at_ms
     request = pb.OverviewRequest(local=not median)
-    overview = await ask(admin + "Overview", request, pb.OverviewResponse, timeout_s)
+    overview = await ask(path_of("Admin/Overview"), request, pb.OverviewResponse, timeout_s)
     return statistics.median_low(server.at_ms for server in overview.servers if server.at_ms)
 
 

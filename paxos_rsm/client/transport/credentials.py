@@ -15,13 +15,12 @@ from google.protobuf.message import DecodeError
 
 from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.channel import Channel, ChannelCall, ChannelOptions
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.metadata import Metadata
 
-METHOD = "/paxos_rsm.v1.Auth/Authenticate"
-
-STATUS = "/paxos_rsm.v1.Admin/Status"
+STATUS = "Admin/Status"
 """Needs no login, which fails without a leader. That is when the status matters most."""
 
 STATUS_LOGIN_SHARE = 0.8
@@ -44,7 +43,7 @@ class Credentials:
 
     def __init__(self, user: str, password: str) -> None:
         self.user = user
-        self.method = METHOD
+        self.method = path_of("Auth/Authenticate")
         """The method that checks the password. Only the name of the package may differ."""
         self._password = password
         self._token = ""
@@ -125,14 +124,14 @@ class UserChannel(Channel):
 
     async def stream(self, method: str, *, metadata: Metadata = (), **options: Any) -> ChannelCall:
         """Opens a stream with the token. A status call proceeds without one if the login is slow or unavailable."""
-        timeout_s = options.get("timeout_s") if method == STATUS else None
+        timeout_s = options.get("timeout_s") if method == path_of(STATUS) else None
         try:
             async with asyncio.timeout(timeout_s and timeout_s * STATUS_LOGIN_SHARE):
                 token = await self._credentials.token(self)
         except TimeoutError:
             token = ""
         except RpcError as error:
-            if method != STATUS or error.code not in MAY_SUCCEED_LATER:
+            if method != path_of(STATUS) or error.code not in MAY_SUCCEED_LATER:
                 raise
             token = ""
         if token:

@@ -13,13 +13,14 @@ from paxos_rsm.client.transport.failure_detector import ServerTimeouts
 from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER, error_of
 from paxos_rsm.client.transport.stream import LostError, ServerStream
 from paxos_rsm.errors import ClientError, Unavailable
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 
 class KeepAliveStream(ServerStream[pb.LeaseKeepAliveResponse]):
     """Renews leases at any reachable server. ``leases`` is the client's collection of them."""
 
-    METHOD = "/paxos_rsm.v1.Lease/LeaseKeepAlive"
+    METHOD = path_of("Lease/LeaseKeepAlive")
     ANSWER = pb.LeaseKeepAliveResponse
     TASKS = "paxos_rsm client keep-alives"
 

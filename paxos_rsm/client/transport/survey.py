@@ -15,10 +15,11 @@ from paxos_rsm.client.transport.endpoints import may_repeat, open_channel
 from paxos_rsm.client.transport.reads import PROBE_ID
 from paxos_rsm.client.transport.server_rtts import ServerRtts
 from paxos_rsm.client.transport.wire import SESSION_METHOD, read_message
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
-HEALTH_METHOD = "/grpc.health.v1.Health/Check"
+HEALTH_METHOD = path_of("Health/Check")
 
 PINGS = 4
 PAUSE_S = 0.25

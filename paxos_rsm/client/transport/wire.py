@@ -6,9 +6,10 @@ and 2 for bytes with a length.
 
 from collections.abc import Iterable
 
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.varint import varint
 
-SESSION_METHOD = "/paxos_rsm.v1.Session/Stream"
+SESSION_METHOD = path_of("Session/Stream")
 
 FRAME_HEAD_BYTES_MAX = 3 * 11
 """Maximum size of ``session``, ``first_seq`` and ``received_below``: a tag and up to ten bytes each."""

@@ -18,13 +18,14 @@ from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.replica.api import ReplicaHandle, ReplicaStatus
 from paxos_rsm.machines.base import Caller, StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.definitions import ServerConfig, settings_to_show
 from paxos_rsm.util import system
 from paxos_rsm.util.logging import LogLevel
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.wire.server_call import ServerCall
 
-SERVICE = "paxos_rsm.v1.Admin"
+SERVICE: str = service_of("Admin").full_name
 
 
 @mutable

@@ -13,10 +13,11 @@ from typing import TypeAlias
 
 from paxos_rsm._proto import health_pb2 as pb
 from paxos_rsm.errors import PaxosRsmError, ResourceExhausted
+from paxos_rsm.rpc.services import service_of
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.server_call import ServerCall
 
-SERVICE = "grpc.health.v1.Health"
+SERVICE: str = service_of("Health").full_name
 
 LIVENESS = "liveness"
 READINESS = "readiness"

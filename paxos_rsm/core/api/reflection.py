@@ -15,12 +15,15 @@ from google.protobuf.descriptor_pool import Default, DescriptorPool
 
 from paxos_rsm._proto import health_pb2
 from paxos_rsm._proto import reflection_pb2 as pb
-from paxos_rsm.core.api.rpc import Methods, by_path, parse
+from paxos_rsm.core.api.rpc import Methods, parse
+from paxos_rsm.rpc.handlers import by_path
+from paxos_rsm.rpc.services import service_of
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+from paxos_rsm.wire.server_call import ServerCall
 
 _FindFile = Callable[[DescriptorPool, str], FileDescriptor]
-NAMES = ("grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection")
+SERVICE: str = service_of("ServerReflection").full_name
+NAMES = (SERVICE, SERVICE.replace(".v1.", ".v1alpha."))
 
 
 def _v1alpha_pool() -> DescriptorPool:
@@ -44,8 +47,7 @@ class ReflectionService:
         return Default(), health_pb2.DESCRIPTOR.pool, pb.DESCRIPTOR.pool, _v1alpha_pool()
 
     def methods(self) -> Methods:
-        method = RpcMethod(lambda call: call.run(self._serve), takes_stream=True, gives_stream=True)
-        return by_path(NAMES, {"ServerReflectionInfo": method})
+        return by_path(NAMES, {"ServerReflectionInfo": lambda call: call.run(self._serve)})
 
     async def _serve(self, call: ServerCall) -> None:
         while (data := await call.read()) is not None:

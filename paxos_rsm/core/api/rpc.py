@@ -8,8 +8,7 @@ callback (:class:`~paxos_rsm.wire.server_call.RpcMethod`).
 """
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeAlias, TypeVar
 
 from google.protobuf.message import DecodeError, Message
@@ -17,7 +16,8 @@ from google.protobuf.message_factory import GetMessageClass
 
 from paxos_rsm import errors
 from paxos_rsm._proto import session_pb2
-from paxos_rsm.core.codec.services import service_of
+from paxos_rsm.rpc.handlers import by_path
+from paxos_rsm.rpc.services import service_of
 from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from paxos_rsm.wire.server_call import RpcMethod, ServerCall, check_memory
 
@@ -103,19 +103,18 @@ def methods_of(services: Sequence[str], servicer: object, check: Check | None = 
     The servicer has a coroutine for each method, which gets the request and the call, and returns the response. With
     a request stream, it gets None and uses ``call.read``. With a response stream, it uses ``call.write``. Both carry
     bytes. ``check`` runs first, and may refuse the call by raising an error.
+
+    Every capitalized attribute of the servicer counts as a method. Raises KeyError if the service lacks one of them.
     """
-    descriptor = service_of(services[0].rpartition(".")[2])
-    methods = {
-        method.name: _method(method, getattr(servicer, method.name), check)
-        for method in descriptor.methods
-        if hasattr(servicer, method.name)
-    }
+    described = service_of(services[0]).methods_by_name
+    names = [name for name in dir(servicer) if name[0].isupper()]
+    methods = {name: _method(described[name], getattr(servicer, name), check) for name in names}
     return by_path(services, methods)
 
 
 def _method(
     descriptor: Any, behaviour: Callable[[Any, ServerCall], Awaitable[Any]], check: Check | None
-) -> RpcMethod:
+) -> Callable[[ServerCall], None]:
     """Wraps a servicer's coroutine in a gRPC method that checks rights, parses the request and sends the response."""
     request_type = GetMessageClass(descriptor.input_type)
     takes_stream, gives_stream = descriptor.client_streaming, descriptor.server_streaming
@@ -129,9 +128,4 @@ def _method(
         else:
             call.answer(response.SerializeToString())
 
-    return RpcMethod(lambda call: call.run(answer), takes_stream, gives_stream)
-
-
-def by_path(services: Iterable[str], methods: Mapping[str, RpcMethod]) -> dict[str, RpcMethod]:
-    """Returns the methods by path, under each name of the service. Each path gets a copy with its own counters."""
-    return {f"/{service}/{name}": replace(method) for service in services for name, method in methods.items()}
+    return lambda call: call.run(answer)

@@ -40,7 +40,7 @@ from paxos_rsm.core.api.identity import Claim, Login, claim_of, status_of
 from paxos_rsm.core.api.leadership import Leadership
 from paxos_rsm.core.api.observers import LatencyObserver, RequestSampler
 from paxos_rsm.core.api.queries import Queries
-from paxos_rsm.core.api.rpc import Methods, by_path, failure_of, parse, status_of_error
+from paxos_rsm.core.api.rpc import Methods, failure_of, parse, status_of_error
 from paxos_rsm.core.api.session_reads import NO_STEPS, ReadPause, SessionRead, SessionReads
 from paxos_rsm.core.codec.frames import CALLER_BYTES_MAX, caller_field
 from paxos_rsm.core.replica.local_sessions import SMALL_FRAME_BYTES, Attachment, Pending
@@ -53,15 +53,17 @@ from paxos_rsm.errors import (
     Unavailable,
 )
 from paxos_rsm.machines.kv.access import OLD_REVISION
+from paxos_rsm.rpc.handlers import by_path
+from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.definitions import ServerConfig
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.util.varint import length_delimited
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.memory_budget import BACKLOG_FREE_BYTES, Allocation
-from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+from paxos_rsm.wire.server_call import ServerCall
 
-SERVICE = "paxos_rsm.v1.Session"
+SERVICE: str = service_of("Session").full_name
 
 MESSAGE_BYTES_MAX = 1024 * 1024
 """Maximum size of a message with several results. A single result may be larger."""
@@ -155,7 +157,7 @@ class SessionService:
         return answer
 
     def methods(self) -> Methods:
-        return by_path([SERVICE], {"Stream": RpcMethod(self._begin, takes_stream=True, gives_stream=True)})
+        return by_path([SERVICE], {"Stream": self._begin})
 
     async def drain(self, grace_s: float) -> None:
         """Refuses new commands, waits up to ``grace_s`` for those in progress, then ends all streams."""

@@ -16,10 +16,11 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.core.codec.messages import parse
 from paxos_rsm.core.paxos.types import NodeId
 from paxos_rsm.core.transport.options import TransportOptions
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 
-ALIVE_METHOD = "/paxos_rsm.v1.Paxos/Alive"
+ALIVE_METHOD = path_of("Paxos/Alive")
 
 BUSY_MAX_S = 60.0
 

@@ -15,12 +15,13 @@ from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.transport.handshake import how_to_add, shown
 from paxos_rsm.core.transport.options import TransportOptions, channel_options
 from paxos_rsm.errors import ConfigError, RefusedByCluster
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.settings.checks import url_address
 from paxos_rsm.util.structs import record
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
-DESCRIBE_METHOD = "/paxos_rsm.v1.Paxos/Describe"
+DESCRIBE_METHOD = path_of("Paxos/Describe")
 
 TIMEOUT_S = 30.0
 """Seconds within which a server must answer."""

@@ -24,13 +24,14 @@ from paxos_rsm.core.transport.peer_frames import Packed, decode_reply, encode_du
 from paxos_rsm.core.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.core.transport.round_trips import RoundTrips
 from paxos_rsm.core.transport.side_streams import SideStreams
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.settings.checks import url_address
 from paxos_rsm.util.histogram import Histogram
 from paxos_rsm.util.structs import mutable
 from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
 
-STREAM_METHOD = "/paxos_rsm.v1.Paxos/Stream"
+STREAM_METHOD = path_of("Paxos/Stream")
 
 STABLE_STREAM_S = 1.0
 """Seconds that a stream must last to reset the back-off, because the peer may end every stream at once."""

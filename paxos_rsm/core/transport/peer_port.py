@@ -3,19 +3,20 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from paxos_rsm.core.codec.messages import MalformedMessage
 from paxos_rsm.core.transport.log import RepeatLog
 from paxos_rsm.core.transport.options import TransportOptions, wire_limits
 from paxos_rsm.core.transport.peer_frames import decode_hello
-from paxos_rsm.core.transport.peer_service import SERVICE
 from paxos_rsm.core.transport.peer_tls import PeerTls
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.rpc.handlers import by_path
+from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.checks import Port, ports_of
 from paxos_rsm.wire.codes import PEER_PORT, StatusCode
 from paxos_rsm.wire.rpc_server import RpcServer
-from paxos_rsm.wire.server_call import RpcMethod, ServerCall, ServerCalls
+from paxos_rsm.wire.server_call import ServerCall, ServerCalls
 from paxos_rsm.wire.tls_listener import PortTls
 
 STREAMS_MAX = 1_024
@@ -25,7 +26,7 @@ logger = logging.getLogger(__name__)
 
 
 def peer_server(
-    methods: Mapping[str, RpcMethod],
+    handlers: Mapping[str, Callable[[ServerCall], None]],
     urls: Sequence[str],
     tls: PeerTls,
     options: TransportOptions,
@@ -41,6 +42,7 @@ def peer_server(
             raise ConfigError(f"{port.url} needs a certificate for TLS")
         return PortTls(tls.incoming, port.is_mixed, on_refused=refused)
 
+    methods = by_path([service_of("Paxos").full_name], handlers)
     server = RpcServer(ServerCalls(methods, STREAMS_MAX, no_method=PEER_PORT), wire_limits(options))
     for port in ports_of(urls):
         try:
@@ -69,8 +71,7 @@ async def is_called(cluster_id: int, urls: Sequence[str], tls: PeerTls, timeout_
 
         call.on_message = take_hello
 
-    methods = {f"/{SERVICE}/Stream": RpcMethod(begin, True, True)}
-    server = peer_server(methods, urls, tls, TransportOptions(), RepeatLog(logger))
+    server = peer_server({"Stream": begin}, urls, tls, TransportOptions(), RepeatLog(logger))
     try:
         await server.start()
         with contextlib.suppress(TimeoutError):

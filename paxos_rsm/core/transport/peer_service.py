@@ -29,9 +29,7 @@ from paxos_rsm.core.transport.peer_frames import (
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.structs import record
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import RpcMethod, ServerCall
-
-SERVICE = "paxos_rsm.v1.Paxos"
+from paxos_rsm.wire.server_call import ServerCall
 
 
 @record
@@ -60,13 +58,13 @@ class PeerService:
     received_bytes: Counter[int] = field(default_factory=Counter)
     """Size of the received frames, by member id."""
 
-    def methods(self) -> Mapping[str, RpcMethod]:
+    def handlers(self) -> Mapping[str, Callable[[ServerCall], None]]:
         return {
-            f"/{SERVICE}/Stream": RpcMethod(lambda call: _Incoming(self, call).begin(), True, True),
-            f"/{SERVICE}/SideStream": RpcMethod(lambda call: _IncomingSide(self, call).begin(), True, True),
-            f"/{SERVICE}/Describe": RpcMethod(self._describe),
-            f"/{SERVICE}/Alive": RpcMethod(self._alive),
-            f"/{SERVICE}/Report": RpcMethod(self._report),
+            "Stream": lambda call: _Incoming(self, call).begin(),
+            "SideStream": lambda call: _IncomingSide(self, call).begin(),
+            "Describe": self._describe,
+            "Alive": self._alive,
+            "Report": self._report,
         }
 
     def _describe(self, call: ServerCall) -> None:

@@ -16,10 +16,11 @@ from paxos_rsm.core.paxos.types import NodeId
 from paxos_rsm.core.transport.options import TransportOptions, wire_limits
 from paxos_rsm.core.transport.outbox import PeerOutbox
 from paxos_rsm.core.transport.peer_frames import encode_side_of
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError
 
-SIDE_STREAM_METHOD = "/paxos_rsm.v1.Paxos/SideStream"
+SIDE_STREAM_METHOD = path_of("Paxos/SideStream")
 
 SIDE_STREAMS = 3
 """Number of side streams to one peer."""

@@ -49,7 +49,7 @@ from paxos_rsm.core.transport.options import TransportOptions, wire_limits
 from paxos_rsm.core.transport.peer_frames import Packed, pack
 from paxos_rsm.core.transport.peer_link import PeerLink, PeerTraffic
 from paxos_rsm.core.transport.peer_port import peer_server
-from paxos_rsm.core.transport.peer_service import SERVICE, PeerService
+from paxos_rsm.core.transport.peer_service import PeerService
 from paxos_rsm.core.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.core.transport.watchdog import (
     ALONE_S,
@@ -59,6 +59,7 @@ from paxos_rsm.core.transport.watchdog import (
     not_formed_warning,
 )
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.structs import mutable, record
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.rpc_server import RpcServer
@@ -66,7 +67,7 @@ from paxos_rsm.wire.rpc_server import RpcServer
 REMOVED_GRACE_S = 5.0
 """Seconds until the streams with a removed member are closed."""
 
-REPORT_METHOD = f"/{SERVICE}/Report"
+REPORT_METHOD = path_of("Paxos/Report")
 
 logger = logging.getLogger(__name__)
 
@@ -197,8 +198,8 @@ class Transport:
 
     async def start(self) -> None:
         """Listens, and begins to connect to the peers. Raises ConfigError if an address cannot be used."""
-        methods = self._service.methods()
-        self._server = peer_server(methods, self.listen_urls, self.tls, self.options, self._log)
+        handlers = self._service.handlers()
+        self._server = peer_server(handlers, self.listen_urls, self.tls, self.options, self._log)
         await self._server.start()
         self._started = True
         for link in self._links.values():

@@ -19,10 +19,9 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.core.api.identity import status_of
-from paxos_rsm.core.codec.services import message_types, method_of
 from paxos_rsm.etcd.screening import Screen
-from paxos_rsm.etcd.services import names_of
 from paxos_rsm.machines.kv.types import TOO_MANY_OPS
+from paxos_rsm.rpc.services import message_types, method_of, path_of
 from paxos_rsm.util.structs import record
 from paxos_rsm.wire.codes import StatusCode, StatusError
 
@@ -117,8 +116,7 @@ def routes() -> dict[str, GatewayRoute]:
     for path, name in ROUTES.items():
         method = method_of(name)
         streams = method.client_streaming, method.server_streaming
-        service, _, short_name = name.partition("/")
-        by_path[path] = GatewayRoute(f"/{names_of(service)[1]}/{short_name}", *message_types(name), *streams)
+        by_path[path] = GatewayRoute(path_of(name, at_etcd=True), *message_types(name), *streams)
     return by_path
 
 

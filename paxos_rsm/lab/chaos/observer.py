@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 from paxos_rsm._proto import admin_pb2
 from paxos_rsm.lab.chaos.recorder import RunRecorder
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 
@@ -22,7 +23,7 @@ STALL_TICK_S = 0.005
 STALL_NOTED_MS = 20.0
 DOWN = "down"
 
-STATUS = "/paxos_rsm.v1.Admin/Status"
+STATUS = path_of("Admin/Status")
 
 
 class Observer:

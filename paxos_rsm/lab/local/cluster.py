@@ -39,6 +39,7 @@ from paxos_rsm.lab.local.fork_server import CAN_FORK, ForkedProcess, fork_proces
 from paxos_rsm.lab.local.links import CLIENTS, Links
 from paxos_rsm.lab.local.ports import PortHolder, port_is_free
 from paxos_rsm.lab.local.shim import ServerFaults, preload_library
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.interpreter import module_command
 from paxos_rsm.util.process import after_exit_handlers, reserve_standard_descriptors
 from paxos_rsm.util.system import SERVES, open_private
@@ -60,7 +61,7 @@ CERTIFICATE_DAYS = 100
 
 T = TypeVar("T")
 
-STATUS = "/paxos_rsm.v1.Admin/Status"
+STATUS = path_of("Admin/Status")
 SERVER_PACKAGES = ("click", "rich")
 """What the command `paxos-rsm server` needs beside the library."""
 SERVER_ARGUMENTS = ("server", "--until-stdin-closes")

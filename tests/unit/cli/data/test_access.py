@@ -12,8 +12,8 @@ from paxos_rsm.cli.admin import endpoint
 from paxos_rsm.cli.data import access
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client.transport.endpoints import credentials_of
-from paxos_rsm.core.codec.services import message_types
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.rpc.services import message_types
 from tests.unit.cli.helpers import check_refused, refused, run, shown
 
 READWRITE = access_pb2.Permission.READWRITE

@@ -7,9 +7,9 @@ from collections import Counter
 import pytest
 
 from paxos_rsm._proto.admin_pb2 import StatusRequest, StatusResponse
+from paxos_rsm.client.members import STATUS
 from paxos_rsm.client.transport import survey
 from paxos_rsm.client.transport.calls import ask_one
-from paxos_rsm.client.transport.credentials import STATUS
 from paxos_rsm.config import Tuning
 from paxos_rsm.lab.engine.loop import here
 from tests.forms import long_only

@@ -9,7 +9,7 @@ import pytest
 from paxos_rsm._proto import admin_pb2, kv_pb2, lock_pb2
 from paxos_rsm.client.transport.calls import ask_one
 from paxos_rsm.config import Tuning
-from paxos_rsm.core.codec.services import message_types
+from paxos_rsm.rpc.services import message_types
 from paxos_rsm.server.monitoring.slow_requests import KEY_BYTES_MAX
 from paxos_rsm.wire.codes import RpcError
 from tests.integration.raw import path_of

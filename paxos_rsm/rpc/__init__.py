@@ -1,0 +1,1 @@
+"""The gRPC services of ``protos/``, on either transport: ``wire/`` or grpcio. Read ``interface`` first."""

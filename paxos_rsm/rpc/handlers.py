@@ -1,0 +1,18 @@
+"""Registers the handlers of a service by its descriptor."""
+
+from collections.abc import Callable, Iterable, Mapping
+
+from paxos_rsm.rpc.services import method_of
+from paxos_rsm.wire.server_call import RpcMethod, ServerCall
+
+
+def by_path(
+    services: Iterable[str], handlers: Mapping[str, Callable[[ServerCall], None]]
+) -> dict[str, RpcMethod]:
+    """Returns a method for each handler, under each full name of its service. Raises KeyError for a misspelt one."""
+    methods = {}
+    for service in services:
+        for name, handler in handlers.items():
+            method = method_of(path := f"/{service}/{name}")
+            methods[path] = RpcMethod(handler, method.client_streaming, method.server_streaming)
+    return methods
