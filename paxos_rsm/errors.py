@@ -16,18 +16,22 @@ __all__ = [
     "InvalidArgument",
     "InvariantViolation",
     "LeaseLost",
+    "LeaseNotFound",
     "LogDamaged",
     "LogIOError",
     "MachineFailed",
     "MembershipRefused",
     "OutOfRange",
     "PaxosRsmError",
+    "PermissionDenied",
     "ProtocolError",
     "RefusedByCluster",
+    "RequestTooLarge",
     "ResourceExhausted",
     "SessionExpired",
     "SnapshotDamaged",
     "StorageError",
+    "Unauthenticated",
     "Unavailable",
     "UnknownEntry",
     "UnknownOutcome",
@@ -46,9 +50,28 @@ class ConfigError(PaxosRsmError):
 class ClientError(PaxosRsmError):
     """Base class of the errors that the client library raises."""
 
+    code: int | None = None
+    """The number of the gRPC status with which a server refused the request. None if there was no such status."""
+
 
 class InvalidArgument(ClientError, ValueError):
     """The request was rejected before it reached the log. Nothing was executed, and a retry would fail again."""
+
+
+class LeaseNotFound(InvalidArgument):
+    """The lease has expired, was revoked, or never existed."""
+
+
+class PermissionDenied(InvalidArgument):
+    """The user's roles do not allow the request."""
+
+
+class Unauthenticated(InvalidArgument):
+    """The cluster requires a user, and the login or certificate is missing or wrong."""
+
+
+class RequestTooLarge(InvalidArgument):
+    """The request exceeds a size limit of the servers, usually ``--max-request-bytes``."""
 
 
 class OutOfRange(InvalidArgument):

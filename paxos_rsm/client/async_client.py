@@ -218,7 +218,7 @@ class AsyncClient:
 
         The key is attached to ``lease`` and deleted when the lease ends. Without ``lease``, the key is detached from
         its old lease. ``ignore_value`` keeps the current value, and ``ignore_lease`` keeps the current lease. Raises
-        InvalidArgument if the lease does not exist, or if either option is used on a missing key.
+        LeaseNotFound if the lease does not exist, and InvalidArgument if either option is used on a missing key.
         """
         if lease != 0 or ignore_value or ignore_lease:
             request = put_request(self._key(key), value, lease, prev_kv, ignore_value, ignore_lease)

@@ -11,7 +11,6 @@ from typing import Any, Literal, TypeAlias
 from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import kv_pb2 as pb
-from paxos_rsm.client.transport.failures import error_of
 from paxos_rsm.client.transport.reads import Answer
 from paxos_rsm.client.types import (
     DeleteResult,
@@ -23,6 +22,7 @@ from paxos_rsm.client.types import (
     StrOrBytes,
 )
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.rpc.failures import error_of
 from paxos_rsm.util.arguments import checked_flag, checked_number
 from paxos_rsm.util.key_ranges import ALL_FROM, prefix_end
 

@@ -18,8 +18,8 @@ from paxos_rsm._proto import admin_pb2, maintenance_pb2
 from paxos_rsm._proto import cluster_pb2 as pb
 from paxos_rsm.client.transport.calls import Calls, ask_each, ask_one
 from paxos_rsm.client.transport.endpoints import endpoints_of_members
-from paxos_rsm.client.transport.failures import error_of
 from paxos_rsm.errors import InvalidArgument, Unavailable
+from paxos_rsm.rpc.failures import error_of
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
 

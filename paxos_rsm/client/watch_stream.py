@@ -23,17 +23,15 @@ from paxos_rsm._proto.kv_pb2 import RangeResponse
 from paxos_rsm.client.subscription import Subscription
 from paxos_rsm.client.transport.endpoints import may_repeat
 from paxos_rsm.client.transport.failure_detector import ServerTimeouts
-from paxos_rsm.client.transport.failures import COMPACTED
 from paxos_rsm.client.transport.own_cluster import REPLACED
 from paxos_rsm.client.transport.stream import PERMANENT_REFUSALS, LostError, ServerStream
 from paxos_rsm.errors import (
     ClientError,
     Compacted,
     DeadlineExceeded,
-    InvalidArgument,
-    ResourceExhausted,
     Unavailable,
 )
+from paxos_rsm.rpc.failures import COMPACTED, error_of, error_of_refusal
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.steady_clock import steady_s
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -293,7 +291,9 @@ class WatchStream(ServerStream[pb.WatchResponse]):
         watch.cancelled_in_a_row += 1
         if refused or not was_live or watch.cancelled_in_a_row > CANCELLED_MAX:
             full = "too many watches" in reason
-            self._fail(watch, ResourceExhausted(reason) if full else InvalidArgument(reason))
+            self._fail(
+                watch, error_of(StatusCode.RESOURCE_EXHAUSTED, reason) if full else error_of_refusal(reason)
+            )
         else:
             pause_s = RETRY_S * 2.0 ** (watch.cancelled_in_a_row - 1)
             asyncio.get_running_loop().call_later(pause_s, self._create, watch)

@@ -15,10 +15,11 @@ T = TypeVar("T")
 NEW_ID_MAX = 2**53 - 1
 """Largest ID of a new lease. jq and JavaScript round larger numbers. An ID that a caller chooses may have 63 bits."""
 
-TAKEN = "etcdserver: lease already exists"
-NO_LEASE = "requested lease not found"
-
 _RANDOM = SystemRandom()
+
+
+class LeaseExists(InvalidArgument):
+    """Another lease has the ID."""
 
 
 def new_lease_id(is_taken: Callable[[int], bool] = lambda number: False) -> int:
@@ -34,6 +35,6 @@ async def with_lease_id(chosen: int, grant: Callable[[int], Awaitable[T]]) -> T:
     while True:
         try:
             return await grant(chosen or new_lease_id())
-        except InvalidArgument as error:
-            if chosen or str(error) != TAKEN:
+        except LeaseExists:
+            if chosen:
                 raise

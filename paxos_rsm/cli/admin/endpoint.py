@@ -13,9 +13,7 @@ from paxos_rsm.cli.failures import BadConnection, Failure, describe
 from paxos_rsm.cli.go_strings import go_duration, go_size
 from paxos_rsm.cli.options import F, GlobalOptions, WholeRange, command_group, option, subcommand
 from paxos_rsm.cli.output import print_json, print_lines, print_table
-from paxos_rsm.errors import ClientError, Unavailable
-
-PERMISSION_DENIED = "etcdserver: permission denied"
+from paxos_rsm.errors import ClientError, PermissionDenied, Unavailable
 
 IN_CLUSTER = "paxos_rsm.cli.admin.endpoint.cluster"
 
@@ -150,7 +148,7 @@ def health(settings: GlobalOptions) -> None:
             started = time.monotonic()
             await ask(name, "KV/Range", settings.command_timeout_s, key=b"health")
         except ClientError as raised:
-            if str(raised) != PERMISSION_DENIED:  # a denied read has still passed through a quorum
+            if not isinstance(raised, PermissionDenied):  # a denied read has still passed through a quorum
                 error = describe(raised)
         took, healthy = go_duration(time.monotonic() - started), str(not error).lower()
         shown = {"endpoint": name, "health": not error, "took": took, **({"error": error} if error else {})}

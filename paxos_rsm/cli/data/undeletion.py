@@ -14,7 +14,8 @@ from dataclasses import field
 from typing import TYPE_CHECKING, TypeVar
 
 from paxos_rsm.cli.data.kv_requests import execute
-from paxos_rsm.errors import ClientError, Compacted, InvalidArgument
+from paxos_rsm.errors import ClientError, Compacted, InvalidArgument, LeaseNotFound, RequestTooLarge
+from paxos_rsm.rpc.failures import TooManyOperations
 from paxos_rsm.util.structs import mutable, record
 
 if TYPE_CHECKING:
@@ -144,7 +145,7 @@ class Undeletion:
             try:
                 answer = await execute(self._client, "txn", {"success": reads})
             except InvalidArgument as error:
-                if len(batch) == 1 or not _has_too_many_operations(error):
+                if len(batch) == 1 or not isinstance(error, TooManyOperations):
                     raise
                 for half in _halves(batch):
                     async for found in self._versions_before(half):
@@ -239,7 +240,7 @@ class Undeletion:
             if outcome is not None and len(batch) == 1:
                 batch[0].outcome = outcome
                 return
-            if len(batch) == 1 or (outcome is None and not _has_too_many_operations(error)):
+            if len(batch) == 1 or (outcome is None and not isinstance(error, TooManyOperations)):
                 raise
             for half in _halves(batch):
                 async for done in self._put(half):
@@ -261,17 +262,11 @@ def _halves(batch: list[T]) -> tuple[list[T], list[T]]:
     return batch[: len(batch) // 2], batch[len(batch) // 2 :]
 
 
-def _has_too_many_operations(error: ClientError) -> bool:
-    return "too many operations" in str(error)
-
-
 def _outcome_of(error: ClientError) -> KeyOutcome | None:
     """Returns the outcome of a key whose transaction was refused, or None if other keys would fail, too."""
-    if not isinstance(error, InvalidArgument):
-        return None
-    if "lease not found" in str(error):
+    if isinstance(error, LeaseNotFound):
         return KeyOutcome.LEASE_ENDED
-    return KeyOutcome.TOO_LARGE if "--max-request-bytes" in str(error) else None
+    return KeyOutcome.TOO_LARGE if isinstance(error, RequestTooLarge) else None
 
 
 class _Leases:

@@ -7,7 +7,7 @@ from paxos_rsm._proto import watch_pb2
 from paxos_rsm.cli.direct import error_from
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client.transport.endpoints import credentials_of, may_repeat, open_channel
-from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER
+from paxos_rsm.rpc.failures import MAY_SUCCEED_LATER
 from paxos_rsm.rpc.services import message_types, path_of
 from paxos_rsm.util.key_ranges import ALL_FROM
 from paxos_rsm.wire.channel import ChannelCall

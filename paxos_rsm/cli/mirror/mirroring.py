@@ -26,7 +26,7 @@ from paxos_rsm.cli.mirror.mirror_leases import MirroredLeases
 from paxos_rsm.cli.mirror.mirror_writer import IN_FLIGHT_MAX, RevisionWriter
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.cli.output import warn
-from paxos_rsm.client.transport.failures import COMPACTED
+from paxos_rsm.rpc.failures import COMPACTED
 from paxos_rsm.util.key_ranges import ALL_FROM
 from paxos_rsm.wire.codes import RpcError, StatusCode
 

@@ -28,13 +28,14 @@ from paxos_rsm.errors import (
     Compacted,
     DeadlineExceeded,
     InvalidArgument,
+    LeaseNotFound,
     ResourceExhausted,
     Unavailable,
     UnknownOutcome,
 )
 from paxos_rsm.locking.admission import MEMBER
-from paxos_rsm.locking.lease_ids import NO_LEASE
 from paxos_rsm.locking.queue_entries import entry_key, is_queue_entry, shown
+from paxos_rsm.rpc.failures import KeyNotFound
 from paxos_rsm.util.arguments import checked_wait
 
 PARTIES_MAX = 1_024
@@ -42,7 +43,6 @@ PUTS_MAX = 32
 """Maximum number of puts in one nested transaction. Servers limit the operations of each level, to 128 by default."""
 BRIEF_S = 1.0
 """Minimum seconds to reach a server, and maximum seconds that a party waits for the removal of its key."""
-KEY_NOT_FOUND = "etcdserver: key not found"
 
 
 class AsyncBarrier:
@@ -107,9 +107,7 @@ class AsyncBarrier:
         entry = [Op.put(key, b"%d" % self._parties + MEMBER, lease=lease), Op.range(prefix=self._name + b"/")]
         try:
             entered = await self._client.api.txn([], entry, timeout_s=max(deadline - loop.time(), settle_s))
-        except InvalidArgument as error:
-            if NO_LEASE not in str(error):
-                raise
+        except LeaseNotFound:
             return None
         queue, refusal = cast(RangeResult, entered.responses[1]), None
         restores = self._client.core.session.cluster.replacements
@@ -141,11 +139,8 @@ class AsyncBarrier:
             waiting = [kv for kv in self._waiting(queue) if _expected_parties(kv.value) == self._parties]
             if len(waiting) < self._parties or all(each.key != key for each in waiting):
                 return
-            try:
+            with suppress(KeyNotFound, UnknownOutcome):  # the next read shows what has happened
                 await self._client.api.txn(*_opening_txn(waiting[: self._parties]), timeout_s=math.inf)
-            except (InvalidArgument, UnknownOutcome) as error:  # the next read shows what has happened
-                if isinstance(error, InvalidArgument) and str(error) != KEY_NOT_FOUND:
-                    raise
             queue = await self._client.api.range(prefix=self._name + b"/", timeout_s=math.inf)
 
     async def _outcome(self, key: bytes, revision: int, restores: int) -> int | None:

@@ -13,9 +13,9 @@ from paxos_rsm.client.coordination.waiters import POLL_S, SHORT_QUEUE, QueueWait
 from paxos_rsm.client.leases import revocation
 from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.transport.window import Command
-from paxos_rsm.errors import ClientError, LeaseLost, ResourceExhausted, UnknownOutcome
+from paxos_rsm.errors import ClientError, LeaseLost, LeaseNotFound, ResourceExhausted, UnknownOutcome
 from paxos_rsm.locking.kept_alive import TRANSIENT
-from paxos_rsm.locking.lease_ids import NO_LEASE, TAKEN, new_lease_id
+from paxos_rsm.locking.lease_ids import LeaseExists, new_lease_id
 from paxos_rsm.locking.lock_queue import LockQueue, gone
 from paxos_rsm.locking.queue_entries import (
     QueueEntry,
@@ -132,14 +132,14 @@ class HoldKey:
 
     def _failed(self, error: ClientError, is_try: bool) -> None:
         """Reports a failed write. A permanent error first aborts the hold, so that it does not retry."""
-        if NO_LEASE in str(error):
+        if isinstance(error, LeaseNotFound):
             error = LeaseLost(f"lease {self.lease.id:x} is lost: it was revoked or has expired")
         if isinstance(error, LeaseLost):
             is_final = self._claim.lease is not None
         elif isinstance(error, ResourceExhausted):
             is_final = is_try
         else:
-            is_final = not isinstance(error, TRANSIENT) and str(error) != TAKEN
+            is_final = not isinstance(error, (*TRANSIENT, LeaseExists))
         if is_final:
             self._report(Event.ABORT, error)
         self._report(Event.FAILED, error)
@@ -242,7 +242,7 @@ class HoldKey:
             if command is not None:
                 open_result(command.result(), "lease_revoke" if self._must_revoke else "txn")
         except ClientError as error:
-            if NO_LEASE not in str(error):
+            if not isinstance(error, LeaseNotFound):
                 failure = error
                 error.args = (f"could not release {self._claim}, which is free when its lease ends: {error}",)
         self._report(Event.FAILED if isinstance(failure, TRANSIENT) else Event.REMOVED, None)

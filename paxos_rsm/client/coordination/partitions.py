@@ -23,9 +23,8 @@ from paxos_rsm.client.coordination.json_values import JsonCodec
 from paxos_rsm.client.coordination.runner import Runner, outlast
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.txn import Compare, Op
-from paxos_rsm.errors import Compacted, InvalidArgument
+from paxos_rsm.errors import Compacted, InvalidArgument, LeaseNotFound
 from paxos_rsm.locking.admission import MEMBER
-from paxos_rsm.locking.lease_ids import NO_LEASE
 from paxos_rsm.locking.queue_entries import entry_key, is_queue_entry
 from paxos_rsm.util.clean_up import is_cancelled
 
@@ -144,9 +143,7 @@ class PartitionMember:
         """Follows the plans until the lease is lost or the task is cancelled. Then stops all partitions."""
         try:
             await self._lease.guard(self._runner.retry(self._follow_plans))
-        except InvalidArgument as error:
-            if NO_LEASE not in str(error):
-                raise
+        except LeaseNotFound:
             await self._lease.remaining()  # reports the loss
         finally:
             self._wanted.clear()

@@ -13,9 +13,9 @@ from google.protobuf.message import DecodeError, Message
 
 from paxos_rsm.client.transport.endpoints import EndpointRing, may_repeat, open_channel
 from paxos_rsm.client.transport.failure_detector import allowance_s
-from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER, REACHED_ETCD, error_of, explained
 from paxos_rsm.client.transport.traces import traceparent
 from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable
+from paxos_rsm.rpc.failures import MAY_SUCCEED_LATER, REACHED_ETCD, error_of, explained
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 M = TypeVar("M", bound=Message)

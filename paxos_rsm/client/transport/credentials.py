@@ -13,8 +13,8 @@ from typing import Any
 
 from google.protobuf.message import DecodeError
 
-from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.rpc.failures import MAY_SUCCEED_LATER, NO_LOGIN
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.channel import Channel, ChannelCall, ChannelOptions
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -85,7 +85,7 @@ class Credentials:
                 return
             if error.code in MAY_SUCCEED_LATER or not error.details.startswith(("etcdserver: ", "auth: ")):
                 raise
-            raise LoginRefused(error.code, f"cannot log in as {self.user!r}: {error.details}") from None
+            raise LoginRefused(error.code, f"{NO_LOGIN} {self.user!r}: {error.details}") from None
         finally:
             await channel.close()
         self._token = _token_of(answer)

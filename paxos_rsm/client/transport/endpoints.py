@@ -20,10 +20,10 @@ from functools import cache
 from typing import TYPE_CHECKING
 
 from paxos_rsm.client.transport.credentials import Credentials, UserChannel
-from paxos_rsm.client.transport.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, REACHED_ETCD
 from paxos_rsm.client.transport.outage import Outage
 from paxos_rsm.client.transport.server_rtts import ServerRtts
 from paxos_rsm.errors import ConfigError, InvalidArgument
+from paxos_rsm.rpc.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, REACHED_ETCD
 from paxos_rsm.util.addresses import is_secure, parse_address, secure_url, socket_path
 from paxos_rsm.util.text_files import listed
 from paxos_rsm.wire.channel import Channel, ChannelOptions

@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection, Sequence
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.client.transport.failure_detector import ServerTimeouts
-from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER, error_of
 from paxos_rsm.client.transport.stream import LostError, ServerStream
 from paxos_rsm.errors import ClientError, Unavailable
+from paxos_rsm.rpc.failures import MAY_SUCCEED_LATER, error_of
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.wire.codes import RpcError, StatusCode
 

@@ -14,9 +14,9 @@ from collections.abc import Callable, Sequence
 
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.client.transport.endpoints import Endpoint
-from paxos_rsm.client.transport.failures import MAY_SUCCEED_LATER
 from paxos_rsm.client.transport.reads import PROBE_ID
 from paxos_rsm.client.transport.wire import SESSION_METHOD
+from paxos_rsm.rpc.failures import MAY_SUCCEED_LATER
 from paxos_rsm.wire.codes import RpcError
 
 PING_S = 2.0

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from paxos_rsm.client.transport.pending import PendingCall, UnsentCalls, expire
 from paxos_rsm.client.transport.wire import read_message
-from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.errors import ClientError, RequestTooLarge
 
 PROBE_ID = 0
 """Id of empty Read messages. Their answer shows that the server is alive."""
@@ -91,7 +91,7 @@ class PendingQueries:
         return None
 
     def _take_batch(self, queue: UnsentCalls[Query]) -> list[Query]:
-        """Takes the queries of the next message. One that is too large for a message fails with InvalidArgument."""
+        """Takes the queries of the next message. One that is too large for a message fails with RequestTooLarge."""
         queries: list[Query] = []
         count_max = min(MESSAGE_QUERIES_MAX, self._in_flight_max - self._in_flight)
         free_bytes = MESSAGE_BYTES_MAX
@@ -103,7 +103,7 @@ class PendingQueries:
             elif size > self.request_bytes_max:
                 queue.popleft()
                 limit = f"the server accepts at most {self.request_bytes_max} bytes"
-                query.fail(InvalidArgument(f"a query of {size} bytes was not sent: {limit}"))
+                query.fail(RequestTooLarge(f"a query of {size} bytes was not sent: {limit}"))
             elif queries and (size > free_bytes or query.alone):
                 break
             else:

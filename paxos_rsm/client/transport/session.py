@@ -23,14 +23,6 @@ from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto import session_pb2 as pb
 from paxos_rsm.client.transport.endpoints import may_repeat
 from paxos_rsm.client.transport.failure_detector import ServerTimeouts
-from paxos_rsm.client.transport.failures import (
-    MAY_SUCCEED_LATER,
-    NO_USER,
-    OLD_REVISION,
-    UNKNOWN_USER,
-    code_name,
-    error_of,
-)
 from paxos_rsm.client.transport.own_cluster import REPLACED, OwnCluster
 from paxos_rsm.client.transport.reads import PROBE_ID, Answer, PendingQueries, Query
 from paxos_rsm.client.transport.stream import PERMANENT_REFUSALS, LostError, ServerStream
@@ -38,6 +30,14 @@ from paxos_rsm.client.transport.traces import traceparent
 from paxos_rsm.client.transport.window import Command, Window
 from paxos_rsm.client.transport.wire import SESSION_METHOD, read_message
 from paxos_rsm.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable, UnknownOutcome
+from paxos_rsm.rpc.failures import (
+    MAY_SUCCEED_LATER,
+    NO_USER,
+    OLD_REVISION,
+    UNKNOWN_USER,
+    code_name,
+    error_of,
+)
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 FRAME_BYTES_MAX = 1024 * 1024

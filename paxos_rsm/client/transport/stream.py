@@ -24,9 +24,9 @@ from google.protobuf.message import DecodeError, Message
 from paxos_rsm.client.transport.credentials import LoginRefused
 from paxos_rsm.client.transport.endpoints import EndpointRing, is_starting, may_repeat, open_channel
 from paxos_rsm.client.transport.failure_detector import FailureDetector, ServerTimeouts
-from paxos_rsm.client.transport.failures import explained
 from paxos_rsm.client.transport.own_cluster import REPLACED, OwnCluster
 from paxos_rsm.errors import ClientError, InvalidArgument
+from paxos_rsm.rpc.failures import error_of, explained
 from paxos_rsm.util.forks import this_process
 from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -354,7 +354,7 @@ class ServerStream(abc.ABC, Generic[M]):
                 if isinstance(reason, RpcError) and self.ring.is_useless(reason):
                     self._refuse(reason.details)
                 elif isinstance(reason, LoginRefused):
-                    self._fail_waiting(partial(InvalidArgument, reason.details))
+                    self._fail_waiting(partial(error_of, reason.code, reason.details))
                 elif isinstance(reason, RpcError) and not may_repeat(endpoint, reason.details):
                     self._refused_by(reason)
                 if self._loss_is_failure:

@@ -24,7 +24,7 @@ from collections.abc import Callable, Container, Iterable
 
 from paxos_rsm.client.transport.pending import PendingCall, UnsentCalls, expire
 from paxos_rsm.client.transport.wire import COMMAND_OVERHEAD_BYTES, FRAME_HEAD_BYTES_MAX, submit_message
-from paxos_rsm.errors import ClientError, InvalidArgument, Unavailable, UnknownOutcome
+from paxos_rsm.errors import ClientError, RequestTooLarge, Unavailable, UnknownOutcome
 
 IN_FLIGHT_BYTES_MAX = 16 * 1024 * 1024
 """Maximum total size of commands that are sent and not answered. A single one may be larger."""
@@ -169,9 +169,9 @@ class Window:
         self._in_flight_bytes = self._in_flight_bytes_max - window_free
         return commands
 
-    def _too_large(self, size_bytes: int) -> InvalidArgument:
+    def _too_large(self, size_bytes: int) -> RequestTooLarge:
         most = self.frame_bytes_max - FRAME_HEAD_BYTES_MAX - COMMAND_OVERHEAD_BYTES
-        return InvalidArgument(
+        return RequestTooLarge(
             f"a command of {size_bytes} bytes was not sent: the server accepts at most {most} bytes; store less "
             "under one key, or raise the server's --max-request-bytes"
         )

@@ -16,11 +16,11 @@ from paxos_rsm.client.transport.credentials import (
     credentials_from,
 )
 from paxos_rsm.client.transport.endpoints import advertised, credentials_of, parse_endpoints
-from paxos_rsm.client.transport.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, UNKNOWN_USER
 from paxos_rsm.client.transport.session import WITHOUT_USER, _refusal_results
 from paxos_rsm.config import Tuning
 from paxos_rsm.machines.kv.access import Permission, Right
 from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.rpc.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, UNKNOWN_USER
 from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError, StatusCode, StatusError
 from tests.stage import TUNING, settle, simulated, until

@@ -1,9 +1,12 @@
 """Maps gRPC status codes to the exceptions that callers see, which begin with the server's message.
 
-A code alone never proves that a command was not executed. In case of doubt, window.py raises UnknownOutcome.
+A code alone never proves that a command was not executed. In case of doubt, the client raises UnknownOutcome.
 """
 
+import re
+
 from paxos_rsm import errors
+from paxos_rsm.locking.lease_ids import LeaseExists
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 ERRORS: dict[int, type[errors.ClientError]] = {
@@ -14,8 +17,8 @@ ERRORS: dict[int, type[errors.ClientError]] = {
     StatusCode.ALREADY_EXISTS: errors.InvalidArgument,
     StatusCode.FAILED_PRECONDITION: errors.InvalidArgument,
     StatusCode.UNIMPLEMENTED: errors.InvalidArgument,
-    StatusCode.PERMISSION_DENIED: errors.InvalidArgument,
-    StatusCode.UNAUTHENTICATED: errors.InvalidArgument,
+    StatusCode.PERMISSION_DENIED: errors.PermissionDenied,
+    StatusCode.UNAUTHENTICATED: errors.Unauthenticated,
     StatusCode.OUT_OF_RANGE: errors.OutOfRange,
     StatusCode.RESOURCE_EXHAUSTED: errors.ResourceExhausted,
     StatusCode.UNAVAILABLE: errors.Unavailable,
@@ -33,13 +36,15 @@ MAY_SUCCEED_LATER = frozenset(
 )
 """Errors after which the client tries again until the caller's deadline."""
 
-_NAMES = {int(code): code.name for code in StatusCode}
+_CODES = {int(code): code for code in StatusCode}
 
 
 def code_name(code: int) -> str:
-    return _NAMES.get(code, f"code {code}")
+    return _CODES[code].name if code in _CODES else f"code {code}"
 
 
+DENIED = "etcdserver: permission denied"
+NO_LOGIN = "cannot log in as"
 INVALID_TOKEN = "etcdserver: invalid auth token"
 NO_USER = "etcdserver: user name is empty"
 """A call without a token. Access control may have been enabled after the client connected."""
@@ -66,11 +71,40 @@ def explained(error: RpcError) -> RpcError:
     return error
 
 
+class KeyNotFound(errors.InvalidArgument):
+    """A put was to keep the value or the lease of a key that does not exist."""
+
+
+class TooManyOperations(errors.InvalidArgument):
+    """A transaction exceeds ``--max-txn-ops``."""
+
+
+BY_MESSAGE: dict[str, type[errors.InvalidArgument]] = {
+    "etcdserver: requested lease not found": errors.LeaseNotFound,
+    "etcdserver: lease already exists": LeaseExists,
+    "etcdserver: key not found": KeyNotFound,
+    "etcdserver: too many operations in txn request": TooManyOperations,
+    r"etcdserver: request is too large|a Read of \d+ bytes is too large": errors.RequestTooLarge,
+    f"{NO_USER}|{UNKNOWN_USER}|{NO_LOGIN}": errors.Unauthenticated,
+}
+"""Patterns for the start of a message. etcd's API distinguishes these errors only by their text."""
+
+
 def error_of(code: int, message: str) -> errors.ClientError:
     """Returns the exception for a server's status code and message."""
-    if message == COMPACTED and code == StatusCode.OUT_OF_RANGE:
-        return errors.Compacted(message)
+    kind = ERRORS.get(code, errors.ClientError)
+    if kind in (errors.InvalidArgument, errors.ClientError):
+        kind = next((each for pattern, each in BY_MESSAGE.items() if re.match(pattern, message)), kind)
+    elif kind is errors.OutOfRange and message == COMPACTED:
+        kind = errors.Compacted
     if message == NO_SPACE:
         message += f"; {MAKE_SPACE}"
-    kind = ERRORS.get(code, errors.ClientError)
-    return kind(message or f"the server answered {code_name(code)} without a message")
+    error = kind(message or f"the server answered {code_name(code)} without a message")
+    error.code = _CODES.get(code, code)
+    return error
+
+
+def error_of_refusal(message: str) -> errors.ClientError:
+    """Like :func:`error_of`, for a refusal that carries no code: that of a watch, or of an object's method."""
+    codes = {DENIED: StatusCode.PERMISSION_DENIED, INVALID_TOKEN: StatusCode.UNAUTHENTICATED}
+    return error_of(codes.get(message, StatusCode.INVALID_ARGUMENT), message)

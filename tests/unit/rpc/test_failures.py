@@ -1,6 +1,5 @@
 """Conversion of gRPC status codes to the client's exceptions."""
 
-from paxos_rsm.client.transport.failures import code_name, error_of
 from paxos_rsm.errors import (
     ClientError,
     DeadlineExceeded,
@@ -9,6 +8,7 @@ from paxos_rsm.errors import (
     ResourceExhausted,
     Unavailable,
 )
+from paxos_rsm.rpc.failures import code_name, error_of
 from paxos_rsm.wire.codes import StatusCode
 
 
