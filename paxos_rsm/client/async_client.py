@@ -43,7 +43,7 @@ from paxos_rsm.client.core import ClientCore
 from paxos_rsm.client.namespace import ROOT, Namespace
 from paxos_rsm.client.recipe_client import RecipeClient
 from paxos_rsm.client.transport.credentials import credentials_from
-from paxos_rsm.client.transport.endpoints import parse_endpoints
+from paxos_rsm.client.transport.endpoints import ChannelFactory, parse_endpoints
 from paxos_rsm.client.transport.session import SessionStream
 from paxos_rsm.client.transport.wire import put_command
 from paxos_rsm.client.types import DeleteResult, GetResult, LeaseRef, PutResult, RangeResult, StrOrBytes
@@ -110,6 +110,8 @@ class AsyncClient:
     trusted by the system signed the servers' certificates. http:// endpoints ignore it.
     :param user: the user to log in as, with ``password``. Both are ignored unless access control is enabled. A client
     with a certificate needs neither.
+    :param channel_factory: makes the client use grpcio. It is called as ``channel_factory(target, options=[...])`` for
+    each connection, and returns a ``grpc.aio`` channel. It decides TLS, so ``tls`` and https:// are refused with it.
     """
 
     def __init__(
@@ -124,6 +126,7 @@ class AsyncClient:
         tls: Tls | ssl.SSLContext | None = None,
         user: str | None = None,
         password: str | None = None,
+        channel_factory: ChannelFactory | None = None,
     ) -> None:
         self.timeout_s = checked_timeout(timeout_s)
         if not 1 <= in_flight_max <= IN_FLIGHT_MAX:
@@ -134,12 +137,16 @@ class AsyncClient:
             raise InvalidArgument(f"session_timeout_s={session_timeout_s!r} is not a time in seconds")
         if refresh_endpoints_s is not None and not refresh_endpoints_s >= 0:
             raise InvalidArgument(f"refresh_endpoints_s={refresh_endpoints_s!r} is not a time in seconds")
+        if channel_factory is not None and not callable(channel_factory):
+            raise InvalidArgument("channel_factory must be a function, such as grpc.aio.insecure_channel")
         if endpoints is None:
             from paxos_rsm.client.environment import endpoints_from_environment
 
-            addresses = endpoints_from_environment(tls, user, password)
+            addresses = endpoints_from_environment(tls, user, password, channel_factory)
         else:
-            addresses = parse_endpoints(endpoints, tls, credentials_from(user, password))
+            addresses = parse_endpoints(
+                endpoints, tls, credentials_from(user, password), factory=channel_factory
+            )
         self._session = SessionStream(
             addresses,
             in_flight_max=in_flight_max,
@@ -510,7 +517,7 @@ class AsyncClient:
         return GrantResult(result.lease_grant.ID, result.lease_grant.TTL)
 
     async def revoke(self, lease: LeaseRef, *, timeout_s: float | None = None) -> None:
-        """Revokes a lease and deletes its keys. Raises InvalidArgument if the lease does not exist."""
+        """Revokes a lease and deletes its keys. Raises LeaseNotFound if the lease does not exist."""
         await self._execute("lease_revoke", timeout_s, ID=lease_id(lease))
 
     async def keep_alive_once(self, lease: LeaseRef, *, timeout_s: float | None = None) -> int:

@@ -18,6 +18,7 @@ from paxos_rsm import client as exports
 from paxos_rsm.client.async_client import AsyncClient, PartitionT
 from paxos_rsm.client.background import Background, blocking, described_by, wrapping
 from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.transport.endpoints import ChannelFactory
 from paxos_rsm.client.types import StrOrBytes
 
 if TYPE_CHECKING:  # methods import these when they need them
@@ -55,6 +56,7 @@ class Client:
         tls: Tls | ssl.SSLContext | None = None,
         user: str | None = None,
         password: str | None = None,
+        channel_factory: ChannelFactory | None = None,
     ) -> None:
         self._async = AsyncClient(
             endpoints,
@@ -66,6 +68,7 @@ class Client:
             tls=tls,
             user=user,
             password=password,
+            channel_factory=channel_factory,
         )
         self._background = Background(self._async.close)
         self._background.owner = weakref.ref(self)

@@ -515,6 +515,8 @@ def run_server(
 
     ``tell`` is called with True when the server accepts clients, and with False when it begins to stop.
     """
+    if config.peer_transport == "grpcio":
+        os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"  # its fork handlers abort a new supervisor of objects
     open_standard_streams()
     tune_process()
     with spooled_streams(partial(dropped_notice, config.log_format)):

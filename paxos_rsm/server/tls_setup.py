@@ -77,7 +77,7 @@ def peer_tls(config: ServerConfig, *, accepts: bool = True) -> PeerTls:
             **_protocol_options(config),
         )
     outgoing = None if files is None else files.for_client()
-    return PeerTls(incoming, outgoing, *allowed_names)
+    return PeerTls(incoming, outgoing, *allowed_names, uses_grpcio=config.peer_transport == "grpcio")
 
 
 def _client_side_urls(config: ServerConfig) -> tuple[str, ...]:

@@ -38,6 +38,7 @@ from paxos_rsm.settings.checks import (
     check_urls,
     own_address,
     parse_initial_cluster,
+    ports_of,
     url_address,
 )
 from paxos_rsm.util.addresses import is_secure, parse_host_address, socket_path
@@ -486,6 +487,9 @@ class ServerConfig:
     return_free_memory: bool = setting(
         True, bool, "return free heap memory to the system after compactions and bursts (glibc only)"
     )
+    peer_transport: str = setting(
+        "builtin", OneOf("builtin", "grpcio"), "gRPC library for peer connections: `builtin` or `grpcio`"
+    )
 
     def validate(self) -> None:
         """Raises ConfigError if a value or a combination of values is invalid. The message names the flag."""
@@ -518,6 +522,8 @@ class ServerConfig:
                 raise ConfigError(
                     f"{flag} is for the key-value store, and --machine names another: leave it out"
                 )
+        if self.peer_transport == "grpcio":
+            self._validate_grpcio()
         self._validate_tls()
         if not self.advertise_client_urls:  # commands for etcd often advertise 0.0.0.0; the log warns of it
             _check_reachable("--advertise-client-urls", self.client_urls)
@@ -559,6 +565,25 @@ class ServerConfig:
             raise ConfigError(
                 f"--tls-max-version {self.tls_max_version} is older than --tls-min-version {self.tls_min_version}"
             )
+
+    def _validate_grpcio(self) -> None:
+        """Raises ConfigError for the settings that grpcio would ignore."""
+        urls, ca_file = self.listen_peer_urls, self.peer_trusted_ca_file
+        has_tls = any((ca_file, self.peer_cert_file, self.peer_client_cert_file, *map(is_secure, urls)))
+        unsupported = {
+            "--peer-auto-tls": self.peer_auto_tls,
+            "--peer-cert-allowed-cn": self.peer_cert_allowed_cn,
+            "--peer-cert-allowed-hostname": self.peer_cert_allowed_hostname,
+            "--peer-crl-file": self.peer_crl_file,
+            "--cipher-suites": has_tls and self.cipher_suites,
+            "--tls-min-version TLS1.3": has_tls and self.tls_min_version == "TLS1.3",
+            "--tls-max-version TLS1.2": has_tls and self.tls_max_version == "TLS1.2",
+            "TLS without --peer-trusted-ca-file": has_tls and not ca_file,
+            "http:// and https:// on one port of --listen-peer-urls": any(p.is_mixed for p in ports_of(urls)),
+            "a Unix socket in --listen-peer-urls": any(map(socket_path, urls)),
+        }
+        if given := ", ".join(name for name, is_given in unsupported.items() if is_given):
+            raise ConfigError(f"--peer-transport grpcio does not support {given}; use `builtin`")
 
     def _validate_cluster(self) -> None:
         """Checks that the initial cluster agrees with this member's name, peer URL and quorum size."""

@@ -165,6 +165,15 @@ class ChannelCall(RpcStream):
 
     # ---- to the server -------------------------------------------------------------------------------------
 
+    def progress(self) -> tuple[int, int]:
+        """Returns the received bytes of an incomplete message, and the bytes that wait to be sent."""
+        return self.arriving_bytes, self.connection.unsent_bytes
+
+    def ping(self, on_pong: Callable[[], None]) -> None:
+        """Calls ``on_pong`` after one round trip."""
+        self.connection.on_pong = on_pong
+        self.connection.ping()
+
     def done_writing(self) -> None:
         if not self.we_ended and not self.is_over:
             self.send_data(b"", end=True)
@@ -297,6 +306,10 @@ class Channel:
         return head
 
     # ---- the connection ------------------------------------------------------------------------------------
+
+    def another(self) -> "Channel":
+        """Returns a channel with the same target and options, and a separate connection."""
+        return Channel(self.target, self.options)
 
     async def connect(self) -> None:
         await self._usable_connection()

@@ -53,11 +53,15 @@ class RpcError(Exception):
         self.never_processed = never_processed
 
 
-class TlsMismatch(RpcError):
-    """The two ends cannot agree on TLS. A retry fails, too, until a setting or a certificate changes."""
+class Misconfigured(RpcError):
+    """No connection is possible with the present settings."""
 
     def __init__(self, details: str) -> None:
         super().__init__(StatusCode.UNAVAILABLE, details, never_processed=True)
+
+
+class TlsMismatch(Misconfigured):
+    """The two ends cannot agree on TLS. A retry fails, too, until a setting or a certificate changes."""
 
 
 _OF_RESET = {

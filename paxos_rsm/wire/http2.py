@@ -550,7 +550,8 @@ class Connection(SendingHalf):
             self.strikes += 1
             self.send(frame(PING, ACK, 0, payload))
         elif payload == KEEPALIVE_PING and self.on_pong is not None:
-            self.on_pong()
+            on_pong, self.on_pong = self.on_pong, None
+            on_pong()
         elif payload == DRAIN_PING and self.going_away and not self.is_drained:
             self.go_away()
             if self.on_capacity is not None:

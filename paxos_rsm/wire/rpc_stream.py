@@ -7,13 +7,15 @@ closed until the queue is empty. A subclass may hold a compressed message back, 
 import asyncio
 import zlib
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from struct import Struct
+from typing import Any
 
 from paxos_rsm.wire.codes import RpcError, StatusCode, code_of_reset
 from paxos_rsm.wire.http2 import Connection
 from paxos_rsm.wire.http2_frames import ErrorCode
 from paxos_rsm.wire.http2_streams import Stream, StreamGone
+from paxos_rsm.wire.limits import Limits
 
 PREFIX = Struct(">BL")
 """Prefix of a message: whether it is compressed, and its length."""
@@ -66,6 +68,14 @@ class RpcStream(Stream):
         self._partial: bytearray | None = None
         self._reader: asyncio.Future[None] | None = None
         self._writer: asyncio.Future[None] | None = None
+
+    def certificate(self) -> Mapping[str, Any] | None:
+        """The other end's verified certificate, in the form of ``SSLObject.getpeercert``; None if it showed none."""
+        return self.connection.certificate
+
+    def set_limits(self, limits: Limits) -> None:
+        """Changes the limits of the whole connection."""
+        self.connection.limits = limits
 
     # ---- receiving -----------------------------------------------------------------------------------------
 

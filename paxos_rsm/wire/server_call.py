@@ -21,7 +21,6 @@ from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 from enum import Enum, auto
-from typing import Any
 
 from paxos_rsm.util.histogram import Histogram
 from paxos_rsm.util.loop_clock import clock_of
@@ -707,10 +706,6 @@ class ServerCall(RpcStream):
     def peer(self) -> str:
         """The client's address, as gRPC writes it."""
         return self.connection.peer
-
-    def certificate(self) -> Mapping[str, Any] | None:
-        """The client's verified certificate, in the form of ``SSLObject.getpeercert``; None if it showed none."""
-        return self.connection.certificate
 
 
 def _must_read_first(connection: Connection) -> bool:

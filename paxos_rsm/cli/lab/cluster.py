@@ -130,7 +130,9 @@ def _free_directory(wanted: Mapping[str, Any], objects: str | None) -> Path:
 )
 @option("--tls", "Use TLS, with certificates generated in DATA_DIR/certs.")
 @server_options(
-    lambda option: option.tuning or option.field in ("machine", "objects", "log_level", "log_format"),
+    lambda option: (
+        option.tuning or option.field in ("machine", "objects", "log_level", "log_format", "peer_transport")
+    ),
     environment=True,
 )
 def cluster(

@@ -10,7 +10,7 @@ import functools
 import itertools
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 import click
@@ -19,7 +19,8 @@ from rich.markup import escape
 
 from paxos_rsm.cli.failures import Failure, describe
 from paxos_rsm.cli.lab.cluster import EndedBySignal, raising_on_signals
-from paxos_rsm.cli.options import subcommand
+from paxos_rsm.cli.options import option, subcommand
+from paxos_rsm.client.transport.endpoints import ChannelFactory, parse_endpoints
 from paxos_rsm.errors import ClientError, PaxosRsmError
 from paxos_rsm.lab.chaos.gaps import longest_gap
 from paxos_rsm.lab.local.cluster import LocalCluster
@@ -142,7 +143,8 @@ class Story:
         self._console.print(f"  {text}", highlight=False)
 
 
-def run_demo(story: Story, cluster: LocalCluster) -> None:
+def run_demo(story: Story, cluster: LocalCluster, factory: ChannelFactory | None = None) -> None:
+    endpoints = dict(zip(cluster.names, parse_endpoints(cluster.endpoints, factory=factory), strict=True))
     with story.step("start three servers, each a process with its own data directory"):
         cluster.start(timeout_s=STEP_TIMEOUT_S)
         leader = cluster.wait_for_leader(STEP_TIMEOUT_S)
@@ -151,8 +153,8 @@ def run_demo(story: Story, cluster: LocalCluster) -> None:
             story.print(f"{server.name}  {server.endpoint}  process {server.pid}{role}")
     followers = [name for name in cluster.names if name != leader]
     with story.step("write through one server, read through another"):
-        asyncio.run(_write_and_read(story, cluster, *followers))
-    writer = SteadyWriter(cluster.endpoints)
+        asyncio.run(_write_and_read(story, endpoints, *followers))
+    writer = SteadyWriter(list(endpoints.values()))
     try:
         with story.step("write continuously through all three servers"):
             writer.wait_for(WRITES_BEFORE)
@@ -175,17 +177,17 @@ def run_demo(story: Story, cluster: LocalCluster) -> None:
         for name in cluster.names:
             story.print(f"{name}  applied slot {slot}  digest {digest}")
     with story.step(f"read every acknowledged write through {leader}"):
-        asyncio.run(_read_back(cluster[leader].endpoint, writer.numbers))
+        asyncio.run(_read_back(endpoints[leader], writer.numbers))
         story.print(f"{count} of {count} found, each executed once")
 
 
-async def _write_and_read(story: Story, cluster: LocalCluster, one: str, other: str) -> None:
+async def _write_and_read(story: Story, endpoints: Mapping[str, str], one: str, other: str) -> None:
     from paxos_rsm.client import AsyncClient
 
-    async with AsyncClient([cluster[one].endpoint], timeout_s=CLIENT_TIMEOUT_S) as client:
+    async with AsyncClient([endpoints[one]], timeout_s=CLIENT_TIMEOUT_S) as client:
         await client.put("greeting", "hello")
         story.print(f"put greeting hello   through {one}, a follower   OK")
-    async with AsyncClient([cluster[other].endpoint], timeout_s=CLIENT_TIMEOUT_S) as client:
+    async with AsyncClient([endpoints[other]], timeout_s=CLIENT_TIMEOUT_S) as client:
         found = (await client.get("greeting")).value
     if found != b"hello":
         raise Failure(f"{other} returned {found!r}, not what was written through {one} before")
@@ -228,7 +230,8 @@ async def _read_back(endpoint: str, numbers: Sequence[int]) -> None:
 
 
 @subcommand("demo", connects=False)
-def demo() -> None:
+@option("--grpcio", "Run the peers and the client on grpcio.")
+def demo(grpcio: bool) -> None:
     """Show that three servers survive the death of their leader.
 
     Starts three servers, writes and reads, kills the leader with SIGKILL during writes, and restarts it. Then checks
@@ -238,10 +241,16 @@ def demo() -> None:
       paxos-rsm demo                                  takes less than 30 seconds
     """
     console, started = Console(highlight=False), time.monotonic()
-    cluster = LocalCluster(SERVERS)
+    factory = None
+    if grpcio:
+        import grpc
+
+        factory = grpc.aio.insecure_channel
+        console.print(f"the peers and the client use grpcio {grpc.__version__}")
+    cluster = LocalCluster(SERVERS, options={"peer-transport": "grpcio"} if grpcio else None)
     try:
         with raising_on_signals():
-            run_demo(Story(console), cluster)
+            run_demo(Story(console), cluster, factory)
     except EndedBySignal:
         raise click.Abort from None
     except (PaxosRsmError, Failure) as error:

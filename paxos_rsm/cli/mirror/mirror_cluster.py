@@ -8,9 +8,9 @@ from paxos_rsm.cli.direct import error_from
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client.transport.endpoints import credentials_of, may_repeat, open_channel
 from paxos_rsm.rpc.failures import MAY_SUCCEED_LATER
+from paxos_rsm.rpc.interface import OutgoingCall
 from paxos_rsm.rpc.services import message_types, path_of
 from paxos_rsm.util.key_ranges import ALL_FROM
-from paxos_rsm.wire.channel import ChannelCall
 from paxos_rsm.wire.codes import RpcError
 
 TOO_MANY_OPERATIONS = "too many operations"
@@ -72,7 +72,7 @@ class MirroredCluster:
         answer = await self.call("KV/Range", key=b"\0", count_only=True)
         return int(answer.header.revision)
 
-    async def watch(self, start_revision: int) -> ChannelCall:
+    async def watch(self, start_revision: int) -> OutgoingCall:
         """Watches all keys."""
         watch = await self._channels[0].stream(path_of("Watch/Watch", at_etcd=True))
         request = watch_pb2.WatchCreateRequest(key=b"\0", range_end=ALL_FROM, start_revision=start_revision)

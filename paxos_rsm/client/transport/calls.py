@@ -181,9 +181,10 @@ async def _ask_once(
         reading = loop.create_task(call.read())
         seen_bytes = -1  # below any byte count, so that the first check passes
         while not reading.done():
-            if call.arriving_bytes <= seen_bytes or loop.time() >= deadline:
+            arriving_bytes, _ = call.progress() or (0, 0)  # if it is hidden, the next round waits longer
+            if arriving_bytes <= seen_bytes or loop.time() >= deadline:
                 raise TimeoutError
-            seen_bytes = call.arriving_bytes
+            seen_bytes = arriving_bytes
             await asyncio.wait([reading], timeout=min(silence_s, deadline - loop.time()))
         answer = reading.result()
     except TimeoutError:

@@ -15,8 +15,8 @@ from google.protobuf.message import DecodeError
 
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.rpc.failures import MAY_SUCCEED_LATER, NO_LOGIN
+from paxos_rsm.rpc.interface import OutgoingCall, RpcChannel
 from paxos_rsm.rpc.services import path_of
-from paxos_rsm.wire.channel import Channel, ChannelCall, ChannelOptions
 from paxos_rsm.wire.codes import RpcError, StatusCode
 from paxos_rsm.wire.metadata import Metadata
 
@@ -56,12 +56,12 @@ class Credentials:
     def forget_token(self) -> None:
         self._token = ""
 
-    async def token(self, channel: Channel) -> str:
+    async def token(self, channel: RpcChannel) -> str:
         """Returns the token. Returns "" if access control is off, and asks again next time. Raises RpcError."""
         if not self._token:
             login = self._logins.get(channel.target)
             if login is None or login.get_loop() is not asyncio.get_running_loop():  # as after a fork
-                login = asyncio.create_task(self._log_in(Channel(channel.target, channel.options)))
+                login = asyncio.create_task(self._log_in(channel.another()))
                 login.add_done_callback(self._ended)
                 self._logins[channel.target] = login
             await asyncio.shield(login)
@@ -72,7 +72,7 @@ class Credentials:
         if not login.cancelled():
             login.exception()  # the attempt that needed it may have ended
 
-    async def _log_in(self, channel: Channel) -> None:
+    async def _log_in(self, channel: RpcChannel) -> None:
         """Fetches a token over ``channel``, and closes the channel. Sets no token if access control is off."""
         from paxos_rsm._proto import auth_pb2  # few clients need it
 
@@ -115,19 +115,21 @@ def credentials_from(user: str | None, password: str | None) -> Credentials | No
     return Credentials(user, password)
 
 
-class UserChannel(Channel):
+class UserChannel:
     """A channel whose streams have the token of a user. It logs in before the first one."""
 
-    def __init__(self, target: str, options: ChannelOptions | None, credentials: Credentials) -> None:
-        super().__init__(target, options)
+    def __init__(self, channel: RpcChannel, credentials: Credentials) -> None:
+        self.target, self.connect, self.unary = channel.target, channel.connect, channel.unary
+        self.another, self.abandon, self.close = channel.another, channel.abandon, channel.close
+        self._channel = channel
         self._credentials = credentials
 
-    async def stream(self, method: str, *, metadata: Metadata = (), **options: Any) -> ChannelCall:
+    async def stream(self, method: str, *, metadata: Metadata = (), **options: Any) -> OutgoingCall:
         """Opens a stream with the token. A status call proceeds without one if the login is slow or unavailable."""
         timeout_s = options.get("timeout_s") if method == path_of(STATUS) else None
         try:
             async with asyncio.timeout(timeout_s and timeout_s * STATUS_LOGIN_SHARE):
-                token = await self._credentials.token(self)
+                token = await self._credentials.token(self._channel)
         except TimeoutError:
             token = ""
         except RpcError as error:
@@ -136,4 +138,4 @@ class UserChannel(Channel):
             token = ""
         if token:
             metadata = (*metadata, ("token", token))
-        return await super().stream(method, metadata=metadata, **options)
+        return await self._channel.stream(method, metadata=metadata, **options)

@@ -9,6 +9,7 @@ leaves a working server only for a much nearer one (server_rtts.py).
 The processes of a SharedServer have a *home*, the server of their machine. While it does not work, they use the others.
 """
 
+import math
 import random
 import socket
 import ssl
@@ -16,6 +17,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache
 from typing import TYPE_CHECKING
 
@@ -24,10 +26,11 @@ from paxos_rsm.client.transport.outage import Outage
 from paxos_rsm.client.transport.server_rtts import ServerRtts
 from paxos_rsm.errors import ConfigError, InvalidArgument
 from paxos_rsm.rpc.failures import INVALID_TOKEN, NO_USER, OLD_REVISION, REACHED_ETCD
+from paxos_rsm.rpc.interface import RpcChannel
 from paxos_rsm.util.addresses import is_secure, parse_address, secure_url, socket_path
 from paxos_rsm.util.text_files import listed
 from paxos_rsm.wire.channel import Channel, ChannelOptions
-from paxos_rsm.wire.codes import PEER_PORT, RpcError, TlsMismatch
+from paxos_rsm.wire.codes import PEER_PORT, Misconfigured, RpcError
 
 if TYPE_CHECKING:
     from paxos_rsm.util.tls.tls import Tls
@@ -38,14 +41,29 @@ RNG = random.SystemRandom()
 FIRST_PAUSE_S_MAX = 0.02
 ROUND_PAUSE_S = 0.05
 ROUND_PAUSE_S_MAX = 1.0
+FACTORY_DECIDES_TLS = (
+    "channel_factory decides TLS, so it cannot be combined with tls= or an https:// endpoint"
+)
 HOME_PAUSE_S = 30.0
 """Seconds until a home that was running, but did not work, is tried again. One that was restarted is used at once."""
+
+
+ChannelFactory = Callable[..., object]
 
 
 class Endpoint(str):
     """The address of a server, as a URL if it uses TLS, with all that :func:`open_channel` needs."""
 
-    __slots__ = ("cluster_id", "credentials", "dialled", "failures", "is_starting", "others", "tls")
+    __slots__ = (
+        "cluster_id",
+        "credentials",
+        "dialled",
+        "factory",
+        "failures",
+        "is_starting",
+        "others",
+        "tls",
+    )
     tls: ssl.SSLContext | None
     credentials: Credentials | None
     failures: int
@@ -57,6 +75,8 @@ class Endpoint(str):
     """The cluster of the client's home, because the URLs of the others may be old. 0: unknown."""
     dialled: list[socket.socket]
     """At most one unused connection to the server. The next channel takes it."""
+    factory: ChannelFactory | None
+    """Creates channels of grpcio. None: the built-in transport."""
 
     def __new__(
         cls,
@@ -67,7 +87,10 @@ class Endpoint(str):
         is_starting: Callable[[], bool] = lambda: False,
         others: Callable[[], Iterable[str]] | None = None,
         cluster_id: int = 0,
+        factory: ChannelFactory | None = None,
     ) -> "Endpoint":
+        if factory is not None and tls is not None:
+            raise InvalidArgument(FACTORY_DECIDES_TLS)
         self = super().__new__(cls, address if tls is None else secure_url(address))
         self.tls = tls
         self.credentials = credentials
@@ -76,14 +99,13 @@ class Endpoint(str):
         self.others = others
         self.cluster_id = cluster_id
         self.dialled = []
+        self.factory = factory
         return self
 
     def after_failure(self) -> "Endpoint":
         """Returns the same endpoint, which uses the next address of its name."""
-        failures = self.failures + 1
-        return Endpoint(
-            self.address, self.tls, self.credentials, failures, self.is_starting, self.others, self.cluster_id
-        )
+        kept = self.is_starting, self.others, self.cluster_id, self.factory
+        return Endpoint(self.address, self.tls, self.credentials, self.failures + 1, *kept)
 
     @property
     def address(self) -> str:
@@ -100,20 +122,27 @@ def address_of(endpoint: str) -> str:
     return endpoint.removeprefix("https://") if path is None else f"unix://{path}"
 
 
-def open_channel(endpoint: str) -> Channel:
-    """Returns a channel to a server, which connects at its first call. May raise RpcError."""
+def open_channel(endpoint: str, silence_s: float = math.inf) -> RpcChannel:
+    """Returns a channel to a server, which connects at its first call. May raise RpcError.
+
+    A transport that hides the progress of its calls pings after ``silence_s``, and waits as long for the answer.
+    """
     if not isinstance(endpoint, Endpoint):
         (endpoint,) = parse_endpoints(endpoint)
     endpoint.is_starting()
-    options = None
-    if endpoint.tls is not None or endpoint.failures:
-        options = ChannelOptions(tls=endpoint.tls, address=endpoint.failures)
-    if endpoint.credentials is None:
+    channel: RpcChannel
+    if endpoint.factory is None:
+        options = None
+        if endpoint.tls is not None or endpoint.failures:
+            options = ChannelOptions(tls=endpoint.tls, address=endpoint.failures)
         channel = Channel(endpoint.address, options)
+        channel.dialled = endpoint.dialled
     else:
-        channel = UserChannel(endpoint.address, options, endpoint.credentials)
-    channel.dialled = endpoint.dialled
-    return channel
+        from paxos_rsm.rpc.grpcio_channel import GrpcioChannel
+
+        limits = replace(ChannelOptions().limits, ping_after_s=silence_s, ping_timeout_s=silence_s)
+        channel = GrpcioChannel(endpoint.address, endpoint.factory, limits)
+    return channel if endpoint.credentials is None else UserChannel(channel, endpoint.credentials)
 
 
 def dialled_first(endpoints: Iterable[str]) -> list[str]:
@@ -150,6 +179,7 @@ def parse_endpoints(
     credentials: Credentials | None = None,
     *,
     default_port: int = 0,
+    factory: ChannelFactory | None = None,
 ) -> list[Endpoint]:
     """Returns each endpoint once, in the given order.
 
@@ -158,6 +188,8 @@ def parse_endpoints(
     and no ``tls``, the system's CAs are trusted. For a Unix socket, ``unix://path`` is like no scheme, as
     in etcdctl, and ``unixs://path`` like https://.
     """
+    if factory is not None and tls is not None:
+        raise InvalidArgument(FACTORY_DECIDES_TLS)
     tls_context = None if tls is None else _context(tls)
     parsed: dict[Endpoint, None] = {}  # an ordered set
     for given in [endpoints] if isinstance(endpoints, str) else endpoints:
@@ -167,9 +199,8 @@ def parse_endpoints(
         if isinstance(given, Endpoint):
             context = given.tls if tls_context is None else tls_context
             # The copy starts with 0 failures.
-            copied = Endpoint(
-                given.address, context, login, 0, given.is_starting, given.others, given.cluster_id
-            )
+            kept = given.is_starting, given.others, given.cluster_id, factory or given.factory
+            copied = Endpoint(given.address, context, login, 0, *kept)
             copied.dialled = given.dialled
             parsed[copied] = None
             continue
@@ -183,7 +214,7 @@ def parse_endpoints(
                 context = _context_of_system() if tls_context is None else tls_context
             elif part.lower().startswith("http://"):
                 context = None
-            parsed[Endpoint(address, context, login)] = None
+            parsed[Endpoint(address, context, login, factory=factory)] = None
     if not parsed:
         raise InvalidArgument("there is no endpoint; name at least one server, such as '127.0.0.1:2379'")
     return list(parsed)
@@ -199,15 +230,17 @@ def advertised(urls: Iterable[str], configured: Sequence[str]) -> list[Endpoint]
     tls = next(filter(None, contexts), None)
     credentials = next(filter(None, map(credentials_of, configured)), None)
     has_socket = any(map(socket_path, configured))
+    factory = next((each.factory for each in configured if isinstance(each, Endpoint)), None)
     usable: list[Endpoint] = []
     for url in urls:
         if socket_path(url) and not has_socket:
             continue
         is_scheme_usable = tls is not None if is_secure(url) else None in contexts
-        if not is_scheme_usable:
-            continue
-        with suppress(InvalidArgument):
-            usable += parse_endpoints(url, tls if is_secure(url) else None, credentials)
+        with suppress(ValueError):
+            if factory is not None:  # it decides TLS, whatever the scheme
+                usable.append(Endpoint(parse_address(url), None, credentials, factory=factory))
+            elif is_scheme_usable:
+                usable += parse_endpoints(url, tls if is_secure(url) else None, credentials)
     return usable
 
 
@@ -394,12 +427,12 @@ class EndpointRing:
         return pause * self._rng.uniform(0.5, 1.0)
 
     def is_useless(self, error: object) -> bool:
-        """Whether ``error`` shows a wrong endpoint: a peer port, an etcd, or mismatched TLS settings.
+        """Whether ``error`` shows a wrong endpoint: a peer port, an etcd, or unusable settings.
 
         Once a server has worked, such errors are retried, because certificates may be replaced.
         """
         is_wrong_port = isinstance(error, RpcError) and error.details in (PEER_PORT, REACHED_ETCD)
-        return not self.has_worked and (is_wrong_port or isinstance(error, TlsMismatch))
+        return not self.has_worked and (is_wrong_port or isinstance(error, Misconfigured))
 
     def refused(self, reason: str) -> str | None:
         """Records why the current endpoint is unusable. Once all are, returns all reasons and forgets them."""

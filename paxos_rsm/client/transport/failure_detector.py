@@ -4,6 +4,8 @@
 - A new connection gets a ping at once and is left after ``connect_s``: during a change of leader the next server may be
   the one that has stopped.
 - A server that answers pings but returns no result is left after ``stuck_s``.
+- On grpcio, silence may be a large message on a slow link. Its keepalive detects a dead server, and the client waits up
+  to ``unseen_s``.
 
 The limits fit one rack. Each grows by some round trips to the server, and by the time that its leader needs if the
 response depends on it. A server that has never answered may be far away. After ``connect_s`` it is only *overdue*: the
@@ -37,6 +39,7 @@ class ServerTimeouts:
     connect_s: float = 0.5
     silent_s: float = 1.0
     stuck_s: float = 3.0
+    unseen_s: float = 30.0
     pings_need_leader: bool = False
     """Whether the server passes pings on to its leader."""
 
@@ -51,12 +54,18 @@ class FailureDetector:
         """Whether the server was so quiet at the last check that it should get a ping."""
         self.is_overdue = False
         """Whether a server with an unknown round-trip time had missed ``connect_s`` at the last check."""
+        self.sees_progress = True
+        """Whether the transport shows the progress of incomplete messages."""
         self._timeouts = timeouts
         self._heard_at = 0.0
         self._progress_at = 0.0
         self._connected = False
         self._reached: dict[str, int] = {}
         """How often each limit was reached since a server last returned a result."""
+
+    def keepalive_s(self, round_trip_s: float, rounds: int) -> float:
+        """Returns the seconds of silence for the transport's keepalive, after all servers failed ``rounds`` times."""
+        return self._timeouts.silent_s * 2.0 ** min(rounds, DOUBLINGS_MAX) + allowance_s(round_trip_s)
 
     def connecting(self) -> None:
         self._connected = self.is_overdue = False
@@ -112,7 +121,10 @@ class FailureDetector:
         if not self._connected:
             is_lost = self._has_reached("connect_s", unexplained_s)
             return f"it could not be reached within {quiet_s:.1f} s" if is_lost else ""
-        if self._has_reached("silent_s", unexplained_s):
+        may_transfer = not (self.sees_progress or self._timeouts.pings_need_leader)
+        if may_transfer and unexplained_s >= self._timeouts.silent_s:
+            self._progress_at, idle_s = now, 0.0
+        if self._has_reached("unseen_s" if may_transfer else "silent_s", unexplained_s):
             return f"it has been silent for {quiet_s:.1f} s"
         if self._has_reached("stuck_s", idle_s - allowance_s(round_trip_s, leader_s)):
             return f"it has answered pings but no request for {idle_s:.1f} s"

@@ -27,8 +27,8 @@ from paxos_rsm.client.transport.failure_detector import FailureDetector, ServerT
 from paxos_rsm.client.transport.own_cluster import REPLACED, OwnCluster
 from paxos_rsm.errors import ClientError, InvalidArgument
 from paxos_rsm.rpc.failures import error_of, explained
+from paxos_rsm.rpc.interface import OutgoingCall, RpcChannel
 from paxos_rsm.util.forks import this_process
-from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 PERMANENT_REFUSALS = (StatusCode.FAILED_PRECONDITION, StatusCode.INVALID_ARGUMENT)
@@ -79,8 +79,8 @@ class ServerStream(abc.ABC, Generic[M]):
         # State of the present stream.
         self._lost: asyncio.Future[str | RpcError] | None = None
         """Gets the reason when the stream is lost. None while there is no stream."""
-        self._channel: Channel | None = None
-        self._call: ChannelCall | None = None
+        self._channel: RpcChannel | None = None
+        self._call: OutgoingCall | None = None
         """None until it is connected."""
         self._write_is_due = False
         self._is_writing = False
@@ -268,9 +268,9 @@ class ServerStream(abc.ABC, Generic[M]):
 
     def _is_transferring(self) -> bool:
         """Whether a part of an unfinished message was sent or received since the last call."""
-        if self._call is None:
+        if self._call is None or (progress := self._call.progress()) is None:
             return False
-        arriving, unsent = self._call.arriving_bytes, self._call.connection.unsent_bytes
+        arriving, unsent = progress
         has_progressed = arriving > self._arriving_bytes or unsent < self._unsent_bytes
         self._arriving_bytes, self._unsent_bytes = arriving, unsent
         return has_progressed
@@ -408,7 +408,10 @@ class ServerStream(abc.ABC, Generic[M]):
                 await self._pause(STARTING_PAUSE_S)
             if self._closed:
                 return "the client was closed"
-            channel = open_channel(endpoint)
+            rounds = self.ring.failures // len(self.ring)
+            channel = open_channel(
+                endpoint, self._detector.keepalive_s(self.ring.round_trip_s or 0.0, rounds)
+            )
         except RpcError as error:
             return error
         loop = asyncio.get_running_loop()
@@ -425,6 +428,7 @@ class ServerStream(abc.ABC, Generic[M]):
             )
             if not lost.done():
                 self._call = call
+                self._detector.sees_progress = call.progress() is not None
                 call.on_drained = self._write
                 self._write()
             await asyncio.wait([lost])

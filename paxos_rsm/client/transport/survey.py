@@ -15,8 +15,8 @@ from paxos_rsm.client.transport.endpoints import may_repeat, open_channel
 from paxos_rsm.client.transport.reads import PROBE_ID
 from paxos_rsm.client.transport.server_rtts import ServerRtts
 from paxos_rsm.client.transport.wire import SESSION_METHOD, read_message
+from paxos_rsm.rpc.interface import OutgoingCall, RpcChannel
 from paxos_rsm.rpc.services import path_of
-from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 HEALTH_METHOD = path_of("Health/Check")
@@ -79,7 +79,7 @@ async def first_to_answer(endpoints: Iterable[str], rtts: ServerRtts) -> str:
 
 
 @asynccontextmanager
-async def _channel_to(endpoint: str) -> AsyncIterator[Channel]:
+async def _channel_to(endpoint: str) -> AsyncIterator[RpcChannel]:
     channel = open_channel(endpoint)
     try:
         yield channel
@@ -90,12 +90,12 @@ async def _channel_to(endpoint: str) -> AsyncIterator[Channel]:
         await channel.close()
 
 
-async def _is_ready(channel: Channel) -> bool:
+async def _is_ready(channel: RpcChannel) -> bool:
     health = opened(await channel.unary(HEALTH_METHOD, b""), health_pb2.HealthCheckResponse)
     return health.status == health.SERVING
 
 
-async def _ping(call: ChannelCall, endpoint: str, rtts: ServerRtts) -> int:
+async def _ping(call: OutgoingCall, endpoint: str, rtts: ServerRtts) -> int:
     """Measures one round trip. Returns the id of the server's cluster. Raises RpcError."""
     loop = asyncio.get_running_loop()
     sent_at = loop.time()

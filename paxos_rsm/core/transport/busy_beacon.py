@@ -16,8 +16,8 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.core.codec.messages import parse
 from paxos_rsm.core.paxos.types import NodeId
 from paxos_rsm.core.transport.options import TransportOptions
+from paxos_rsm.rpc.interface import RpcChannel
 from paxos_rsm.rpc.services import path_of
-from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 
 ALIVE_METHOD = path_of("Paxos/Alive")
@@ -39,7 +39,7 @@ class BusyBeacon:
         self,
         node: NodeId,
         late_s: Callable[[], float],
-        channels: Callable[[], Sequence[Channel]],
+        channels: Callable[[], Sequence[RpcChannel]],
         options: TransportOptions,
     ) -> None:
         """The thread calls ``late_s``, which returns how late the event loop is, and ``channels``, one to each peer."""
@@ -93,7 +93,7 @@ class BusyBeacon:
         finally:
             await asyncio.gather(*(channel.close() for channel in channels))
 
-    async def _send_alive(self, channel: Channel) -> None:
+    async def _send_alive(self, channel: RpcChannel) -> None:
         try:
             await channel.unary(ALIVE_METHOD, self._request, timeout_s=self._interval_s)
         except RpcError as error:

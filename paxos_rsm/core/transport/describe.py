@@ -15,6 +15,7 @@ from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.transport.handshake import how_to_add, shown
 from paxos_rsm.core.transport.options import TransportOptions, channel_options
 from paxos_rsm.errors import ConfigError, RefusedByCluster
+from paxos_rsm.rpc.interface import RpcChannel
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.settings.checks import url_address
 from paxos_rsm.util.structs import record
@@ -129,7 +130,7 @@ def _who(member: Member) -> str:
     return f"member {shown(member.name)!r} (id {member.member_id:x}) at {shown(member.peer_url)}"
 
 
-def _open_channel(url: str) -> Channel:
+def _open_channel(url: str) -> RpcChannel:
     return Channel(url_address(url), channel_options(TransportOptions()))
 
 
@@ -137,7 +138,7 @@ async def describe(
     urls: Sequence[str],
     *,
     check: Callable[[Description], object] = lambda _: None,
-    open_channel: Callable[[str], Channel] = _open_channel,
+    open_channel: Callable[[str], RpcChannel] = _open_channel,
     patience_s: float = TIMEOUT_S,
     lag_s: float = LAG_S,
 ) -> Description:
@@ -198,7 +199,7 @@ async def describe(
         await asyncio.sleep(PAUSE_S)
 
 
-async def newest_description(channels: Iterable[Channel]) -> Description | None:
+async def newest_description(channels: Iterable[RpcChannel]) -> Description | None:
     """Asks all servers once, at the same time. Returns the newest configuration, or None if none has one."""
     descriptions: list[Description] = []
     with contextlib.suppress(TimeoutError):
@@ -212,7 +213,7 @@ async def newest_description(channels: Iterable[Channel]) -> Description | None:
 
 
 async def _answers(
-    channels: Iterable[Channel], call_s: float
+    channels: Iterable[RpcChannel], call_s: float
 ) -> AsyncGenerator[tuple[int, Description | str], None]:
     """Asks all servers at the same time. Yields the index of a channel with its answer, or with why there is none."""
     calls = [asyncio.create_task(_ask(channel, call_s)) for channel in channels]
@@ -234,7 +235,7 @@ def _progress(description: Description) -> tuple[int, ...]:
     return (len(configuration.removed), len(configuration.everybody)) if configuration is not None else ()
 
 
-async def _ask(channel: Channel, call_s: float) -> Description | str:
+async def _ask(channel: RpcChannel, call_s: float) -> Description | str:
     """Returns one server's description, or why there is none. Closes the channel."""
     try:
         return decode_description(await channel.unary(DESCRIBE_METHOD, b"", timeout_s=call_s))

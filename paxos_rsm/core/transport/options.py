@@ -12,6 +12,9 @@ RECEIVED_BYTES_MAX = 1 << 20
 STREAM_WINDOW_BYTES = 32 << 20
 """Bytes that a peer may send ahead. More than a snapshot has in flight, so that heartbeats need not wait."""
 
+STREAMS_MAX = 1_024
+"""Maximum incoming streams, including those of callers that have not said who they are."""
+
 STREAMS_PER_CONNECTION_MAX = 8
 """A peer needs one; while it reconnects, two."""
 

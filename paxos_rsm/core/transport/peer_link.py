@@ -24,12 +24,13 @@ from paxos_rsm.core.transport.peer_frames import Packed, decode_reply, encode_du
 from paxos_rsm.core.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.core.transport.round_trips import RoundTrips
 from paxos_rsm.core.transport.side_streams import SideStreams
+from paxos_rsm.rpc.interface import OutgoingCall, RpcChannel
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.settings.checks import url_address
+from paxos_rsm.util.addresses import is_secure
 from paxos_rsm.util.histogram import Histogram
 from paxos_rsm.util.structs import mutable
-from paxos_rsm.wire.channel import Channel, ChannelCall
-from paxos_rsm.wire.codes import RpcError, StatusCode, TlsMismatch
+from paxos_rsm.wire.codes import Misconfigured, RpcError, StatusCode
 
 STREAM_METHOD = path_of("Paxos/Stream")
 
@@ -90,8 +91,8 @@ class PeerLink:
     refusal: Refusal | None = None
     """The peer's last answer, if it refuses to work with us."""
     _random: Random = field(default_factory=Random)
-    _channel: Channel | None = None
-    _call: ChannelCall | None = None
+    _channel: RpcChannel | None = None
+    _call: OutgoingCall | None = None
     _sides: SideStreams | None = None
     _is_writing: bool = False
     _measuring: asyncio.TimerHandle | None = None
@@ -136,27 +137,27 @@ class PeerLink:
     def _count_sent(self, size_bytes: int) -> None:
         self.traffic.sent_bytes += size_bytes
 
-    def _write(self, call: ChannelCall, messages: bytes) -> None:
+    def _write(self, call: OutgoingCall, messages: bytes) -> None:
         frame = messages + encode_durable_record(self.durable_record())
         self.traffic.sent_bytes += len(frame)
         call.write_nowait(frame)
 
-    def _measure(self, call: ChannelCall) -> None:
+    def _measure(self, call: OutgoingCall) -> None:
         """Measures the time of a round trip now and regularly."""
-        loop, connection = asyncio.get_running_loop(), call.connection
+        loop = asyncio.get_running_loop()
         sent_at = loop.time()
 
         def answered() -> None:
-            connection.on_pong = None
+            if call.is_over:
+                return
             seconds, latest = loop.time() - sent_at, self.traffic.latest
             self.traffic.round_trips.add(seconds)
             latest.add(seconds)
-            connection.limits = wire_limits(self.options, latest.rtt_ms)
+            call.set_limits(wire_limits(self.options, latest.rtt_ms))
             self._measuring = loop.call_later(latest.pause_s, self._measure, call)
             self.on_measured(self)
 
-        connection.on_pong = answered
-        connection.ping()
+        call.ping(answered)
 
     def move(self, url: str, peer_url: str) -> None:
         """The peer's address has changed: ends the stream to the old one. Raises ConfigError for a malformed URL."""
@@ -165,7 +166,7 @@ class PeerLink:
             self.url, self.peer_url = url, peer_url
             self.disconnect()
 
-    def new_channel(self) -> Channel:
+    def new_channel(self) -> RpcChannel:
         """Returns a channel to the peer, which connects at its first call."""
         return self.tls.open_channel(self.url, self.peer_url, self.options)
 
@@ -228,7 +229,7 @@ class PeerLink:
             self._log(logging.DEBUG, f"no answer from the peer at {self.url}; trying again")
         except RpcError as error:
             self._last_error = error.details
-            if isinstance(error, TlsMismatch):
+            if isinstance(error, Misconfigured):
                 hint = "see --peer-cert-file and --peer-trusted-ca-file"
                 self._log(logging.ERROR, f"no connection to the peer at {self.url}: {error.details} ({hint})")
             elif error.never_processed:
@@ -243,17 +244,17 @@ class PeerLink:
                 await opened.close()
         return connected
 
-    async def _connect(self) -> Channel:
+    async def _connect(self) -> RpcChannel:
         """Returns a connected channel. The first attempt that ends decides. Raises RpcError.
 
         Attempts overlap. A distant peer needs a long one, and a restarted host a new one, because TCP backs off.
         """
-        attempts: dict[asyncio.Task[None], Channel] = {}
+        attempts: dict[asyncio.Task[None], RpcChannel] = {}
         try:
             while True:
                 channel = self.new_channel()
                 attempts[asyncio.create_task(channel.connect())] = channel
-                is_plain = channel.options.tls is None
+                is_plain = not (is_secure(self.url) or is_secure(self.peer_url))
                 wait_s = (self.options.redial_ms if is_plain else self.options.tls_redial_ms) / 1000
                 done, _ = await asyncio.wait(attempts, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
                 for attempt in done:
@@ -266,7 +267,7 @@ class PeerLink:
                 attempt.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
                 channel.abandon()
 
-    async def _shake_hands(self, call: ChannelCall) -> Hello | None:
+    async def _shake_hands(self, call: OutgoingCall) -> Hello | None:
         """Exchanges Hellos. Returns the peer's, or None if either side refuses the other."""
         await call.write(encode_hello(self.own_hello()))
         data = await call.read()
@@ -292,9 +293,9 @@ class PeerLink:
         self.refusal = None
         return reply
 
-    def _check_identity(self, theirs: Hello, call: ChannelCall) -> Refusal | None:
+    def _check_identity(self, theirs: Hello, call: OutgoingCall) -> Refusal | None:
         """Returns a refusal unless the server has the expected certificate and member ID."""
-        why = self.tls.refusal(call.connection.certificate, [host_of(self.peer_url)])
+        why = self.tls.refusal(call.certificate(), [host_of(self.peer_url)])
         if why:
             return Refusal(RefusalReason.UNSPECIFIED, why, False)
         if theirs.member.member_id == self.member_id:
@@ -306,7 +307,7 @@ class PeerLink:
             False,
         )
 
-    async def _use_stream(self, call: ChannelCall, theirs: Hello, ended: "asyncio.Future[str]") -> None:
+    async def _use_stream(self, call: OutgoingCall, theirs: Hello, ended: "asyncio.Future[str]") -> None:
         """Reports the link as up and sends on the stream. When that ends, cleans up and reports the link as down."""
         node = theirs.member.incarnation
         self.outbox.clear()
@@ -332,7 +333,7 @@ class PeerLink:
         finally:
             if self._measuring is not None:
                 self._measuring.cancel()
-            call.connection.on_pong = None
+            call.cancel()
             self.traffic.latest = RoundTrips()
             self.node = self._sides = None
             self.outbox.clear()

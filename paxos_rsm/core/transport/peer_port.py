@@ -3,35 +3,33 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 
 from paxos_rsm.core.codec.messages import MalformedMessage
 from paxos_rsm.core.transport.log import RepeatLog
-from paxos_rsm.core.transport.options import TransportOptions, wire_limits
+from paxos_rsm.core.transport.options import STREAMS_MAX, TransportOptions, wire_limits
 from paxos_rsm.core.transport.peer_frames import decode_hello
 from paxos_rsm.core.transport.peer_tls import PeerTls
 from paxos_rsm.errors import ConfigError
 from paxos_rsm.rpc.handlers import by_path
+from paxos_rsm.rpc.interface import Handlers, IncomingCall, RpcListener
 from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.checks import Port, ports_of
 from paxos_rsm.wire.codes import PEER_PORT, StatusCode
 from paxos_rsm.wire.rpc_server import RpcServer
-from paxos_rsm.wire.server_call import ServerCall, ServerCalls
+from paxos_rsm.wire.server_call import ServerCalls
 from paxos_rsm.wire.tls_listener import PortTls
-
-STREAMS_MAX = 1_024
-"""Maximum incoming streams, including those of callers that have not said who they are."""
 
 logger = logging.getLogger(__name__)
 
 
 def peer_server(
-    handlers: Mapping[str, Callable[[ServerCall], None]],
+    handlers: Handlers,
     urls: Sequence[str],
     tls: PeerTls,
     options: TransportOptions,
     log: RepeatLog,
-) -> RpcServer:
+) -> RpcListener:
     """Returns a server for the peer URLs, not started yet. Raises ConfigError if an address cannot be used."""
 
     def refused(host: str, why: str) -> None:
@@ -42,11 +40,20 @@ def peer_server(
             raise ConfigError(f"{port.url} needs a certificate for TLS")
         return PortTls(tls.incoming, port.is_mixed, on_refused=refused)
 
-    methods = by_path([service_of("Paxos").full_name], handlers)
-    server = RpcServer(ServerCalls(methods, STREAMS_MAX, no_method=PEER_PORT), wire_limits(options))
+    if tls.uses_grpcio:
+        from paxos_rsm.core.transport.grpcio_peers import GrpcioPeerServer
+
+        server: RpcServer | GrpcioPeerServer = GrpcioPeerServer(handlers, options)
+    else:
+        methods = by_path([service_of("Paxos").full_name], handlers)
+        server = RpcServer(ServerCalls(methods, STREAMS_MAX, no_method=PEER_PORT), wire_limits(options))
     for port in ports_of(urls):
+        port_tls = tls_of(port) if port.is_secure else None
         try:
-            server.add_port(port.address, tls_of(port) if port.is_secure else None)
+            if isinstance(server, RpcServer):
+                server.add_port(port.address, port_tls)
+            else:
+                server.add_port(port.address, None if port_tls is None else port_tls.context)
         except OSError as error:
             raise ConfigError(
                 f"cannot listen for peers on {port.url}: {error.strerror}. Stop what listens there, or change "
@@ -62,7 +69,7 @@ async def is_called(cluster_id: int, urls: Sequence[str], tls: PeerTls, timeout_
     """
     called = asyncio.Event()
 
-    def begin(call: ServerCall) -> None:
+    def begin(call: IncomingCall) -> None:
         def take_hello(data: bytes) -> None:
             with contextlib.suppress(MalformedMessage):
                 if decode_hello(data).cluster_id == cluster_id:

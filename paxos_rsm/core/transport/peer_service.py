@@ -18,7 +18,7 @@ from paxos_rsm.core.paxos.types import NodeId
 from paxos_rsm.core.transport.busy_beacon import decode_alive
 from paxos_rsm.core.transport.handshake import Hello, Refusal
 from paxos_rsm.core.transport.log import RepeatLog
-from paxos_rsm.core.transport.options import TransportOptions
+from paxos_rsm.core.transport.options import TransportOptions, wire_limits
 from paxos_rsm.core.transport.peer_frames import (
     Assembler,
     decode_frame,
@@ -27,9 +27,9 @@ from paxos_rsm.core.transport.peer_frames import (
     encode_reply,
 )
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.rpc.interface import Handlers, IncomingCall
 from paxos_rsm.util.structs import record
 from paxos_rsm.wire.codes import StatusCode
-from paxos_rsm.wire.server_call import ServerCall
 
 
 @record
@@ -58,7 +58,7 @@ class PeerService:
     received_bytes: Counter[int] = field(default_factory=Counter)
     """Size of the received frames, by member id."""
 
-    def handlers(self) -> Mapping[str, Callable[[ServerCall], None]]:
+    def handlers(self) -> Handlers:
         return {
             "Stream": lambda call: _Incoming(self, call).begin(),
             "SideStream": lambda call: _IncomingSide(self, call).begin(),
@@ -67,11 +67,11 @@ class PeerService:
             "Report": self._report,
         }
 
-    def _describe(self, call: ServerCall) -> None:
+    def _describe(self, call: IncomingCall) -> None:
         if self.is_proved(call, 0):
             call.answer(self.describe())
 
-    def _report(self, call: ServerCall) -> None:
+    def _report(self, call: IncomingCall) -> None:
         if not self.is_proved(call, 0):
             return
         try:
@@ -79,7 +79,7 @@ class PeerService:
         except InvalidArgument as error:
             call.fail(StatusCode.INVALID_ARGUMENT, str(error))
 
-    def is_proved(self, call: ServerCall, node: NodeId) -> bool:
+    def is_proved(self, call: IncomingCall, node: NodeId) -> bool:
         """Whether the caller has the certificate of ``node`` (0: of any member). Fails the call if it does not."""
         why = self.refusal(call.certificate(), node)
         if why:
@@ -88,7 +88,7 @@ class PeerService:
             call.fail(StatusCode.PERMISSION_DENIED, why)
         return not why
 
-    def _alive(self, call: ServerCall) -> None:
+    def _alive(self, call: IncomingCall) -> None:
         """Handles the keepalive of a peer whose event loop is busy."""
         try:
             node = decode_alive(call.request)
@@ -114,18 +114,23 @@ class PeerService:
 class _Incoming:
     """An incoming stream of a peer: a Hello, followed by frames."""
 
-    __slots__ = ("assembler", "call", "member_id", "node", "service", "timer")
+    __slots__ = ("assembler", "call", "member_id", "node", "rtt_ms", "service", "timer")
 
-    def __init__(self, service: PeerService, call: ServerCall) -> None:
+    def __init__(self, service: PeerService, call: IncomingCall) -> None:
         self.service = service
         self.call = call
         self.assembler = Assembler(service.options.message_bytes_max)
         self.node: NodeId = 0
         """The peer's incarnation, once its Hello was accepted."""
-        self.member_id = 0
+        self.member_id = self.rtt_ms = 0
         self.timer = asyncio.get_running_loop().call_later(
             service.options.handshake_timeout_ms / 1000, self.reject, "no Hello came in time"
         )
+
+    def set_rtt(self, rtt_ms: int) -> None:
+        """Adapts the keepalive to the peer's round-trip time."""
+        self.rtt_ms = rtt_ms
+        self.call.set_limits(wire_limits(self.service.options, rtt_ms))
 
     def begin(self) -> None:
         self.call.on_message = self.take_hello
@@ -213,7 +218,7 @@ class _IncomingSide(_Incoming):
             self.call.fail(StatusCode.FAILED_PRECONDITION, "the caller has no main stream")
             return
         self.main, self.node, self.member_id = main, node, main.member_id
-        self.call.connection.limits = main.call.connection.limits
+        self.set_rtt(main.rtt_ms)
         self.call.on_message = self.take_frame
         self.call.send(b"")
 

@@ -12,6 +12,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from paxos_rsm.core.transport.options import TransportOptions, channel_options
+from paxos_rsm.rpc.interface import RpcChannel
 from paxos_rsm.settings.checks import url_address
 from paxos_rsm.util.addresses import host_and_port, is_secure, socket_path
 from paxos_rsm.util.structs import record
@@ -31,10 +32,19 @@ class PeerTls:
     """A peer's certificate must have one of these common names. Empty: any."""
     allowed_hosts: tuple[str, ...] = ()
     """A peer's certificate must contain one of these hosts besides its own. Empty: any."""
+    uses_grpcio: bool = False
+    """Whether grpcio makes and accepts the connections, and so performs the handshakes."""
 
-    def open_channel(self, url: str, peer_url: str, options: TransportOptions) -> Channel:
+    def open_channel(self, url: str, peer_url: str, options: TransportOptions) -> RpcChannel:
         """Returns a channel to ``url``, where the member at ``peer_url`` is reached. Raises ConfigError."""
-        tls = (self.outgoing or _system_context()) if is_secure(url) or is_secure(peer_url) else None
+        has_tls = is_secure(url) or is_secure(peer_url)
+        if self.uses_grpcio:
+            from paxos_rsm.core.transport.grpcio_peers import peer_channel
+
+            return peer_channel(
+                url_address(url), options, host_of(peer_url) if has_tls else None, self.outgoing
+            )
+        tls = (self.outgoing or _system_context()) if has_tls else None
         return Channel(url_address(url), channel_options(options, tls, host_of(peer_url)))
 
     def refusal(self, certificate: Mapping[str, Any] | None, hosts: Collection[str]) -> str:

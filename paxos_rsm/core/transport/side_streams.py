@@ -16,8 +16,8 @@ from paxos_rsm.core.paxos.types import NodeId
 from paxos_rsm.core.transport.options import TransportOptions, wire_limits
 from paxos_rsm.core.transport.outbox import PeerOutbox
 from paxos_rsm.core.transport.peer_frames import encode_side_of
+from paxos_rsm.rpc.interface import OutgoingCall, RpcChannel
 from paxos_rsm.rpc.services import path_of
-from paxos_rsm.wire.channel import Channel, ChannelCall
 from paxos_rsm.wire.codes import RpcError
 
 SIDE_STREAM_METHOD = path_of("Paxos/SideStream")
@@ -43,8 +43,8 @@ class SideStreams:
         me: NodeId,
         outbox: PeerOutbox,
         options: TransportOptions,
-        new_channel: Callable[[], Channel],
-        is_proved: Callable[[ChannelCall], bool],
+        new_channel: Callable[[], RpcChannel],
+        is_proved: Callable[[OutgoingCall], bool],
         on_sent: Callable[[int], None],
         on_failed: Callable[[Exception], None],
     ) -> None:
@@ -99,7 +99,7 @@ class SideStreams:
             # An older release answers UNIMPLEMENTED. The main stream then sends everything.
             with contextlib.suppress(RpcError, TimeoutError):
                 call = await channel.stream(SIDE_STREAM_METHOD)
-                call.connection.limits = wire_limits(self._options, rtt_ms)
+                call.set_limits(wire_limits(self._options, rtt_ms))
                 async with asyncio.timeout(IDLE_S):
                     await call.write(encode_side_of(self._me))
                     is_accepted = await call.read() is not None
@@ -110,7 +110,7 @@ class SideStreams:
             await channel.close()
         await asyncio.sleep(IDLE_S)
 
-    async def _send_until_idle(self, call: ChannelCall) -> None:
+    async def _send_until_idle(self, call: OutgoingCall) -> None:
         """Sends catch-up messages from the outbox, until there has been none for IDLE_S."""
         while not call.is_over:
             if (cutter := self._outbox.take_catch_up()) is not None:

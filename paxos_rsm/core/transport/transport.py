@@ -45,7 +45,7 @@ from paxos_rsm.core.transport.handshake import (
     shown,
 )
 from paxos_rsm.core.transport.log import RepeatLog
-from paxos_rsm.core.transport.options import TransportOptions, wire_limits
+from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.core.transport.peer_frames import Packed, pack
 from paxos_rsm.core.transport.peer_link import PeerLink, PeerTraffic
 from paxos_rsm.core.transport.peer_port import peer_server
@@ -59,10 +59,10 @@ from paxos_rsm.core.transport.watchdog import (
     not_formed_warning,
 )
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.rpc.interface import RpcListener
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.structs import mutable, record
 from paxos_rsm.wire.codes import RpcError, StatusCode
-from paxos_rsm.wire.rpc_server import RpcServer
 
 REMOVED_GRACE_S = 5.0
 """Seconds until the streams with a removed member are closed."""
@@ -143,7 +143,7 @@ class Transport:
     _rtts_ms: dict[NodeId, int] = field(default_factory=dict)
     _service: PeerService = field(init=False)
     _busy_beacon: BusyBeacon | None = None
-    _server: RpcServer | None = None
+    _server: RpcListener | None = None
     _started: bool = False
     _closed: bool = False
     _ending: set[asyncio.Task[None]] = field(default_factory=set)
@@ -586,7 +586,7 @@ class Transport:
         else:
             self._rtts_ms.pop(node, None)
         if incoming := self._service.streams.get(node):
-            incoming.call.connection.limits = wire_limits(self.options, rtt_ms)
+            incoming.set_rtt(rtt_ms)
 
     def _stream_up(self, theirs: Hello) -> None:
         """Notes a new stream in either direction. The first one makes the peer count as up."""

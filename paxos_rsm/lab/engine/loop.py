@@ -144,6 +144,8 @@ class _Handle(asyncio.Handle):
 
 
 class SimulatedLoop(base_events.BaseEventLoop):
+    is_simulated = True  # makes rpc/grpcio_channel.py refuse this loop
+
     def __init__(self, random: Random) -> None:
         self.now = START_S
         """True time in seconds."""

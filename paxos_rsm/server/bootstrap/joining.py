@@ -24,9 +24,9 @@ from paxos_rsm.core.transport.describe import Description, describe, join_identi
 from paxos_rsm.core.transport.options import TransportOptions
 from paxos_rsm.core.wal.files import FileSystem, storage_error
 from paxos_rsm.errors import IdentityMismatch, MembershipRefused, Unavailable
+from paxos_rsm.rpc.interface import RpcChannel
 from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.util.logging import waiting_for
-from paxos_rsm.wire.channel import Channel
 
 log = logging.getLogger(__name__)
 
@@ -100,7 +100,7 @@ async def _describe_cluster(
 ) -> Description:
     urls, tls = config.urls_to_ask, peer_tls(config, accepts=False)
 
-    def open_channel(url: str) -> Channel:
+    def open_channel(url: str) -> RpcChannel:
         return tls.open_channel(url, urls[url], TransportOptions())
 
     with waiting_for(

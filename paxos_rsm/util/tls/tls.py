@@ -174,6 +174,8 @@ class Tls:
             _load(self.cert_file, lambda: context.load_cert_chain(self.cert_file, key_file))
         elif os.fspath(key_file):
             raise ConfigError(f"the key {key_file} is of no use without its certificate: give both")
+        files = (self.ca_file, key_file, self.cert_file)
+        context.pem = [_load(each, Path(each).read_bytes) if os.fspath(each) else None for each in files]
         return context
 
 
@@ -181,6 +183,7 @@ class _Context(ssl.SSLContext):
     """An SSL context with certificate revocation lists."""
 
     revoked: "RevocationLists | None" = None
+    pem: list[bytes | None]
     accepted: set[bytes]
     """Fingerprints of the certificates that ``revoked`` has let pass. Only they may resume a session."""
 
@@ -241,9 +244,8 @@ class _ReloadingContext(ssl.SSLContext):
         self._protocols = list(alpn_protocols)
         self._current.set_alpn_protocols(self._protocols)
 
-    def wrap_bio(
-        self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **kwargs: Any
-    ) -> ssl.SSLObject:
+    def newest(self) -> ssl.SSLContext:
+        """Returns the context of the newest files that were usable."""
         versions = _file_versions(self._files)
         if versions != self._seen:
             self._seen = versions
@@ -256,7 +258,12 @@ class _ReloadingContext(ssl.SSLContext):
                     context.set_alpn_protocols(self._protocols)
                 self._current = context
                 log.info("new certificates are in use", extra={"files": ",".join(map(str, self._files))})
-        ssl_object = self._current.wrap_bio(incoming, outgoing, *args, **kwargs)
+        return self._current
+
+    def wrap_bio(
+        self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **kwargs: Any
+    ) -> ssl.SSLObject:
+        ssl_object = self.newest().wrap_bio(incoming, outgoing, *args, **kwargs)
         if isinstance(ssl_object, _ServerEnd):
             ssl_object.bytes_in, ssl_object.bytes_out, ssl_object.protocols = (
                 incoming,
@@ -264,6 +271,11 @@ class _ReloadingContext(ssl.SSLContext):
                 self._protocols,
             )
         return ssl_object
+
+
+def pem_files(context: ssl.SSLContext) -> list[bytes | None]:
+    """Returns the current CAs, key and certificate of a context that :class:`Tls` has made."""
+    return cast(_Context, cast(_ReloadingContext, context).newest()).pem
 
 
 class Revoked(ssl.SSLCertVerificationError):
