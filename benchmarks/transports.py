@@ -66,7 +66,9 @@ def measure(client_on_grpcio: bool, peers_on_grpcio: bool, seconds: float) -> di
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rounds", type=int, default=4)
     parser.add_argument("--seconds", type=float, default=1.5)
     arguments = parser.parse_args()
@@ -74,7 +76,9 @@ def main() -> None:
     print("| |", " | ".join(SETUPS), "|\n" + "|---" * (len(SETUPS) + 1) + "|")
     for title, samples in take_turns(arguments.rounds, setups).items():
         default = statistics.median(samples["built-in"])
-        cells = (f"{spread(samples[name])}, ×{statistics.median(samples[name]) / default:.2f}" for name in SETUPS)
+        cells = (
+            f"{spread(samples[name])}, ×{statistics.median(samples[name]) / default:.2f}" for name in SETUPS
+        )
         print(f"| {title} |", " | ".join(cells), "|")
 
 

@@ -19,4 +19,4 @@ def hook(hook_api: Any) -> None:
 
 
 def _is_needed(module: str) -> bool:
-    return not module.startswith(LEFT_OUT) and not module.endswith("_grpc")
+    return not module.startswith(LEFT_OUT)

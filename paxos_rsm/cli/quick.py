@@ -13,7 +13,7 @@ TIMEOUT_S = 0.5
 """Seconds of silence after which the full command line takes over, with its own time limits."""
 
 RANGE = "/paxos_rsm.v1.KV/Range"
-# Numbers of fields in kv.proto.
+# Numbers of fields in kv.proto. A test compares them and the path with the descriptors.
 REQUEST_KEY, ANSWER_KVS, KV_KEY, KV_VALUE = 1, 2, 1, 5
 
 

@@ -227,12 +227,11 @@ class AsyncClient:
         its old lease. ``ignore_value`` keeps the current value, and ``ignore_lease`` keeps the current lease. Raises
         LeaseNotFound if the lease does not exist, and InvalidArgument if either option is used on a missing key.
         """
-        if lease != 0 or ignore_value or ignore_lease:
+        if lease != 0 or prev_kv or ignore_value or ignore_lease:
             request = put_request(self._key(key), value, lease, prev_kv, ignore_value, ignore_lease)
             command = kv_pb2.KvCommand(put=request).SerializeToString()
         else:
-            prev_kv = prev_kv and checked_flag("prev_kv", prev_kv)
-            command = put_command(self._key(key), to_bytes(value, "a value"), prev_kv)
+            command = put_command(self._key(key), to_bytes(value, "a value"))
         raw = await self._session.submit(command, self._timeout(timeout_s))
         return put_of(open_result(raw, "put").put, self._strip)
 

@@ -7,6 +7,7 @@ store's newest.
 from collections.abc import Callable
 
 from paxos_rsm._proto import kv_pb2 as pb
+from paxos_rsm.core.codec.kv import HEADER_FIELD, REVISION_TAG
 from paxos_rsm.core.paxos.types import Ballot
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.util.varint import VARINT_BYTES_MAX, length_prefix, varint
@@ -47,9 +48,7 @@ class Headers:
         self._ballot = ballot
         self._after = pb.ResponseHeader(raft_term=ballot.round).SerializeToString()
         self._before = [
-            length_prefix(1, len(ids) + 1 + size + len(self._after))
-            + ids
-            + b"\x18"  # the tag of the revision
+            length_prefix(HEADER_FIELD, len(ids) + 1 + size + len(self._after)) + ids + REVISION_TAG
             for size in range(VARINT_BYTES_MAX + 1)
         ]
         """Encoded beginnings, by the size of the revision."""

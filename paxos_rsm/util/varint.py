@@ -27,6 +27,11 @@ def varint(number: int) -> bytes:
     return bytes(encoded)
 
 
+def tag(field: int, *, is_number: bool = False) -> bytes:
+    """Returns the tag of a field with a length, or of one with a varint."""
+    return varint(field << 3 | (0 if is_number else 2))
+
+
 def length_prefix(field: int, length: int) -> bytes:
     """Returns tag and length of a field with ``length`` bytes. Field numbers are below 256."""
     return _SHORT[field << 3 | 2] + (_SHORT[length] if length < SHORT_END else varint(length))

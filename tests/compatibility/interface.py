@@ -21,7 +21,8 @@ from paxos_rsm.cli.lab import check
 from paxos_rsm.config import OPTIONS
 from paxos_rsm.etcd.gateway.gateway_calls import ROUTES
 from paxos_rsm.etcd.gateway.gateway_http import PREFIXES
-from paxos_rsm.etcd.services import ANY_MACHINE, STORE_ONLY, names_of
+from paxos_rsm.etcd.services import ANY_MACHINE, STORE_ONLY
+from paxos_rsm.rpc.services import names_of
 
 __all__ = ["broken", "interface"]
 

@@ -87,7 +87,9 @@ class PendingQueries:
                 traceparents = [query.traceparent for query in queries if query.traceparent]
                 requests = [query.data for query in queries]
                 wait_ms = queries[0].wait_ms
-                return read_message(read_id, serializable, cluster_id, requests, traceparents, wait_ms)
+                return read_message(
+                    read_id, serializable, cluster_id, requests, traceparents=traceparents, wait_ms=wait_ms
+                )
         return None
 
     def _take_batch(self, queue: UnsentCalls[Query]) -> list[Query]:

@@ -19,17 +19,13 @@ from paxos_rsm.core.api.rpc import failure_of
 from paxos_rsm.errors import PaxosRsmError, Unavailable
 from paxos_rsm.machines.kv.large_range import LARGE_BYTES
 from paxos_rsm.util.structs import mutable
-from paxos_rsm.util.varint import length_delimited, length_prefix
+from paxos_rsm.util.varint import length_prefix
 from paxos_rsm.wire.server_call import ServerCall
 
 QUERIES_PER_SLICE = 256
 """Number of queries after which other callbacks get a turn, so that reads do not delay heartbeats."""
 WAIT_MS_MAX = 60_000
 """Maximum time of a Read that waits for an answer."""
-
-# Fields of ServerMessage and ReadResults, for messages that are assembled from encoded parts.
-READ_RESULTS_FIELD = 3
-RESULT_OF_READ_FIELD = 2
 
 Encoded: TypeAlias = bytes | list[bytes]
 """An encoded message; a large one in parts."""
@@ -103,7 +99,7 @@ class SessionReads:
 
     def failure(self, read_id: int, error: PaxosRsmError) -> bytes:
         answer = pb.ReadResults(id=read_id, failure=failure_of(error), cluster_id=self.cluster_id)
-        return length_delimited(READ_RESULTS_FIELD, answer.SerializeToString())
+        return pb.ServerMessage(read_results=answer).SerializeToString()
 
 
 class SessionRead(PendingQuery):
@@ -183,7 +179,7 @@ class SessionRead(PendingQuery):
         if is_large:
             return _in_parts(answer.SerializeToString(), results)
         answer.results.extend(results)
-        return length_delimited(READ_RESULTS_FIELD, answer.SerializeToString())
+        return pb.ServerMessage(read_results=answer).SerializeToString()
 
     def _execute_one(self, request: bytes) -> tuple[Any, bool]:
         """Returns the result of a query, as bytes or an iterator of parts, and whether it has read an old time."""
@@ -232,5 +228,5 @@ def _in_parts(answer: bytes, results: Iterable[Encoded]) -> list[bytes]:
     parts = [answer]
     for result in results:
         pieces = result if isinstance(result, list) else [result]
-        parts += (length_prefix(RESULT_OF_READ_FIELD, sum(map(len, pieces))), *pieces)
-    return [length_prefix(READ_RESULTS_FIELD, sum(map(len, parts))), *parts]
+        parts += (length_prefix(pb.ReadResults.RESULTS_FIELD_NUMBER, sum(map(len, pieces))), *pieces)
+    return [length_prefix(pb.ServerMessage.READ_RESULTS_FIELD_NUMBER, sum(map(len, parts))), *parts]

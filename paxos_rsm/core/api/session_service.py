@@ -57,7 +57,6 @@ from paxos_rsm.rpc.handlers import by_path
 from paxos_rsm.rpc.services import service_of
 from paxos_rsm.settings.definitions import ServerConfig
 from paxos_rsm.util.structs import mutable
-from paxos_rsm.util.varint import length_delimited
 from paxos_rsm.wire.codes import StatusCode, StatusError
 from paxos_rsm.wire.limits import SMALL_BYTES
 from paxos_rsm.wire.memory_budget import BACKLOG_FREE_BYTES, Allocation
@@ -84,9 +83,6 @@ WAITING_S = 0.3
 """Seconds between two messages to a client whose messages wait. It leaves a server after a second of silence."""
 GOODBYE_S = 0.2
 """Seconds that an ending stream waits for its client to read the reason."""
-
-RESULTS_FIELD = 2
-"""Field of ServerMessage, which is assembled from encoded parts."""
 
 NO_LOGIN = Login(None)
 
@@ -784,4 +780,4 @@ class SessionCall:
 
 def _encoded(item: _Results) -> bytes:
     results = pb.Results(first_seq=item.first_seq, results=item.results)
-    return length_delimited(RESULTS_FIELD, results.SerializeToString())
+    return pb.ServerMessage(results=results).SerializeToString()

@@ -7,7 +7,7 @@ from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.quorum import QuorumSizes
 from paxos_rsm.core.paxos.types import Ballot, Batch, ConfigChange, Entry, Noop
 from paxos_rsm.errors import ConfigError, UnknownEntry
-from paxos_rsm.util.varint import length_prefix, varint
+from paxos_rsm.util.varint import length_prefix
 
 NOOP = int(pb.ENTRY_KIND_NOOP)
 BATCH = int(pb.ENTRY_KIND_BATCH)
@@ -18,9 +18,7 @@ MEMBERS_MAX = 1_024
 """Maximum number of members in a configuration: more than any cluster has, and few enough for an error message."""
 REASON_CHARS_MAX = 500
 
-_KIND_FIELDS = {
-    int(kind): varint(pb.Entry.KIND_FIELD_NUMBER << 3) + varint(kind) for kind in pb.EntryKind.values()
-}
+_KIND_FIELDS = {int(kind): pb.Entry(kind=kind).SerializeToString() for kind in pb.EntryKind.values()}
 """The encoded field ``Entry.kind`` for each kind."""
 
 

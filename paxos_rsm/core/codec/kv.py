@@ -30,7 +30,7 @@ from paxos_rsm.machines.kv.types import (
     Txn,
 )
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
-from paxos_rsm.util.varint import VARINT_BYTES_MAX, length_delimited, length_prefix, varint
+from paxos_rsm.util.varint import VARINT_BYTES_MAX, length_delimited, length_prefix, tag, varint
 
 Request: TypeAlias = Message
 """One of etcd's requests."""
@@ -47,10 +47,11 @@ Response: TypeAlias = (
     | pb.AccessResponse
 )
 
-# Tags, as protobuf writes them: field number << 3 | 2 (length-delimited). In KvCommand: range = 1, put = 2; in
-# RangeRequest and PutRequest: key = 1; in PutRequest: value = 2.
-RANGE_TAG = KEY_TAG = 0x0A
-PUT_TAG = VALUE_TAG = 0x12
+RANGE_TAG, RANGE_KEY_TAG = tag(pb.KvCommand.RANGE_FIELD_NUMBER) + tag(pb.RangeRequest.KEY_FIELD_NUMBER)
+PUT_TAG, KEY_TAG = tag(pb.KvCommand.PUT_FIELD_NUMBER) + tag(pb.PutRequest.KEY_FIELD_NUMBER)
+(VALUE_TAG,) = tag(pb.PutRequest.VALUE_FIELD_NUMBER)
+REVISION_TAG = tag(pb.ResponseHeader.REVISION_FIELD_NUMBER, is_number=True)
+HEADER_FIELD = pb.PutResponse.HEADER_FIELD_NUMBER  # the same in all responses
 
 SHARED_VALUE_BYTES = 16 * 1024
 """A larger value is not copied into a large response. The store's own bytes are one of its parts."""
@@ -105,9 +106,9 @@ def _plain_put(data: bytes, at: int) -> Put | None:
 
 
 def _plain_get(data: bytes, at: int) -> Range | None:
-    """Decodes KEY_TAG, a length of one byte and the key. Returns None for other forms."""
+    """Decodes RANGE_KEY_TAG, a length of one byte and the key. Returns None for other forms."""
     key_bytes = len(data) - at - 2
-    if not 0 < key_bytes < 0x80 or data[at] != KEY_TAG or data[at + 1] != key_bytes:
+    if not 0 < key_bytes < 0x80 or data[at] != RANGE_KEY_TAG or data[at + 1] != key_bytes:
         return None
     get: Range = _new(Range, (data[at + 2 :], *_PLAIN_GET))
     return get
@@ -391,7 +392,7 @@ def kv_parts(field: int, kv: KeyVersion | Record) -> list[bytes]:
     key, create, mod, version, value, lease = kv
     head = pb.KeyValue(key=key, create_revision=create, mod_revision=mod, version=version)
     before = head.SerializeToString()
-    rest = [length_prefix(_VALUE, len(value)), value] if value else [b""]
+    rest = [length_prefix(pb.KeyValue.VALUE_FIELD_NUMBER, len(value)), value] if value else [b""]
     rest += _filled(pb.KeyValue(lease=lease))
     return [length_prefix(field, len(before) + sum(map(len, rest))) + before + rest[0], *rest[1:]]
 
@@ -427,57 +428,57 @@ def encode_large_result(large: Large) -> Iterator[bytes]:
 def _field_of(large: Large) -> int:
     """Returns the field of a result, which is the same in KvResult and in ResponseOp."""
     kind: type = type(large)
-    return _RESPONSE_OF[_READ_AS.get(kind, kind)][0]
+    return int(pb.KvResult.DESCRIPTOR.fields_by_name[_RESPONSE_OF[_READ_AS.get(kind, kind)][0]].number)
 
 
 _READ_AS: dict[type, type] = {LargeRange: KvRangeResult, LargeTxn: KvTxnResult}
 
-# Field numbers: in RangeResponse, PutResponse, DeleteRangeResponse, TxnResponse and KeyValue.
-_KVS, _PREV_KV, _PREV_KVS, _RESPONSES, _VALUE = 2, 2, 3, 3, 5
+_KVS, _PREV_KV = pb.RangeResponse.KVS_FIELD_NUMBER, pb.PutResponse.PREV_KV_FIELD_NUMBER
+_PREV_KVS, _RESPONSES = pb.DeleteRangeResponse.PREV_KVS_FIELD_NUMBER, pb.TxnResponse.RESPONSES_FIELD_NUMBER
 _HOLDERS: dict[int, tuple[type[Any], str]] = {
     _KVS: (pb.RangeResponse, "kvs"),
     _PREV_KVS: (pb.DeleteRangeResponse, "prev_kvs"),
 }
 """A message that has key-values in the field with this number, and the name of the field."""
-_EMPTY_HEADER = length_delimited(1, b"")
+_EMPTY_HEADER = pb.TxnResponse(header={}).SerializeToString()
 """Header of a nested transaction's response."""
 
 _PUT_RESULTS = [
-    length_prefix(2, size + 3) + length_prefix(1, size + 1) + b"\x18" for size in range(VARINT_BYTES_MAX + 1)
+    length_prefix(pb.KvResult.PUT_FIELD_NUMBER, size + 3)
+    + length_prefix(HEADER_FIELD, size + 1)
+    + REVISION_TAG
+    for size in range(VARINT_BYTES_MAX + 1)
 ]
 """Bytes before the revision in the KvResult of a put, by the length of the revision."""
 
 
 def _header(revision: int) -> bytes:
-    """Encodes a ResponseHeader with only the revision (tag 0x18), as field 1."""
-    return length_delimited(1, b"\x18" + varint(revision))
+    """Encodes the header field of any response, with only the revision."""
+    return pb.PutResponse(header={"revision": revision}).SerializeToString()
 
 
 def encode_result(result: Result) -> bytes:
-    if isinstance(result, KvPutResult):
-        if result.prev_kv is None:
-            revision = varint(result.revision)
-            return _PUT_RESULTS[len(revision)] + revision
-        return length_delimited(2, encode_response(result, _header(result.revision)))
-    if isinstance(result, KvRangeResult):
-        return length_delimited(1, encode_response(result, _header(result.revision)))
+    if isinstance(result, KvPutResult) and result.prev_kv is None:
+        revision = varint(result.revision)
+        return _PUT_RESULTS[len(revision)] + revision
     if isinstance(result, KvError):
         return pb.KvResult(error=pb.KvError(code=result.code, message=result.message)).SerializeToString()
-    field, response = _RESPONSE_OF[type(result)]
-    return length_delimited(field, _fill(response(), result).SerializeToString())
+    message = pb.KvResult()
+    _fill(getattr(message, _RESPONSE_OF[type(result)][0]), result)
+    return message.SerializeToString()
 
 
-_RESPONSE_OF: dict[type, tuple[int, type[Any]]] = {
-    KvRangeResult: (1, pb.RangeResponse),
-    KvPutResult: (2, pb.PutResponse),
-    DeleteRangeResult: (3, pb.DeleteRangeResponse),
-    KvTxnResult: (4, pb.TxnResponse),
-    t.CompactResult: (5, pb.CompactionResponse),
-    t.LeaseGrantResult: (6, pb.LeaseGrantResponse),
-    t.LeaseRevokeResult: (7, pb.LeaseRevokeResponse),
-    t.LeaseKeepAliveResult: (8, pb.LeaseKeepAliveResponse),
-    t.SetQuotaResult: (9, pb.SetQuotaResponse),
-    t.AccessResult: (16, pb.AccessResponse),
+_RESPONSE_OF: dict[type, tuple[str, type[Any]]] = {
+    KvRangeResult: ("range", pb.RangeResponse),
+    KvPutResult: ("put", pb.PutResponse),
+    DeleteRangeResult: ("delete_range", pb.DeleteRangeResponse),
+    KvTxnResult: ("txn", pb.TxnResponse),
+    t.CompactResult: ("compact", pb.CompactionResponse),
+    t.LeaseGrantResult: ("lease_grant", pb.LeaseGrantResponse),
+    t.LeaseRevokeResult: ("lease_revoke", pb.LeaseRevokeResponse),
+    t.LeaseKeepAliveResult: ("lease_keep_alive", pb.LeaseKeepAliveResponse),
+    t.SetQuotaResult: ("set_quota", pb.SetQuotaResponse),
+    t.AccessResult: ("access", pb.AccessResponse),
 }
 """The response for each result, and its field in KvResult."""
 
@@ -551,12 +552,7 @@ def _fill(message: Any, result: Any) -> Any:
     return message
 
 
-_OPERATIONS: dict[type, str] = {
-    KvRangeResult: "response_range",
-    KvPutResult: "response_put",
-    DeleteRangeResult: "response_delete_range",
-    KvTxnResult: "response_txn",
-}
+_OPERATIONS = {kind: f"response_{name}" for kind, (name, _) in _RESPONSE_OF.items()}
 
 
 def _fill_operation(message: pb.ResponseOp, result: t.OperationResult) -> None:

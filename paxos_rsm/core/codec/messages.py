@@ -1,6 +1,6 @@
 """Converts the messages between servers.
 
-A table says how each field is written and read. Messages that are frequent or large are written by hand.
+A table says how each field is written and read.
 
 Invalid messages raise :class:`MalformedMessage`, which ends the stream. An entry of an unknown kind, written by a later
 version, raises :class:`~paxos_rsm.errors.UnknownEntry`, which stops the server (rule 12).
@@ -18,7 +18,7 @@ from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.core.codec.entries import (
     ballot_to_pb,
     entry_from_pb,
-    entry_parts,
+    entry_to_kind,
     entry_to_pb,
     member_from_pb,
     member_to_pb,
@@ -28,7 +28,6 @@ from paxos_rsm.core.paxos import messages as m
 from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, Entry, Slot
 from paxos_rsm.errors import ConfigError, PaxosRsmError
-from paxos_rsm.util.varint import length_prefix
 
 M = TypeVar("M", bound=ProtobufMessage)
 
@@ -131,6 +130,10 @@ def _write_ballot_if_any(owner: Any, field: str, ballot: Ballot) -> None:
 
 def _last(owner: pb.Promise, field: str) -> Slot | None:
     return _count(owner, field) if owner.HasField("last") else None
+
+
+def _write_entry(owner: Any, _: str, entry: Entry) -> None:
+    owner.entry.kind, owner.entry.data = entry_to_kind(entry)
 
 
 def _write_last(owner: pb.Promise, _: str, last: Slot | None) -> None:
@@ -262,7 +265,7 @@ ITEMS, SLOTS = _Field(_items, _extend), _Field(_slots, _extend)
 BALLOT, ANY_BALLOT = _Field(_ballot, _write_ballot), _Field(read_ballot, _write_ballot)
 BALLOT_IF_ANY = _Field(_ballot_if_any, _write_ballot_if_any)
 DECIDED = _Field(_decided, _write_decided)
-ENTRY = _Field(_entry, lambda owner, _, entry: owner.entry.CopyFrom(entry_to_pb(entry)))
+ENTRY = _Field(_entry, _write_entry)
 REACH = _Field(
     lambda *field: frozenset(_items(*field)), lambda owner, _, reach: owner.reach.extend(sorted(reach))
 )
@@ -350,34 +353,8 @@ _CONVERTERS = (
 )
 
 
-# ---- by hand: these append their data, which saves two copies ---------------------------------------------
-
-
-_ACCEPT, _ENTRY = pb.PeerMessage.ACCEPT_FIELD_NUMBER, pb.Accept.ENTRY_FIELD_NUMBER
-
-
-def _accept(message: m.Accept) -> bytes:
-    """Serializes an Accept as a PeerMessage, and appends the entry's data without copying it into protobuf."""
-    fixed = pb.Accept(slot=message.slot, decided_through=message.decided_through)
-    ballot = fixed.ballot
-    ballot.round, ballot.node = message.ballot
-    entry_head, data = entry_parts(message.entry)
-    size = len(data)
-    head = fixed.SerializeToString() + length_prefix(_ENTRY, len(entry_head) + size) + entry_head
-    return length_prefix(_ACCEPT, len(head) + size) + head + data
-
-
-def _snapshot_chunk(message: m.SnapshotChunk) -> bytes:
-    head = pb.SnapshotChunk(slot=message.slot, size=message.size, offset=message.offset).SerializeToString()
-    data_prefix = length_prefix(pb.SnapshotChunk.DATA_FIELD_NUMBER, len(message.data))
-    length = len(head) + len(data_prefix) + len(message.data)
-    prefix = length_prefix(pb.PeerMessage.SNAPSHOT_CHUNK_FIELD_NUMBER, length)
-    return b"".join((prefix, head, data_prefix, message.data))
-
-
 _DECODERS = {each.name: each.decode for each in _CONVERTERS}
 _ENCODERS: dict[type[m.Message], Callable[[Any], bytes]] = {each.kind: each.encode for each in _CONVERTERS}
-_ENCODERS |= {m.Accept: _accept, m.SnapshotChunk: _snapshot_chunk}
 
 
 def encode_message(message: m.Message) -> bytes:

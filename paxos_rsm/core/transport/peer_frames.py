@@ -4,9 +4,7 @@ A frame is a serialized ``PeerFrame``. Its messages are a repeated field, so con
 frame. :func:`pack` therefore encodes a message once, for any number of peers and frames.
 """
 
-import struct
 from enum import IntEnum
-from functools import partial
 
 from paxos_rsm._proto import paxos_pb2 as pb
 from paxos_rsm.core.codec.messages import (
@@ -85,11 +83,10 @@ class Cutter:
     def next_frame(self) -> bytes:
         start = self._index * self._bytes_max
         data = self._body[start : start + self._bytes_max]
-        head = pb.Piece(id=self._id, index=self._index, count=self._count).SerializeToString()
-        head += length_prefix(pb.Piece.DATA_FIELD_NUMBER, len(data))
-        prefix = length_prefix(pb.PeerFrame.PIECE_FIELD_NUMBER, len(head) + len(data))
+        frame = pb.PeerFrame(piece=pb.Piece(id=self._id, index=self._index, count=self._count))
+        frame.piece.data = bytes(data)
         self._index += 1
-        return b"".join((prefix, head, data))
+        return frame.SerializeToString()
 
 
 class Assembler:
@@ -128,10 +125,6 @@ class Assembler:
         whole = b"".join(self._parts)
         self._parts.clear()
         return whole
-
-
-encode_durable_record = partial(struct.Struct("<BQ").pack, pb.PeerFrame.DURABLE_RECORD_FIELD_NUMBER << 3 | 1)
-"""Encodes the number of the sender's last durable record, to be appended to a frame: the tag, and a fixed64."""
 
 
 def decode_frame(data: bytes, assembler: Assembler) -> tuple[int, list[Message]]:

@@ -14,13 +14,14 @@ from collections.abc import Callable
 from dataclasses import field
 from random import Random
 
+from paxos_rsm._proto.paxos_pb2 import PeerFrame
 from paxos_rsm.core.codec.messages import MalformedMessage
 from paxos_rsm.core.paxos.types import NodeId
 from paxos_rsm.core.transport.handshake import Hello, Refusal, RefusalReason
 from paxos_rsm.core.transport.log import RepeatLog
 from paxos_rsm.core.transport.options import TransportOptions, wire_limits
 from paxos_rsm.core.transport.outbox import PeerOutbox
-from paxos_rsm.core.transport.peer_frames import Packed, decode_reply, encode_durable_record, encode_hello
+from paxos_rsm.core.transport.peer_frames import Packed, decode_reply, encode_hello
 from paxos_rsm.core.transport.peer_tls import PeerTls, host_of
 from paxos_rsm.core.transport.round_trips import RoundTrips
 from paxos_rsm.core.transport.side_streams import SideStreams
@@ -138,7 +139,7 @@ class PeerLink:
         self.traffic.sent_bytes += size_bytes
 
     def _write(self, call: OutgoingCall, messages: bytes) -> None:
-        frame = messages + encode_durable_record(self.durable_record())
+        frame = messages + PeerFrame(durable_record=self.durable_record()).SerializeToString()
         self.traffic.sent_bytes += len(frame)
         call.write_nowait(frame)
 

@@ -19,12 +19,12 @@ from paxos_rsm.core.codec.kv import SHARED_VALUE_BYTES, fill_kv, kv_parts
 from paxos_rsm.etcd.response_headers import Headers
 from paxos_rsm.etcd.watch.watch_hub import KeyEvent, RevisionEvents
 from paxos_rsm.machines.kv.records import VALUE, VERSION
-from paxos_rsm.util.varint import length_delimited, length_prefix, varint
+from paxos_rsm.util.varint import length_delimited, length_prefix, tag, varint
 
-EVENTS_FIELD = 11
-KV_FIELD, PREV_KV_FIELD = 2, 3
-WATCH_ID_TAG = b"\x10"
-FRAGMENT = b"\x38\x01"
+EVENTS_FIELD = watch_pb2.WatchResponse.EVENTS_FIELD_NUMBER
+KV_FIELD, PREV_KV_FIELD = watch_pb2.Event.KV_FIELD_NUMBER, watch_pb2.Event.PREV_KV_FIELD_NUMBER
+WATCH_ID_TAG = tag(watch_pb2.WatchResponse.WATCH_ID_FIELD_NUMBER, is_number=True)
+FRAGMENT = watch_pb2.WatchResponse(fragment=True).SerializeToString()
 
 DELETE = watch_pb2.Event.EventType.DELETE
 PUT = watch_pb2.Event.EventType.PUT

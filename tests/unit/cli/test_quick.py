@@ -10,6 +10,7 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2 as pb
 from paxos_rsm.cli import quick
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.addresses import DEFAULT_ENDPOINT
 from paxos_rsm.wire import lone_call
 from tests.unit.cli.helpers import own_environment, run
@@ -42,6 +43,13 @@ def test_a_plain_get_takes_the_fast_path(calls, capfdbinary, monkeypatch):
     assert calls == [(DEFAULT_ENDPOINT, b"a"), ("n1:1", b"b"), ("n2:2", b"\xff"), ("n3:3", b"c")]
     # Key and value of FOUND; the second call prints only the value.
     assert capfdbinary.readouterr().out == b"a\n\xff\n\n" + b"\xff\n\n" + 2 * b"a\n\xff\n\n"
+
+
+def test_the_path_and_the_field_numbers_are_those_of_the_protos():
+    assert path_of("KV/Range") == quick.RANGE
+    assert quick.REQUEST_KEY == pb.RangeRequest.KEY_FIELD_NUMBER
+    assert quick.ANSWER_KVS == pb.RangeResponse.KVS_FIELD_NUMBER
+    assert (quick.KV_KEY, quick.KV_VALUE) == (pb.KeyValue.KEY_FIELD_NUMBER, pb.KeyValue.VALUE_FIELD_NUMBER)
 
 
 def test_the_version(capfd):

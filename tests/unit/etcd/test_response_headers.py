@@ -22,6 +22,6 @@ def test_a_hand_encoded_header_equals_that_of_protobuf():
     headers = Headers(replica, 0xC1, 0x31, lambda: 5)
     for term in (7, 0, 300):  # 0: before the first election
         replica.ballot = Ballot(term, 0)
-        for revision in (1, 1 << 20, 1 << 62):
+        for revision in ((1 << bits) - less for bits in range(1, 63) for less in (0, 1)):
             response = pb.PutResponse(header=headers.make(revision))
             assert headers.encode(revision) == response.SerializeToString()

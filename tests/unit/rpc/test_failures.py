@@ -1,5 +1,6 @@
 """Conversion of gRPC status codes to the client's exceptions."""
 
+from paxos_rsm import LeaseNotFound, PermissionDenied, RequestTooLarge, Unauthenticated
 from paxos_rsm.errors import (
     ClientError,
     DeadlineExceeded,
@@ -8,7 +9,9 @@ from paxos_rsm.errors import (
     ResourceExhausted,
     Unavailable,
 )
-from paxos_rsm.rpc.failures import code_name, error_of
+from paxos_rsm.locking.lease_ids import LeaseExists
+from paxos_rsm.machines.kv import access, types
+from paxos_rsm.rpc.failures import KeyNotFound, TooManyOperations, code_name, error_of
 from paxos_rsm.wire.codes import StatusCode
 
 
@@ -26,6 +29,24 @@ def test_a_status_code_maps_to_an_exception_with_the_servers_message():
     }.items():
         raised = error_of(code, "etcdserver: as it is")
         assert (type(raised), str(raised)) == (error, "etcdserver: as it is"), code
+
+
+def test_the_refusals_of_the_store_have_types_and_codes():
+    for refusal, kind in (
+        (types.LEASE_NOT_FOUND, LeaseNotFound),
+        (types.LEASE_EXISTS, LeaseExists),
+        (types.KEY_NOT_FOUND, KeyNotFound),
+        (types.TOO_MANY_OPS, TooManyOperations),
+        (types.REQUEST_TOO_LARGE, RequestTooLarge),
+        (types.EMPTY_KEY, InvalidArgument),
+        (access.PERMISSION_DENIED, PermissionDenied),
+        (access.INVALID_TOKEN, Unauthenticated),
+        (access.USER_EMPTY, Unauthenticated),
+    ):
+        error = error_of(refusal.code, refusal.message)
+        assert (type(error), error.code) == (kind, refusal.code)
+        assert isinstance(error, InvalidArgument)
+    assert type(error_of(StatusCode.RESOURCE_EXHAUSTED, types.REQUEST_TOO_LARGE.message)) is ResourceExhausted
 
 
 def test_an_empty_message_is_replaced_by_the_name_of_the_code():

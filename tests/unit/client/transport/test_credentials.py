@@ -7,10 +7,10 @@ import pytest_asyncio
 
 from paxos_rsm import AsyncClient, Client, InvalidArgument
 from paxos_rsm._proto import admin_pb2, auth_pb2, cluster_pb2
+from paxos_rsm.client.members import STATUS
 from paxos_rsm.client.transport.calls import ask_one
 from paxos_rsm.client.transport.credentials import (
     NOT_ENABLED,
-    STATUS,
     Credentials,
     _token_of,
     credentials_from,

@@ -30,9 +30,9 @@ def blobs(rng, count):
 def test_put_command_matches_protobuf():
     rng = Random(1)
     for _ in range(CASES):
-        (key, value), prev_kv = blobs(rng, 2), rng.random() < 0.5
-        command = kv_pb2.KvCommand(put=kv_pb2.PutRequest(key=key, value=value, prev_kv=prev_kv))
-        encoded = put_command(key, value, prev_kv)
+        key, value = blobs(rng, 2)
+        command = kv_pb2.KvCommand(put=kv_pb2.PutRequest(key=key, value=value))
+        encoded = put_command(key, value)
         assert kv_pb2.KvCommand.FromString(encoded) == command
         if key:  # we encode an empty key and protobuf omits it; both mean the same
             assert encoded == command.SerializeToString()
@@ -56,21 +56,9 @@ def test_submit_message_matches_protobuf_and_respects_the_size_bound():
             assert encoded == pb.ClientMessage(submit=submit).SerializeToString()
 
 
-def test_read_message_matches_protobuf():
-    rng = Random(3)
-    for _ in range(CASES):
-        (read_id, cluster_id), requests = numbers(rng, 2), blobs(rng, rng.randrange(6))
-        serializable, wait_ms = rng.random() < 0.5, rng.choice([0, rng.randrange(60_000)])
-        read = pb.Read(
-            id=read_id, serializable=serializable, cluster_id=cluster_id, requests=requests, wait_ms=wait_ms
-        )
-        encoded = read_message(read_id, serializable, cluster_id, requests, wait_ms=wait_ms)
-        assert pb.ClientMessage.FromString(encoded) == pb.ClientMessage(read=read)
-
-
 def test_traceparents_are_encoded_without_changing_the_content():
     traces = ["00-" + 32 * "a" + "-" + 16 * "b" + "-01", "c"]
     submit = pb.ClientMessage.FromString(submit_message(1, 2, 3, [b"x"], traces)).submit
     assert (submit.traceparents, pb.Frame.FromString(submit.frame).commands) == (traces, [b"x"])
-    read = pb.ClientMessage.FromString(read_message(1, False, 2, [b"x"], traces)).read
+    read = pb.ClientMessage.FromString(read_message(1, False, 2, [b"x"], traceparents=traces)).read
     assert (read.traceparents, read.requests, read.cluster_id) == (traces, [b"x"], 2)

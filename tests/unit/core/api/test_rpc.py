@@ -11,6 +11,7 @@ from paxos_rsm import errors
 from paxos_rsm._proto import lock_pb2
 from paxos_rsm.core.api.rpc import BUG, STATUS_CODES, failure_of, methods_of, status_code_of
 from paxos_rsm.errors import SessionExpired
+from paxos_rsm.rpc.handlers import by_path
 from paxos_rsm.wire.codes import StatusCode as Code
 from paxos_rsm.wire.codes import StatusError
 from tests.unit.server.fakes import serving
@@ -31,11 +32,20 @@ def raising(error):
     return behave
 
 
+def test_a_misspelt_handler_is_an_error():
+    with pytest.raises(KeyError, match="Campain"):
+        methods_of(["test.Election"], SimpleNamespace(Campain=None))
+    with pytest.raises(KeyError, match="Putt"):
+        by_path(["test.KV"], {"Putt": None})
+
+
 @pytest.mark.parametrize(("error", "code", "details"), ERRORS)
 async def test_what_is_raised_becomes_the_status(error, code, details, caplog):
     behave = raising(error)
-    servicer = SimpleNamespace(Campaign=behave, Observe=behave, LeaseKeepAlive=behave)
-    methods = methods_of(["test.Election"], servicer) | methods_of(["test.Lease"], servicer)
+    servicer = SimpleNamespace(Campaign=behave, Observe=behave)
+    methods = methods_of(["test.Election"], servicer) | methods_of(
+        ["test.Lease"], SimpleNamespace(LeaseKeepAlive=behave)
+    )
     async with serving(methods) as (_, channel):
         for kind, path in (
             ("unary_unary", "Election/Campaign"),

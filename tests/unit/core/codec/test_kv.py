@@ -9,6 +9,7 @@ from paxos_rsm.core.codec.kv import (
     command_from_request,
     decode_command,
     encode_command,
+    encode_large_result,
     encode_response,
     encode_result,
     plain_request,
@@ -264,7 +265,8 @@ def drawn_kv(rng):
     return KeyVersion(rng.randbytes(rng.randint(1, 9)), *revisions, rng.randbytes(rng.randrange(200)), lease)
 
 
-def test_the_handwritten_encoder_matches_protobuf():
+def test_the_handwritten_encoder_matches_protobuf(monkeypatch):
+    monkeypatch.setattr("paxos_rsm.core.codec.kv.SHARED_VALUE_BYTES", 100)
     rng = Random(1)
     for _ in range(200):
         revision, kvs = (
@@ -281,6 +283,7 @@ def test_the_handwritten_encoder_matches_protobuf():
             assert encode_response(result, header) == response.SerializeToString(), result
             response.header.member_id = 0
             assert response_from_bytes(encode_result(result)) == response, result
+            assert response_from_bytes(b"".join(encode_large_result(result))) == response, result
 
 
 def test_errors_keep_code_and_words_and_other_bytes_are_no_result():
