@@ -45,6 +45,7 @@ from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP, check_nesting
 from paxos_rsm.objects.state.portable import SCALARS, portable
 from paxos_rsm.objects.state.safe_messages import redacted, safe_message, safe_to_log
 from paxos_rsm.objects.state.stack import LARGE_STACK, is_on_dedicated_stack, retry_on_overflow
+from paxos_rsm.rpc.failures import error_of_refusal
 
 METHOD = "_paxos_rsm_method"
 """The attribute by which a decorator marks a function."""
@@ -258,7 +259,7 @@ class Method:
                         raise retry_on_overflow(rebuilt, declared, self._owner, *sent)
                 raise CommandFailed(f"{self.title} raised {name}, which this program does not know: {sent}")
             case Outcome.REFUSED:
-                raise InvalidArgument(content.decode())
+                raise error_of_refusal(content.decode())
             case Outcome.FAILED:
                 raise CommandFailed(content.decode())
         raise CommandFailed(

@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._proto.paxos_pb2 import ReportRequest
-from paxos_rsm.core.api.admin_service import SERVICE, AdminService, spare_voters
+from paxos_rsm.core.api.admin_service import AdminService, spare_voters
 from paxos_rsm.core.api.identity import Identities
 from paxos_rsm.core.api.rpc import parse
 from paxos_rsm.core.replica.api import ReplicaHandle
@@ -28,6 +28,7 @@ from paxos_rsm.etcd.locks.queue_list import QueueList
 from paxos_rsm.etcd.services import EtcdServices
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.kv.machine import NOBODY
+from paxos_rsm.rpc.services import path_of
 from paxos_rsm.server.monitoring.busiest import Busiest
 from paxos_rsm.server.monitoring.problems import problems_of
 from paxos_rsm.server.monitoring.samples import Sampler
@@ -269,7 +270,7 @@ def over_http(open_channel: OpenChannel) -> Callable[..., Any]:
         gateway: Any = await asyncio.to_thread(import_module, "paxos_rsm.etcd.gateway.gateway_calls")
         metadata = (("authorization", authorization),) if authorization else ()
         with open_channel(None, certificate) as channel:
-            data = await channel.unary(f"/{SERVICE}/Overview", b"", metadata=metadata)
+            data = await channel.unary(path_of("Admin/Overview"), b"", metadata=metadata)
         return json_response(gateway.to_json(pb.OverviewResponse, data))
 
     return answer
