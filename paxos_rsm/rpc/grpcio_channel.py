@@ -65,6 +65,7 @@ def options_of(limits: Limits) -> dict[str, Any]:
         "grpc.max_receive_message_length": limits.message_bytes_max,
         "grpc.keepalive_time_ms": int(min(1000 * limits.ping_after_s, INT_MAX)),
         "grpc.keepalive_timeout_ms": int(min(1000 * limits.ping_timeout_s, INT_MAX)),
+        "grpc.http2.ping_timeout_ms": int(min(1000 * limits.ping_timeout_s, INT_MAX)),
         "grpc.http2.max_pings_without_data": 0,
         "grpc.http2.bdp_probe": 0,  # its pings would delay the keepalive
         "grpc.http2.lookahead_bytes": limits.stream_window_bytes,

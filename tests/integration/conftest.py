@@ -7,8 +7,10 @@ from typing import Protocol
 
 import pytest
 
-from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.client.transport.endpoints import Endpoint
+from paxos_rsm.lab.local.cluster import LocalCluster, LocalServer
 from tests.conftest import MEASURED
+from tests.integration.transports import direct_channel, transport_of
 
 FOLDER = Path(__file__).resolve().parent
 ROOT = FOLDER.parents[1]
@@ -31,18 +33,38 @@ class NewCluster(Protocol):
     def __call__(self, size=3, **options): ...
 
 
-def _clusters(request):
+@pytest.fixture(scope="module")
+def transport(request):
+    """The transport that ``on_both_transports`` has chosen, or None. On grpcio, endpoints carry a channel factory."""
+    name, opened = getattr(request, "param", None), []
+
+    def factory(target, options):
+        opened.append(target)
+        return direct_channel(target, options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        if name == "grpcio":
+            plain = LocalServer.endpoint.fget
+            patch.setattr(LocalServer, "endpoint", property(lambda at: Endpoint(plain(at), factory=factory)))
+        yield name
+    assert opened or name != "grpcio", "no client has used grpcio"
+
+
+def _clusters(request, transport):
     made = []
     failed_before = request.session.testsfailed
 
     def new_cluster(size=3, **options):
         # Servers must be able to import `--machine examples...`, whatever directory pytest runs in.
         environment = {"PYTHONPATH": str(ROOT), **options.pop("environment", {})}
+        if transport is not None:
+            options["options"] = {**options.get("options", {}), "peer-transport": transport}
         cluster = LocalCluster(size, environment=environment, **options)
         made.append(cluster)
         return cluster
 
     yield new_cluster
+    used = {transport_of(server) for cluster in made for server in cluster if transport and server.pid}
     for cluster in made:
         if request.session.testsfailed > failed_before:
             for name, log in cluster.logs().items():
@@ -51,18 +73,19 @@ def _clusters(request):
                     f"---- the log of {name}, which {cluster[name].describe_end()}, ends\n{tail}\n"
                 )
         cluster.close()
+    assert used <= {transport}
 
 
 @pytest.fixture
-def new_cluster(request):
+def new_cluster(request, transport):
     """Creates clusters for one test."""
-    yield from _clusters(request)
+    yield from _clusters(request, transport)
 
 
 @pytest.fixture(scope="module")
-def new_shared_cluster(request):
+def new_shared_cluster(request, transport):
     """Creates clusters for all tests of a module."""
-    yield from _clusters(request)
+    yield from _clusters(request, transport)
 
 
 @pytest.fixture(scope="module")

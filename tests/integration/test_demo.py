@@ -11,17 +11,17 @@ TIMEOUT_S = 90
 """Seconds. This is three times the usual duration, for busy machines."""
 
 
-@pytest.mark.fast
-def test_demo(tell):
+@pytest.mark.parametrize("flags", [pytest.param([], marks=pytest.mark.fast), ["--grpcio"]])
+def test_demo(tell, flags):
     environment = {name: value for name, value in os.environ.items() if not name.startswith("PAXOS_RSM_")}
     began = time.monotonic()
     ended = subprocess.run(
-        [sys.executable, "-m", "paxos_rsm.cli", "demo"],
+        [sys.executable, "-m", "paxos_rsm.cli", "demo", *flags],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         timeout=TIMEOUT_S,
-        env=environment,
+        env=environment | {"no_grpc_proxy": "127.0.0.1"},
         check=False,
     )
     tell(f"demo ended after {time.monotonic() - began:.1f} s")

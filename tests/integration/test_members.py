@@ -10,7 +10,10 @@ from paxos_rsm.lab.local.ports import PortHolder
 from tests.integration.clients import check_written, writer
 from tests.integration.load import Load
 from tests.integration.processes import check_one_sentence, ended_server
+from tests.integration.transports import on_both_transports
 from tests.integration.waiting import TIMEOUT_S, eventually
+
+pytestmark = on_both_transports
 
 
 def all_vote(kv):

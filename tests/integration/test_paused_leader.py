@@ -11,6 +11,7 @@ import pytest
 
 from paxos_rsm._proto import kv_pb2
 from paxos_rsm._proto.session_pb2 import Read
+from tests.integration.clients import client_at
 from tests.integration.raw import Calls, Failed, RawSession
 from tests.integration.waiting import eventually, leader_among
 
@@ -20,7 +21,9 @@ READ = "KV/Range key: 'paused'"
 QUERY = kv_pb2.KvCommand(range=kv_pb2.RangeRequest(key=b"paused")).SerializeToString()
 
 
-@pytest.mark.fast
+@pytest.mark.parametrize(
+    "transport", [pytest.param("builtin", marks=pytest.mark.fast), "grpcio"], indirect=True
+)
 def test_no_stale_read_from_a_paused_leader(new_cluster, tell):
     """The leader's ticks stop during the pause. The clock of its read lease does not."""
     cluster = new_cluster(options={"read-lease-ms": 400})
@@ -37,8 +40,8 @@ def test_no_stale_read_from_a_paused_leader(new_cluster, tell):
             # Pauses the leader, and writes a new value at its successor.
             leader.stop()
             successor = eventually(lambda others=others: leader_among(others), "successor")
-            with Calls(cluster[successor].endpoint) as there:
-                there.ask(f"KV/Put key: 'paused' value: '{number}'")
+            with client_at(cluster[successor].endpoint) as there:
+                there.put("paused", str(number))
 
             # Sends reads to the paused leader through both APIs, and resumes it.
             for _ in range(READS):

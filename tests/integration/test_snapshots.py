@@ -8,7 +8,10 @@ import asyncio
 import pytest
 
 from paxos_rsm.client import AsyncClient
+from tests.integration.transports import on_both_transports
 from tests.integration.waiting import eventually, same_state, status_now
+
+pytestmark = on_both_transports
 
 LOG_BYTES = 256 << 10
 VALUE = bytes(1_000)

@@ -7,9 +7,10 @@ import pytest
 
 from tests.integration.clients import check_written, client_at, writer
 from tests.integration.load import Load
+from tests.integration.transports import on_both_transports
 from tests.integration.waiting import eventually, same_state
 
-pytestmark = pytest.mark.fast
+pytestmark = [pytest.mark.fast, on_both_transports]
 
 
 def test_a_write_at_any_server_is_visible_at_all_servers_at_once(cluster):
