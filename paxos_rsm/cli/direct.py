@@ -47,7 +47,7 @@ def without_login(endpoint: str) -> str:
     """Returns the endpoint without a user and a password. A login needs a leader, and ``Admin/Status`` does not."""
     from paxos_rsm.client.transport.endpoints import Endpoint
 
-    return Endpoint(endpoint.address, endpoint.tls) if isinstance(endpoint, Endpoint) else endpoint
+    return endpoint.without_login() if isinstance(endpoint, Endpoint) else endpoint
 
 
 def ask_any(settings: GlobalOptions, method: str, /, **fields: Any) -> Any:

@@ -137,16 +137,13 @@ class AsyncClient:
             raise InvalidArgument(f"session_timeout_s={session_timeout_s!r} is not a time in seconds")
         if refresh_endpoints_s is not None and not refresh_endpoints_s >= 0:
             raise InvalidArgument(f"refresh_endpoints_s={refresh_endpoints_s!r} is not a time in seconds")
-        if channel_factory is not None and not callable(channel_factory):
-            raise InvalidArgument("channel_factory must be a function, such as grpc.aio.insecure_channel")
         if endpoints is None:
             from paxos_rsm.client.environment import endpoints_from_environment
 
             addresses = endpoints_from_environment(tls, user, password, channel_factory)
         else:
-            addresses = parse_endpoints(
-                endpoints, tls, credentials_from(user, password), factory=channel_factory
-            )
+            credentials = credentials_from(user, password)
+            addresses = parse_endpoints(endpoints, tls, credentials, factory=channel_factory)
         self._session = SessionStream(
             addresses,
             in_flight_max=in_flight_max,

@@ -18,10 +18,7 @@ TLS_FILES = ("CACERT", "CERT", "KEY")
 
 
 def endpoints_from_environment(
-    tls: "Tls | ssl.SSLContext | None",
-    user: str | None,
-    password: str | None,
-    factory: ChannelFactory | None = None,
+    tls: "Tls | ssl.SSLContext | None", user: str | None, password: str | None, factory: ChannelFactory | None
 ) -> list[Endpoint]:
     """Returns the endpoints with their TLS settings and user. Arguments that are not None override variables."""
     credentials = _credentials(user, password)

@@ -10,6 +10,7 @@ reachable endpoint is enough to list all members. With access control, servers n
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
+from functools import partial
 from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar, get_args
 
 from google.protobuf.message import Message
@@ -199,17 +200,12 @@ async def replace_member(calls: Calls, member_id: int, timeout_s: float) -> pb.M
 
 async def _request_change(calls: Calls, method: str, timeout_s: float, **fields: Any) -> Any:
     """Calls a method of the Cluster service. Succeeds, too, if a retry finds that an earlier attempt has worked."""
+    path = path_of(f"Cluster/{method}")
     request = getattr(pb, f"{method}Request")(**fields)
     answer_type = getattr(pb, f"{method}Response")
-    attempts: list[None] = []
+    attempts: list[int] = []
     try:
-        return await calls.ask(
-            path_of(f"Cluster/{method}"),
-            request,
-            answer_type,
-            timeout_s,
-            on_attempt=lambda: attempts.append(None),
-        )
+        return await calls.ask(path, request, answer_type, timeout_s, on_attempt=partial(attempts.append, 1))
     except InvalidArgument as refusal:
         if len(attempts) == 1 or str(refusal) != DONE_ALREADY.get(method):
             raise

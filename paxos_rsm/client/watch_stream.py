@@ -31,7 +31,7 @@ from paxos_rsm.errors import (
     DeadlineExceeded,
     Unavailable,
 )
-from paxos_rsm.rpc.failures import COMPACTED, error_of, error_of_refusal
+from paxos_rsm.rpc.failures import COMPACTED, error_of_refusal
 from paxos_rsm.rpc.services import path_of
 from paxos_rsm.util.steady_clock import steady_s
 from paxos_rsm.wire.codes import RpcError, StatusCode
@@ -290,10 +290,7 @@ class WatchStream(ServerStream[pb.WatchResponse]):
             return
         watch.cancelled_in_a_row += 1
         if refused or not was_live or watch.cancelled_in_a_row > CANCELLED_MAX:
-            full = "too many watches" in reason
-            self._fail(
-                watch, error_of(StatusCode.RESOURCE_EXHAUSTED, reason) if full else error_of_refusal(reason)
-            )
+            self._fail(watch, error_of_refusal(reason))
         else:
             pause_s = RETRY_S * 2.0 ** (watch.cancelled_in_a_row - 1)
             asyncio.get_running_loop().call_later(pause_s, self._create, watch)

@@ -106,5 +106,7 @@ def error_of(code: int, message: str) -> errors.ClientError:
 
 def error_of_refusal(message: str) -> errors.ClientError:
     """Like :func:`error_of`, for a refusal that carries no code: that of a watch, or of an object's method."""
+    if "too many watches" in message:
+        return error_of(StatusCode.RESOURCE_EXHAUSTED, message)
     codes = {DENIED: StatusCode.PERMISSION_DENIED, INVALID_TOKEN: StatusCode.UNAUTHENTICATED}
     return error_of(codes.get(message, StatusCode.INVALID_ARGUMENT), message)

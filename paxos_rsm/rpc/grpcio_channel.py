@@ -34,29 +34,23 @@ TIMEOUT_S_MAX = 1e8
 """Longest timeout of a call. grpcio takes an infinite one as expired."""
 
 # grpcio reports these cases only in the text of a status.
-TLS_MISMATCH = re.compile(
-    "CERTIFICATE_VERIFY_FAILED|WRONG_VERSION_NUMBER|Hostname Verification|in peer certificate"
-)
+TLS_MISMATCH = re.compile("VERIFY_FAILED|WRONG_VERSION_NUMBER|Hostname Verification|in peer certificate")
 BROKEN = re.compile("Stream removed|execute_batch|Internal error from Core")
 
 _first_process = cache(this_process)
 """Returns the process that has grpcio's threads."""
 
 
-def check_environment() -> None:
-    """Raises Misconfigured where grpcio would hang or crash."""
-    gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
+def why_unusable() -> str:
+    """Returns why grpcio would hang or crash here, or an empty text."""
+    refusal = "grpcio does not work {}; use the built-in transport".format
     if getattr(asyncio.get_running_loop(), "is_simulated", False):
-        where = "in a simulation"
-    elif (gevent and gevent.is_module_patched("threading")) or (
-        eventlet and eventlet.is_monkey_patched("thread")
-    ):
-        where = "under gevent or eventlet"
-    elif _first_process() != this_process():
-        where = "in the fork of a process that has used it"
-    else:
-        return
-    raise Misconfigured(f"grpcio does not work {where}; use the built-in transport")
+        return refusal("in a simulation")
+    if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
+        return refusal("under gevent")
+    if (eventlet := sys.modules.get("eventlet.patcher")) and eventlet.is_monkey_patched("thread"):
+        return refusal("under eventlet")
+    return "" if _first_process() == this_process() else refusal("in the fork of a process that has used it")
 
 
 def options_of(limits: Limits) -> dict[str, Any]:
@@ -103,7 +97,8 @@ class GrpcioChannel:
         return getattr(stub(self._channel), method.name)
 
     def _create(self) -> grpc.aio.Channel:
-        check_environment()
+        if reason := why_unusable():
+            raise Misconfigured(reason)
         reserve_standard_descriptors()
         factory, path, options = self._factory, socket_path(self.target), OPTIONS | options_of(self._limits)
         if isinstance(factory, partial):  # our argument would silently replace its options

@@ -35,35 +35,22 @@ from paxos_rsm.wire.codes import PEER_PORT, Misconfigured, RpcError
 if TYPE_CHECKING:
     from paxos_rsm.util.tls.tls import Tls
 
+ChannelFactory = Callable[..., object]
+FACTORY_DECIDES_TLS = "channel_factory decides TLS, so leave out tls= and https://"
+
 RNG = random.SystemRandom()
 """Shared by all clients. It has no state that a forked process would inherit."""
 
 FIRST_PAUSE_S_MAX = 0.02
 ROUND_PAUSE_S = 0.05
 ROUND_PAUSE_S_MAX = 1.0
-FACTORY_DECIDES_TLS = (
-    "channel_factory decides TLS, so it cannot be combined with tls= or an https:// endpoint"
-)
 HOME_PAUSE_S = 30.0
 """Seconds until a home that was running, but did not work, is tried again. One that was restarted is used at once."""
-
-
-ChannelFactory = Callable[..., object]
 
 
 class Endpoint(str):
     """The address of a server, as a URL if it uses TLS, with all that :func:`open_channel` needs."""
 
-    __slots__ = (
-        "cluster_id",
-        "credentials",
-        "dialled",
-        "factory",
-        "failures",
-        "is_starting",
-        "others",
-        "tls",
-    )
     tls: ssl.SSLContext | None
     credentials: Credentials | None
     failures: int
@@ -102,6 +89,9 @@ class Endpoint(str):
         self.factory = factory
         return self
 
+    def without_login(self) -> "Endpoint":
+        return Endpoint(self.address, self.tls, failures=self.failures, factory=self.factory)
+
     def after_failure(self) -> "Endpoint":
         """Returns the same endpoint, which uses the next address of its name."""
         kept = self.is_starting, self.others, self.cluster_id, self.factory
@@ -131,16 +121,14 @@ def open_channel(endpoint: str, silence_s: float = math.inf) -> RpcChannel:
         (endpoint,) = parse_endpoints(endpoint)
     endpoint.is_starting()
     channel: RpcChannel
+    options = ChannelOptions(tls=endpoint.tls, address=endpoint.failures)
     if endpoint.factory is None:
-        options = None
-        if endpoint.tls is not None or endpoint.failures:
-            options = ChannelOptions(tls=endpoint.tls, address=endpoint.failures)
         channel = Channel(endpoint.address, options)
         channel.dialled = endpoint.dialled
     else:
         from paxos_rsm.rpc.grpcio_channel import GrpcioChannel
 
-        limits = replace(ChannelOptions().limits, ping_after_s=silence_s, ping_timeout_s=silence_s)
+        limits = replace(options.limits, ping_after_s=silence_s, ping_timeout_s=silence_s)
         channel = GrpcioChannel(endpoint.address, endpoint.factory, limits)
     return channel if endpoint.credentials is None else UserChannel(channel, endpoint.credentials)
 

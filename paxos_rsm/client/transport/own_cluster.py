@@ -110,9 +110,7 @@ async def _ping(endpoint: str) -> pb.ReadResults:
     from paxos_rsm.client.transport.calls import ask_one  # few clients need it
 
     if isinstance(endpoint, Endpoint):
-        endpoint = Endpoint(
-            endpoint.address, endpoint.tls, failures=endpoint.failures, factory=endpoint.factory
-        )
+        endpoint = endpoint.without_login()
     ping = pb.ClientMessage(read=pb.Read(id=PROBE_ID, serializable=True))
     return (await ask_one(endpoint, SESSION_METHOD, ping, pb.ServerMessage, PING_S)).read_results
 

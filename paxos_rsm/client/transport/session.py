@@ -30,14 +30,7 @@ from paxos_rsm.client.transport.traces import traceparent
 from paxos_rsm.client.transport.window import Command, Window
 from paxos_rsm.client.transport.wire import SESSION_METHOD, read_message
 from paxos_rsm.errors import ClientError, DeadlineExceeded, SessionExpired, Unavailable, UnknownOutcome
-from paxos_rsm.rpc.failures import (
-    MAY_SUCCEED_LATER,
-    NO_USER,
-    OLD_REVISION,
-    UNKNOWN_USER,
-    code_name,
-    error_of,
-)
+from paxos_rsm.rpc.failures import MAY_SUCCEED_LATER, NO_USER, OLD_REVISION, UNKNOWN_USER, code_name, error_of
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 FRAME_BYTES_MAX = 1024 * 1024

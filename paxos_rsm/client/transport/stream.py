@@ -408,10 +408,8 @@ class ServerStream(abc.ABC, Generic[M]):
                 await self._pause(STARTING_PAUSE_S)
             if self._closed:
                 return "the client was closed"
-            rounds = self.ring.failures // len(self.ring)
-            channel = open_channel(
-                endpoint, self._detector.keepalive_s(self.ring.round_trip_s or 0.0, rounds)
-            )
+            rounds, round_trip_s = self.ring.failures // len(self.ring), self.ring.round_trip_s or 0.0
+            channel = open_channel(endpoint, self._detector.keepalive_s(round_trip_s, rounds))
         except RpcError as error:
             return error
         loop = asyncio.get_running_loop()

@@ -16,13 +16,14 @@ from google.protobuf.message import DecodeError
 from paxos_rsm._proto.paxos_pb2_grpc import PaxosServicer, add_PaxosServicer_to_server
 from paxos_rsm.core.transport.options import STREAMS_MAX, TransportOptions, wire_limits
 from paxos_rsm.errors import ConfigError
-from paxos_rsm.rpc.grpcio_channel import GrpcioChannel, check_environment, options_of
+from paxos_rsm.rpc.grpcio_channel import GrpcioChannel, options_of, why_unusable
 from paxos_rsm.rpc.interface import Handlers, IncomingCall
-from paxos_rsm.rpc.services import message_types, method_of, path_of, service_of
+from paxos_rsm.rpc.services import message_types, method_of, service_of
 from paxos_rsm.util.tls.tls import pem_files
 from paxos_rsm.wire.bind import bind
 from paxos_rsm.wire.codes import PEER_PORT, Misconfigured, StatusCode, StatusError
 from paxos_rsm.wire.limits import KIB, Limits
+from paxos_rsm.wire.tls_listener import PortTls
 
 WINDOW_BYTES = 512 * KIB
 """Bytes that a peer may send ahead. grpcio queues that much in its socket, where heartbeats wait behind it."""
@@ -41,10 +42,8 @@ def peer_channel(
 
     def create(target: str, options: list[tuple[str, Any]]) -> grpc.aio.Channel:
         # grpcio uses the minimum back-off as the timeout of a connection attempt.
-        options += [
-            ("grpc.enable_http_proxy", 0),
-            ("grpc.min_reconnect_backoff_ms", transport.connect_timeout_ms),
-        ]
+        options.append(("grpc.min_reconnect_backoff_ms", transport.connect_timeout_ms))
+        options.append(("grpc.enable_http_proxy", 0))
         if tls_host is None:
             return grpc.aio.insecure_channel(target, options)
         if tls is None or not (files := pem_files(tls))[0]:  # grpcio would trust its own list of CAs
@@ -59,10 +58,8 @@ class GrpcioPeerServer(grpc.GenericRpcHandler):
     """Serves the handlers through the generated servicer, and refuses all other methods."""
 
     def __init__(self, handlers: Handlers, options: TransportOptions) -> None:
-        try:
-            check_environment()
-        except Misconfigured as error:
-            raise ConfigError(f"--peer-transport: {error.details}") from None
+        if reason := why_unusable():
+            raise ConfigError(reason)
         settings = options_of(limits := _limits(options)) | {
             "grpc.so_reuseport": 0,  # otherwise two servers silently share a port
             "grpc.http2.max_ping_strikes": 0,  # otherwise the pings of peers count as abuse
@@ -72,31 +69,28 @@ class GrpcioPeerServer(grpc.GenericRpcHandler):
         self._server = grpc.aio.server(options=list(settings.items()), maximum_concurrent_rpcs=STREAMS_MAX)
         servicer = PaxosServicer()  # type: ignore[abstract]  # gets its methods here
         for name in service_of("Paxos").methods_by_name:
-            setattr(servicer, name, _refuse)
-        for name, handler in handlers.items():
-            setattr(servicer, name, partial(_serve, path_of(f"Paxos/{name}"), handler))
+            setattr(servicer, name, partial(_serve, name, handlers[name]) if name in handlers else _refuse)
         add_PaxosServicer_to_server(servicer, self._server)
         self._server.add_generic_rpc_handlers([self])
 
     def service(self, handler_call_details: object) -> Any:
         return grpc.stream_stream_rpc_method_handler(_refuse)
 
-    def add_port(self, address: str, tls: ssl.SSLContext | None) -> None:
+    def add_port(self, address: str, tls: PortTls | None) -> int:
         """Binds an address, with mutual TLS unless ``tls`` is None. Raises OSError."""
         for each in bind(address):  # grpcio does not say why an address is unusable
             each.close()
         if tls is None:
-            self._server.add_insecure_port(address)
-            return
+            return self._server.add_insecure_port(address)
 
         def current() -> grpc.ServerCertificateConfiguration:
-            ca, key, certificate = pem_files(tls)
+            ca, key, certificate = pem_files(tls.context)
             return grpc.ssl_server_certificate_configuration([(key or b"", certificate or b"")], ca)
 
         credentials = grpc.dynamic_ssl_server_credentials(
             current(), current, require_client_authentication=True
         )
-        self._server.add_secure_port(address, credentials)
+        return self._server.add_secure_port(address, credentials)
 
     async def start(self) -> None:
         await self._server.start()
@@ -110,9 +104,10 @@ async def _refuse(_request: object, context: Any) -> None:
     await context.abort(grpc.StatusCode.UNIMPLEMENTED, PEER_PORT)
 
 
-async def _serve(path: str, handler: Callable[[IncomingCall], None], request: Any, context: Any) -> Any:
+async def _serve(name: str, handler: Callable[[IncomingCall], None], request: Any, context: Any) -> Any:
     """Runs one call. A method of the service has streams either in both directions or in neither."""
-    is_stream, (_, response_type) = method_of(path).client_streaming, message_types(path)
+    is_stream = method_of(f"Paxos/{name}").client_streaming
+    _, response_type = message_types(f"Paxos/{name}")
     handler(call := _GrpcioIncoming(context, b"" if is_stream else request.SerializeToString()))
     reader = asyncio.create_task(call.read_all()) if is_stream else None
     try:
@@ -169,12 +164,9 @@ class _GrpcioIncoming:
         if found.get("transport_security_type") == [b"insecure"]:
             return None
         kinds = {"peer_dns": "DNS", "peer_ip": "IP Address"}
-        return {
-            "subject": [[("commonName", each.decode()) for each in found.get("x509_common_name", ())]],
-            "subjectAltName": [
-                (kinds[key], each.decode("latin-1")) for key in kinds for each in found.get(key, ())
-            ],
-        }
+        hosts = [(kinds[key], each.decode("latin-1")) for key in kinds for each in found.get(key, ())]
+        names = [("commonName", each.decode()) for each in found.get("x509_common_name", ())]
+        return {"subject": [names], "subjectAltName": hosts}
 
     def set_limits(self, limits: Limits) -> None:
         """grpcio cannot change the limits of an open connection."""

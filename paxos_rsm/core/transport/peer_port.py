@@ -43,17 +43,13 @@ def peer_server(
     if tls.uses_grpcio:
         from paxos_rsm.core.transport.grpcio_peers import GrpcioPeerServer
 
-        server: RpcServer | GrpcioPeerServer = GrpcioPeerServer(handlers, options)
+        server: RpcListener = GrpcioPeerServer(handlers, options)
     else:
         methods = by_path([service_of("Paxos").full_name], handlers)
         server = RpcServer(ServerCalls(methods, STREAMS_MAX, no_method=PEER_PORT), wire_limits(options))
     for port in ports_of(urls):
-        port_tls = tls_of(port) if port.is_secure else None
         try:
-            if isinstance(server, RpcServer):
-                server.add_port(port.address, port_tls)
-            else:
-                server.add_port(port.address, None if port_tls is None else port_tls.context)
+            server.add_port(port.address, tls_of(port) if port.is_secure else None)
         except OSError as error:
             raise ConfigError(
                 f"cannot listen for peers on {port.url}: {error.strerror}. Stop what listens there, or change "

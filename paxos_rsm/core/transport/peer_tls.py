@@ -37,15 +37,13 @@ class PeerTls:
 
     def open_channel(self, url: str, peer_url: str, options: TransportOptions) -> RpcChannel:
         """Returns a channel to ``url``, where the member at ``peer_url`` is reached. Raises ConfigError."""
-        has_tls = is_secure(url) or is_secure(peer_url)
+        address, host, has_tls = url_address(url), host_of(peer_url), is_secure(url) or is_secure(peer_url)
         if self.uses_grpcio:
             from paxos_rsm.core.transport.grpcio_peers import peer_channel
 
-            return peer_channel(
-                url_address(url), options, host_of(peer_url) if has_tls else None, self.outgoing
-            )
+            return peer_channel(address, options, host if has_tls else None, self.outgoing)
         tls = (self.outgoing or _system_context()) if has_tls else None
-        return Channel(url_address(url), channel_options(options, tls, host_of(peer_url)))
+        return Channel(address, channel_options(options, tls, host))
 
     def refusal(self, certificate: Mapping[str, Any] | None, hosts: Collection[str]) -> str:
         """Returns why a certificate does not prove a member at one of ``hosts``, or an empty text."""
