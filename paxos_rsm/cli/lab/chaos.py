@@ -99,6 +99,7 @@ def rates_of(rate: float | None, seconds: float) -> Rates:
     "Operations per second, not counting probes. [default: 310, less in runs longer than 15 minutes]",
     FiniteRange(10, 20_000),
 )
+@option("--peer-transport", "gRPC library. [default: builtin]", click.Choice(["builtin", "grpcio", "mixed"]))
 @option("--plan", "Print the schedule of faults and exit.", name="plan_only")
 @option("--allow-missing", "Exit with 0 even if this machine lacks what some faults need (root, cc).")
 @option("--json", "Print the result as JSON.", name="as_json")
@@ -112,6 +113,7 @@ def chaos(
     only: tuple[str, ...],
     times: int | None,
     rate: float | None,
+    peer_transport: str | None,
     plan_only: bool,
     allow_missing: bool,
     as_json: bool,
@@ -132,10 +134,12 @@ def chaos(
     settings = ChaosSettings(
         plan,
         out or Path(f"chaos-{seed}"),
-        repeat_command(seed, minutes, plan.servers, only, times, rate),
+        repeat_command(seed, minutes, plan.servers, only, times, rate)
+        + (f" --peer-transport {peer_transport}" if peer_transport else ""),
         rates=rates_of(rate, plan.seconds),
         allow_missing=allow_missing,
         missing=missing,
+        peer_transport=peer_transport or "builtin",
     )
     console = Console(stderr=True, highlight=False)
     _print_beginning(console, settings)

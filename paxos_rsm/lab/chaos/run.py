@@ -57,6 +57,7 @@ class ChaosSettings:
     check_timeout_s: float = 300.0
     missing: tuple[str, ...] = ()
     """See :func:`missing_needs`."""
+    peer_transport: str = "builtin"
 
 
 def missing_needs() -> tuple[str, ...]:
@@ -80,7 +81,7 @@ def new_cluster(settings: ChaosSettings, directory: Path) -> LocalCluster:
     """Returns the cluster for a plan, with the fault support that this machine has. Does not start it."""
     missing = settings.missing
     disk_bytes = DISK_BYTES + round(settings.plan.seconds * DISK_BYTES_PER_S)
-    return LocalCluster(
+    cluster = LocalCluster(
         settings.plan.servers,
         directory=directory,
         proxied="links" not in missing,
@@ -88,6 +89,10 @@ def new_cluster(settings: ChaosSettings, directory: Path) -> LocalCluster:
         disk_bytes=None if "disk" in missing else disk_bytes,
         options={"log-segment-bytes": SEGMENT_BYTES},
     )
+    for index, server in enumerate(cluster):
+        if settings.peer_transport == "grpcio" or (settings.peer_transport == "mixed" and index % 2 == 0):
+            server.flags += ["--peer-transport", "grpcio"]
+    return cluster
 
 
 def run_chaos(settings: ChaosSettings, on_progress: Callable[[Progress], None] = lambda _: None) -> RunResult:
