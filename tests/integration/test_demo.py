@@ -21,7 +21,7 @@ def test_demo(tell, flags):
         capture_output=True,
         text=True,
         timeout=TIMEOUT_S,
-        env=environment | {"no_grpc_proxy": "127.0.0.1"},
+        env=environment,
         check=False,
     )
     tell(f"demo ended after {time.monotonic() - began:.1f} s")

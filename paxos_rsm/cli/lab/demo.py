@@ -245,7 +245,7 @@ def demo(grpcio: bool) -> None:
     if grpcio:
         import grpc
 
-        factory = grpc.aio.insecure_channel
+        factory = functools.partial(grpc.aio.insecure_channel, options=[("grpc.enable_http_proxy", 0)])
         console.print(f"the peers and the client use grpcio {grpc.__version__}")
     cluster = LocalCluster(SERVERS, options={"peer-transport": "grpcio"} if grpcio else None)
     try:
