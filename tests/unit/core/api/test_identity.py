@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from paxos_rsm.client.transport import failures
 from paxos_rsm.core.api.identity import SERVER, Claim, Identities, claim_of
 from paxos_rsm.core.api.signed_tokens import SignedTokens
 from paxos_rsm.core.codec.kv import KvCodec
@@ -20,6 +19,7 @@ from paxos_rsm.machines.kv.access_commands import (
 )
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.machines.kv.types import KvError, Range
+from paxos_rsm.rpc import failures
 from paxos_rsm.wire.codes import StatusError
 
 
