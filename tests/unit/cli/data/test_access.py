@@ -13,6 +13,7 @@ from paxos_rsm.cli.data import access
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client.transport.endpoints import credentials_of
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.rpc.failures import error_of_refusal
 from paxos_rsm.rpc.services import message_types
 from tests.unit.cli.helpers import check_refused, refused, run, shown
 
@@ -164,7 +165,7 @@ def test_a_command_that_calls_no_server_needs_no_password(tmp_path):
 )
 def test_health_needs_a_user_but_no_permission(refusal, code, words, monkeypatch):
     async def ask(*_, **__):
-        raise InvalidArgument(refusal)
+        raise error_of_refusal(refusal)
 
     monkeypatch.setattr(endpoint, "ask", ask)
     result = run("endpoint", "health")

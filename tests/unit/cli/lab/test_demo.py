@@ -80,7 +80,7 @@ def cluster(client, monkeypatch):
     monkeypatch.setattr(demo, "WRITES_PER_S", 2000)
     monkeypatch.setattr(demo, "STEP_TIMEOUT_S", 5.0)
     fake = FakeCluster()
-    monkeypatch.setattr(demo, "LocalCluster", lambda size: fake)
+    monkeypatch.setattr(demo, "LocalCluster", lambda size, options: fake)
     return fake
 
 

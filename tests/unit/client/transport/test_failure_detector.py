@@ -146,3 +146,19 @@ def test_a_server_is_overdue_later_after_another_one_has_lost_a_race():
     detector.start(0)
     seen = [(detector.check(now, None), detector.is_overdue) for now in range(1, 7)]
     assert seen == 5 * [("", False)] + [("", True)]
+
+
+def test_without_visible_progress_only_silence_is_tolerated_longer():
+    def left_after_s(answers_pings=False, **timeouts):
+        detector = FailureDetector(ServerTimeouts(**timeouts))
+        detector.sees_progress = False
+        detector.start(0.0)
+        detector.heard(0.0)
+        while not detector.check(now := detector.due):
+            if answers_pings:
+                detector.heard(now)
+        return round(now)
+
+    assert left_after_s() == 30
+    assert left_after_s(answers_pings=True) == 3
+    assert left_after_s(pings_need_leader=True) == 1  # keep-alives of leases are small
