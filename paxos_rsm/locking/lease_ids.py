@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from random import SystemRandom
 from typing import TypeVar
 
-from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.rpc.failures import LeaseExists
 
 T = TypeVar("T")
 
@@ -16,10 +16,6 @@ NEW_ID_MAX = 2**53 - 1
 """Largest ID of a new lease. jq and JavaScript round larger numbers. An ID that a caller chooses may have 63 bits."""
 
 _RANDOM = SystemRandom()
-
-
-class LeaseExists(InvalidArgument):
-    """Another lease has the ID."""
 
 
 def new_lease_id(is_taken: Callable[[int], bool] = lambda number: False) -> int:

@@ -6,7 +6,6 @@ A code alone never proves that a command was not executed. In case of doubt, the
 import re
 
 from paxos_rsm import errors
-from paxos_rsm.locking.lease_ids import LeaseExists
 from paxos_rsm.wire.codes import RpcError, StatusCode
 
 ERRORS: dict[int, type[errors.ClientError]] = {
@@ -69,6 +68,10 @@ def explained(error: RpcError) -> RpcError:
     if error.code == StatusCode.UNIMPLEMENTED and error.details.startswith("unknown service paxos_rsm."):
         return RpcError(error.code, REACHED_ETCD)
     return error
+
+
+class LeaseExists(errors.InvalidArgument):
+    """Another lease has the ID."""
 
 
 class KeyNotFound(errors.InvalidArgument):

@@ -84,6 +84,7 @@ def test_every_option_can_be_set_from_every_source(tmp_path):
         "log_outputs": ("stdout", "server.log"),
         "enable_grpc_gateway": False,
         "return_free_memory": False,
+        "peer_transport": "builtin",  # grpcio refuses several of the other values
         "max_concurrent_streams": 100,
         "keepalive_interval_ms": 1_000,
         "keepalive_timeout_ms": 2_000,

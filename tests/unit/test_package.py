@@ -63,7 +63,7 @@ def test_a_client_loads_what_puts_and_gets_need_and_never_the_server():
     assert not {f"paxos_rsm.client.{name}" for name in recipes} & loaded
     assert not {"grpc", "opentelemetry", "urllib.parse", "paxos_rsm.client.client"} & loaded
     mine = {name.split(".")[1] for name in with_both if name.startswith("paxos_rsm.")}
-    assert mine == {"client", "wire", "_proto", "errors", "util"}
+    assert mine == {"client", "rpc", "wire", "_proto", "errors", "util"}
     util = {name.split(".")[2] for name in with_both if name.startswith("paxos_rsm.util.")}
     assert util == {
         "addresses",

@@ -15,7 +15,7 @@ from paxos_rsm.client.remote_kv import RemoteKv
 from paxos_rsm.client.transport.window import Command
 from paxos_rsm.errors import ClientError, LeaseLost, LeaseNotFound, ResourceExhausted, UnknownOutcome
 from paxos_rsm.locking.kept_alive import TRANSIENT
-from paxos_rsm.locking.lease_ids import LeaseExists, new_lease_id
+from paxos_rsm.locking.lease_ids import new_lease_id
 from paxos_rsm.locking.lock_queue import LockQueue, gone
 from paxos_rsm.locking.queue_entries import (
     QueueEntry,
@@ -26,6 +26,7 @@ from paxos_rsm.locking.queue_entries import (
     refuse_members,
     release,
 )
+from paxos_rsm.rpc.failures import LeaseExists
 
 WATCH_DELAY_S = 0.1
 """Seconds after which a hold starts to watch its key, from the revision of its entry. Shorter holds need no watch."""

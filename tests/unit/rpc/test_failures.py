@@ -9,9 +9,8 @@ from paxos_rsm.errors import (
     ResourceExhausted,
     Unavailable,
 )
-from paxos_rsm.locking.lease_ids import LeaseExists
 from paxos_rsm.machines.kv import access, types
-from paxos_rsm.rpc.failures import KeyNotFound, TooManyOperations, code_name, error_of
+from paxos_rsm.rpc.failures import KeyNotFound, LeaseExists, TooManyOperations, code_name, error_of
 from paxos_rsm.wire.codes import StatusCode
 
 
