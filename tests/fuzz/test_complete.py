@@ -52,6 +52,8 @@ NOT_FROM_OUTSIDE = {
     "etcd.revision_notes:_read": "reads the server's own file, and ignores an invalid one",
     "client.transport.credentials:_token_of": "reads a text from a message; anything else becomes an error",
     "core.codec.kv:part_from_pb": "makes a transaction of what the decoders of request_from_pb return",
+    "core.transport.grpcio_peers:_serve": "passes this server's own responses to grpcio",
+    "rpc.grpcio_channel:GrpcioCall._requests": "passes this process's own requests to grpcio",
     "settings.definitions:_id_of": "bytes of a hash",
     "core.replica.snapshot_keeper:SnapshotKeeper.restore": "passes on the result of SnapshotStore.read",
     "core.replica.snapshot_keeper:SnapshotKeeper._restore_fetched": "passes on the result of SnapshotStore.read",
