@@ -440,7 +440,7 @@ _HOLDERS: dict[int, tuple[type[Any], str]] = {
     _PREV_KVS: (pb.DeleteRangeResponse, "prev_kvs"),
 }
 """A message that has key-values in the field with this number, and the name of the field."""
-_EMPTY_HEADER = pb.TxnResponse(header={}).SerializeToString()
+_EMPTY_HEADER = pb.TxnResponse(header=pb.ResponseHeader()).SerializeToString()
 """Header of a nested transaction's response."""
 
 _PUT_RESULTS = [
@@ -454,7 +454,7 @@ _PUT_RESULTS = [
 
 def _header(revision: int) -> bytes:
     """Encodes the header field of any response, with only the revision."""
-    return pb.PutResponse(header={"revision": revision}).SerializeToString()
+    return pb.PutResponse(header=pb.ResponseHeader(revision=revision)).SerializeToString()
 
 
 def encode_result(result: Result) -> bytes:
