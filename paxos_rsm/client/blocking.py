@@ -327,14 +327,12 @@ class Lock(_Contender[AsyncLock, LockState]):
         super().__init__(background, lock, lease)
 
     def __enter__(self) -> Self:
-        """Acquires the lock. If other threads would see another hold, returns a copy that shows this one."""
+        """Acquires the lock, and returns a copy that stands for this hold in every thread."""
         block = entered_block()
         try:
             self._background.run(partial(self._state.begin, *self._state.attempt(), block=block))
-            if (state := self._state.entered(block)) is self._state:
-                return self
             pinned: Self = copy.copy(self)
-            pinned._state = state
+            pinned._state = self._state.entered(block)
             return pinned
         except BaseException:
             self._background.soon(partial(self._state.drop, block))
@@ -394,8 +392,8 @@ class Lock(_Contender[AsyncLock, LockState]):
             raise
 
     @described_by(AsyncLock.release)
-    def release(self, *, timeout_s: float | None = None) -> None:
-        self._background.run(partial(self._state.release, this_caller(), timeout_s))
+    def release(self, *, token: int | None = None, timeout_s: float | None = None) -> None:
+        self._background.run(partial(self._state.release, this_caller(), timeout_s, token))
 
     @property
     @described_by(AsyncLock.held)

@@ -109,7 +109,7 @@ class HoldDriver:
         """The sets from which the hold removes itself when it is released."""
         self.successor: HoldDriver | None = None
         """The next attempt of its owner, if this one was lost."""
-        self._token = 0
+        self.token = 0
         self._loop: asyncio.AbstractEventLoop | None = None
         self._hold_until = math.inf
         """The time of ``_loop`` at which ``max_hold_s`` runs out."""
@@ -141,7 +141,7 @@ class HoldDriver:
     @property
     def fencing_token(self) -> int:
         self.check()
-        return self._token
+        return self.token
 
     async def guard(self, work: Awaitable[T]) -> T:
         return await guarded(work, self.held, self.lost, self._why_stopped)
@@ -210,6 +210,12 @@ class HoldDriver:
         else:  # it has not started, or has no key any more
             self._machine.handle(Event.RELEASE)
         return None if key is None else key.removal
+
+    def replace(self) -> None:
+        """Ends a lost hold whose owner acquires again. A plain one stays listed, because its release may still come."""
+        listed_in, self.listed_in = ([], self.listed_in) if self.in_block else (self.listed_in, [])
+        self.abandon()
+        self.listed_in = listed_in
 
     def release(
         self, timeout_s: float | None, error_for: ErrorFor = lambda failure: failure
@@ -339,9 +345,9 @@ class HoldDriver:
         if (limit_s := self.claim.max_hold_s) is not None and limit_s < math.inf:
             self._loop, self._hold_until = (loop := self._acquisition.loop), loop.time() + limit_s
             self._set_timer(limit_s, self._max_hold_expired)
-        self._token = self._key.entry.revision
+        self.token = self._key.entry.revision
         self.was_admitted = self._key.lease.protects = True
-        self._acquisition.succeed(self._token)
+        self._acquisition.succeed(self.token)
 
     def _report_loss(self, error: ClientError | None, level: int) -> None:
         """Tells the work to stop. Evicts the key after one more TTL, in case the owner never releases it."""

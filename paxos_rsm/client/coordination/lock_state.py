@@ -4,15 +4,17 @@ import abc
 import asyncio
 import copy
 import logging
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Collection
 from contextlib import suppress
+from contextvars import ContextVar
 from dataclasses import replace
 from typing import Self, TypeVar
+from weakref import WeakSet
 
 from paxos_rsm.client.blocks import Block
 from paxos_rsm.client.coordination.hold import HoldDriver
 from paxos_rsm.client.coordination.hold_request import HoldRequest, checked_lock_wait, owner_value
-from paxos_rsm.client.coordination.owners import HoldCaller, HoldOwners, OpenBlocks, this_caller
+from paxos_rsm.client.coordination.owners import HoldCaller, HoldOwners, OpenBlocks, is_plain, this_caller
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import Busy, InvalidArgument, LeaseLost
@@ -22,6 +24,9 @@ from paxos_rsm.util.arguments import checked_flag
 T = TypeVar("T")
 
 log = logging.getLogger(__name__)
+
+_unpinned: ContextVar[Collection["LockState"]] = ContextVar("paxos_rsm unpinned locks", default=())
+"""The targets of ``with`` through which this context has acquired again. Tasks that it started earlier have not."""
 
 
 class ContenderState(abc.ABC):
@@ -104,22 +109,31 @@ class LockState(ContenderState):
             owner_value(owner)  # raises if it is invalid
         self.owner, self.timeout_s = owner, checked_lock_wait(timeout_s)
         self._holds, self._blocks = HoldOwners(), OpenBlocks()
-        self._pinned: Block | None = None
-        """The block whose hold this copy shows to all callers, until it acquires again; see :meth:`entered`."""
+        self._pinned_hold: HoldDriver | None = None
+
+    def _pinned(self) -> HoldDriver | None:
+        """Returns the hold for which this copy stands, unless the caller has acquired again; see :meth:`entered`."""
+        return None if self in _unpinned.get() else self._pinned_hold
 
     def current(self) -> HoldDriver | None:
-        return self._holds.shown() if self._pinned is None else self._pinned.hold
+        return self._pinned() or self._holds.shown()
+
+    def at_risk(self) -> HoldDriver:
+        return self._pinned() or super().at_risk()
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
         """Gives up the caller's hold or wait at once. Returns the pending removal of its key, if there is one."""
-        if self._pinned is not None or self.current() in (self._holds.inherited() or ()):
-            return None if (hold := self.current()) is None else hold.abandon()
+        hold = self.current()
+        if hold and (self._pinned() or (hold in (self._holds.inherited() or ()) and not is_plain(hold))):
+            return hold.abandon()
         return _last([hold.abandon() for hold in self._holds.to_release(this_caller()) or ()])
 
     def attempt(self) -> tuple[HoldCaller, HoldDriver]:
         """Creates the hold for a new attempt, and records it for the current caller. Returns both."""
         caller, hold = this_caller(), self.new_hold(owner_value(self.owner))
         self._holds.note_attempt(caller, hold)
+        if self._pinned():
+            _unpinned.set(WeakSet([*_unpinned.get(), self]))
         return caller, hold
 
     def begin(
@@ -141,9 +155,8 @@ class LockState(ContenderState):
             timeout_s = self.timeout_s
         for earlier in self._holds.of(caller) if is_direct else ():
             self.refuse_second(earlier)
-            earlier.abandon()  # it is lost
+            earlier.replace()
         may_deadlock = is_direct and waits and timeout_s is None and self._may_block_itself(caller, hold)
-        self._pinned = None
         self._register(caller, hold, block)
         acquired = hold.start(timeout_s, waits=waits and not may_deadlock)
         return self._refuse_deadlock(acquired) if may_deadlock else acquired
@@ -177,32 +190,34 @@ class LockState(ContenderState):
         )
 
     def entered(self, block: Block) -> Self:
-        """Marks the block as entered. Returns this state, or a copy that shows the block's hold to every caller."""
+        """Marks the block as entered. Returns a copy that stands for the block's hold in every thread."""
         block.is_entered = True
-        if self._holds.shows_one_hold:
-            return self
         pinned: Self = copy.copy(self)
-        pinned._pinned = block
+        pinned._pinned_hold = block.hold
         return pinned
 
-    def release(self, caller: HoldCaller, timeout_s: float | None) -> Awaitable[None] | None:
-        """Releases the caller's hold, and returns what to await, if anything. Raises InvalidArgument if it has none."""
-        holds = self._holds.to_release(caller) if self._pinned is None else [self._pinned.hold]
-        if holds is None or any(hold.is_released for hold in holds):
+    def release(self, caller: HoldCaller, wait_s: float | None, token: int | None) -> Awaitable[None] | None:
+        """Releases the hold with ``token``, or else the caller's hold. Returns what to await, if anything."""
+        if token is not None:
+            holds = self._holds.named(caller, token)
+        elif pinned := self._pinned():
+            holds = None if pinned.is_released else [pinned]
+        else:
+            holds = self._holds.to_release(caller)
+        if holds is None:
             if (seen := self.current()) is not None and seen.is_inherited:
                 return None
             raise InvalidArgument(
                 f"the lock {self.claim} was not acquired by this caller, or is released. A thread or task cannot "
-                "release another one's block, nor any hold after its own attempt has failed"
+                "release another one's block, nor any hold after its own attempt has failed, without a valid token="
             )
-        return _last([hold.release(timeout_s) for hold in holds])
+        return _last([hold.release(wait_s) for hold in holds])
 
     def leave(self, block: Block, caller: HoldCaller, error: object) -> Awaitable[None] | None:
         """Releases the hold of a block that exits with ``error``. Returns what to await, if anything."""
         # After a plain acquire, a caller may leave the release to ``ExitStack.push``.
         own = [] if block.is_entered else self._holds.of(caller)
-        plain = [hold for hold in own if hold.was_admitted and not hold.in_block]
-        holds = plain[-1:] or self._blocks.exit(block, caller)
+        holds = list(filter(is_plain, own))[-1:] or self._blocks.exit(block, caller)
         return _last([hold.end_block(error, self.raise_if_lost) for hold in holds if not hold.is_released])
 
     def drop(self, block: Block) -> None:

@@ -86,8 +86,8 @@ class AsyncLock(Contender[LockState]):
 
     A thread without a hold sees the oldest one, so it can monitor a lock that another thread has acquired. If that hold
     is lost, the thread sees the loss until the owner acquires again. After a normal release it sees the next hold, so
-    end helper threads, tasks and :meth:`guard` before you release. To show a thread one particular hold, or let it
-    release that hold, pass it the ``lock`` of ``with semaphore as lock``.
+    end helper threads, tasks and :meth:`guard` before you release. Or pass them the ``mine`` of
+    ``with lock as mine``. It stands for that one hold, except for a caller that acquires through ``mine`` again.
 
     Between holds, ``lost`` is the previous hold's event if that hold was lost, and the next hold's event otherwise.
     ``lease`` may then be None, and ``put(..., lease=None)`` writes a key that never expires. A lease has one entry in
@@ -107,17 +107,15 @@ class AsyncLock(Contender[LockState]):
         super().__init__(LockState(claim, raise_if_lost, timeout_s, owner))
 
     async def __aenter__(self) -> Self:
-        """Acquires the lock. If other tasks would see another hold, returns a copy that shows this one."""
+        """Acquires the lock, and returns a copy that stands for this hold in every task and thread."""
         block = entered_block()
         try:
             await self._state.begin(*self._state.attempt(), block=block)
         except BaseException:
             self._state.drop(block)
             raise
-        if (state := self._state.entered(block)) is self._state:
-            return self
         pinned: Self = copy.copy(self)
-        pinned._state = state
+        pinned._state = self._state.entered(block)
         return pinned
 
     @PairedExit
@@ -158,13 +156,16 @@ class AsyncLock(Contender[LockState]):
         """Takes the lock if it is free. Returns whether it did. ``timeout_s`` limits the wait for the servers."""
         return self._try_acquire(*self._state.attempt(), timeout_s)
 
-    async def release(self, *, timeout_s: float | None = None) -> None:
+    async def release(self, *, token: int | None = None, timeout_s: float | None = None) -> None:
         """Releases the caller's hold. After Unavailable or UnknownOutcome, the client keeps trying to delete the key.
 
-        A caller without a hold may release the object's only plain ``acquire``, but never another caller's block. It
-        gets InvalidArgument if its own attempt has failed, or if it has already released and callers have competed.
+        With ``token``, any thread or task releases exactly the hold of this object that has this fencing token.
+
+        Otherwise, a caller without a hold may release the object's only plain ``acquire``, but never a block. It gets
+        InvalidArgument if its own attempt has failed, if it has already released and callers have competed, or if it
+        could mean a lost hold as well as a live one. In the last case, all holds end once each has had a release.
         """
-        if (released := self._state.release(this_caller(), timeout_s)) is not None:
+        if (released := self._state.release(this_caller(), timeout_s, token)) is not None:
             await released
 
     def abandon(self) -> "asyncio.Future[bytes] | None":

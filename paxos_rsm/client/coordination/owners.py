@@ -4,9 +4,10 @@ A hold is ended only by its owner, and nothing is guessed:
 
 1. A block ends the hold that it began; see ``client/blocks.py``. If ``__exit__`` is called directly, it ends the
    caller's block. If the caller has none, no hold ends until all blocks have exited.
-2. ``release`` ends the caller's hold. A caller without one may end a plain ``acquire`` that it has inherited, or else
-   the only one. If there are several, none ends until all are released. A caller may not release after a failed
-   attempt, or after any attempt on an object for which callers have competed.
+2. ``release`` ends the hold with the given token, or else the caller's hold. A caller without one may mean a plain
+   ``acquire`` that it has inherited, or else any. It may also be late for a lost one. If it could mean several, none
+   ends until each has had a release. A caller may not release after a failed attempt, or after any attempt on an object
+   for which callers have competed.
 
 Seeing ends nothing. A caller sees its own hold, or that of the task that started it, or else the oldest one.
 """
@@ -20,10 +21,13 @@ from weakref import WeakKeyDictionary, WeakValueDictionary, ref
 
 from paxos_rsm.client.blocks import Block
 from paxos_rsm.client.coordination.hold import HoldDriver
+from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.util.forks import this_process
 
 ANCESTORS_MAX = 16
 """Number of callers that a context remembers, so that a chain of tasks does not grow without end."""
+REPLACED_MAX = 100
+"""Number of a caller's replaced holds whose release is still expected. Some programs never release a lost hold."""
 AMBIGUOUS = (
     "cannot tell which hold of %s has ended, so all stay until each has; make one lock object per request"
 )
@@ -84,8 +88,8 @@ class HoldOwners:
         self._attempts: WeakKeyDictionary[HoldCaller, _Attempts] = WeakKeyDictionary()
         self._seen: WeakKeyDictionary[HoldCaller, HoldDriver] = WeakKeyDictionary()
         """What callers without a hold were shown."""
-        self._unknown_releases: list[set[HoldDriver]] = []
-        """For each release that could mean several holds, these holds."""
+        self._counted: list[tuple[HoldCaller, set[HoldDriver]]] = []
+        """For each release without a token, its caller and the holds that it could mean."""
         self._is_contended = False
 
     def note_attempt(self, caller: HoldCaller, hold: HoldDriver) -> None:
@@ -99,7 +103,9 @@ class HoldOwners:
     def begin(self, caller: HoldCaller, hold: HoldDriver, block: Block | None) -> None:
         """Registers a hold that starts now. ``block`` is its ``with`` block, or None for a plain ``acquire``."""
         attempts = self._attempts[caller]
-        self._is_contended |= len(self._open) > len(attempts)
+        if len(attempts) > REPLACED_MAX and (oldest := next(iter(attempts))).is_released:
+            oldest.abandon()
+        self._is_contended |= any(each not in attempts and not each.is_released for each in self._open)
         attempts.add(hold)
         self._open.add(hold)
         blocks = attempts.blocks = tuple(each for each in attempts.blocks if each.caller is caller)
@@ -110,38 +116,50 @@ class HoldOwners:
 
     def of(self, caller: HoldCaller) -> list[HoldDriver]:
         """Returns the caller's open holds, oldest first."""
-        return list(self._attempts.get(caller, ()))
+        return [each for each in self._attempts.get(caller, ()) if not each.is_released]
 
     def inherited(self) -> _Attempts | None:
         """Returns the attempts of the current caller, or else of its nearest ancestor that has any."""
         return next((self._attempts[each] for each in _lineage.get() if each in self._attempts), None)
 
-    def to_release(self, caller: HoldCaller) -> list[HoldDriver] | None:
-        """Returns the holds that ``release`` ends now, or None if the caller may not release."""
-        # 1. The caller's own hold, or a plain acquire of the task that started it.
-        if (attempts := self.inherited()) is not None:
-            is_own = attempts is self._attempts.get(caller)
-            for hold in reversed(attempts):
-                if hold.was_admitted and (is_own or not hold.in_block):
-                    return [hold]
-            if self._is_contended or not (attempts.last and attempts.last.was_admitted):
-                return None
-        # 2. Another caller's plain acquire. Of several, none ends until each has had a release.
-        plain_holds = [each for each in self._open if each.was_admitted and not each.in_block]
-        lost = [each for each in plain_holds if each.loss is not None]
-        if lost or not plain_holds:
-            return lost[:1] or None  # to release a lost hold ends nothing
-        self._unknown_releases = [each for each in self._unknown_releases if not each.isdisjoint(plain_holds)]
-        self._unknown_releases.append(set(plain_holds))
-        if len(self._unknown_releases) < len(plain_holds):
-            log.warning(AMBIGUOUS, plain_holds[0].claim)
-            return []
-        return plain_holds
+    def named(self, caller: HoldCaller, token: int) -> list[HoldDriver] | None:
+        """Returns the hold with this token. If the caller has tried to release it without, that no longer counts."""
+        hold = next((each for each in self._open if each.was_admitted and each.token == token), None)
+        self._counted = [(who, meant) for who, meant in self._counted if who != caller or hold not in meant]
+        return None if hold is None else [hold]
 
-    @property
-    def shows_one_hold(self) -> bool:
-        """Whether all callers without an attempt see the same hold, until that is released."""
-        return len(self._open) == 1 and not self._seen
+    def to_release(self, caller: HoldCaller) -> list[HoldDriver] | None:
+        """Returns the holds that a release without a token ends now, or None if the caller may not release."""
+        if not (meant := self._meant_by(caller)):
+            return None
+        self._counted = [(who, holds) for who, holds in self._counted if self._open.keys() & holds]
+        self._counted.append((caller, set(meant)))
+        possible = self._open.keys() & set[HoldDriver]().union(*(holds for _, holds in self._counted))
+        if len(self._counted) >= len(possible):
+            return sorted(possible, key=lambda each: (each.held, each.token))
+        if len(meant) == 1:
+            return meant
+        if any(each.held for each in meant) and not all(each.held for each in meant):
+            raise InvalidArgument(
+                f"this release could mean a lost hold of {meant[0].claim} or a live one, so the lock stays held "
+                "until each has had a release; call release(token=...) with the result of acquire()"
+            )
+        log.warning(AMBIGUOUS, meant[0].claim)
+        return []
+
+    def _meant_by(self, caller: HoldCaller) -> list[HoldDriver]:
+        """Returns the holds that a release without a token could mean."""
+        if own := [each for each in self.of(caller) if each.was_admitted]:
+            return own[-1:]
+        plain = filter(is_plain, self._open)
+        if (attempts := self.inherited()) is None:
+            return list(plain)
+        inherited = [] if caller in self._attempts else list(filter(is_plain, attempts))
+        if any(each.held for each in inherited):
+            return [each for each in plain if each in attempts or not each.held]
+        if inherited or self._is_contended or not (attempts.last and attempts.last.was_admitted):
+            return inherited
+        return list(plain)
 
     def shown(self) -> HoldDriver | None:
         """Returns the hold that the caller sees: its own, the one it saw last, or the oldest. It may have ended."""
@@ -162,8 +180,14 @@ class HoldOwners:
         return hold
 
 
+def is_plain(hold: HoldDriver) -> bool:
+    """Whether the hold comes from a successful ``acquire``, and no block will release it."""
+    return hold.was_admitted and not hold.in_block
+
+
 def _admitted_or_first(holds: list[HoldDriver]) -> HoldDriver | None:
-    return next((each for each in holds if each.was_admitted), holds[0] if holds else None)
+    first = next((each for each in holds if not each.is_released), None)
+    return next((each for each in holds if each.was_admitted and not each.is_released), first)
 
 
 class OpenBlocks:

@@ -4,7 +4,6 @@ Rule 1: only its owner ends a hold. Rule 2: no hold is ended by a guess. Rule 3:
 """
 
 import importlib
-from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass
 from functools import cache
@@ -21,7 +20,7 @@ from paxos_rsm.client.coordination import hold_machine
 from paxos_rsm.client.coordination.hold import HoldDriver
 from paxos_rsm.client.coordination.hold_machine import Action, Event, HoldMachine, State
 from paxos_rsm.client.coordination.lock_state import LockState
-from paxos_rsm.client.coordination.owners import this_caller
+from paxos_rsm.client.coordination.owners import HoldCaller, _lineage, this_caller
 from paxos_rsm.locking.admission import FIRST, Admission
 from tests.forms import short_or_long
 from tests.mutants.mutant import Edit, source_of
@@ -319,12 +318,22 @@ class Owned:
         return bool(self.block and self.block.is_entered and not self.has_exited)
 
 
+def is_counted(lock):
+    """Releases without a token. Returns False if the caller may not release at all."""
+    try:
+        lock.release(this_caller(), None, None)
+    except InvalidArgument as error:
+        return "lost hold" in str(error)
+    return True
+
+
 class Callers:
     """Each method is a move of a caller. It uses the lock object as ``Lock`` does, and checks which holds end."""
 
     def __init__(self, claim):
         self.lock, self.contexts = OfflineLock(claim, False, None, "me"), [Context() for _ in range(3)]
         self.owned, self.last, self.releases_for_others = [], {}, 0
+        self.has_replaced, self.targets = False, {}
 
     def moves(self, may_attempt):
         for who in range(min(len(self.last) + 1, 3)):  # callers without an attempt are alike
@@ -347,6 +356,8 @@ class Callers:
     def play(self, name, who, *arguments):
         before = self.open_holds()
         allowed = self.contexts[who].run(getattr(self, name), who, *arguments) or set()
+        for mine, hold in self.targets.values():
+            assert self.contexts[who].run(mine.current) is hold, "rule 1: a target shows another hold"
         exited = {each.hold for each in self.owned if each.has_exited}
         assert before - self.open_holds() <= allowed | exited, (
             "rules 1 and 2: another caller's hold has ended"
@@ -361,6 +372,7 @@ class Callers:
         return self.acquires(who, Block())
 
     def acquires(self, who, block=None):
+        self.has_replaced |= any(e.owner == who and not (e.block or e.hold.is_released) for e in self.owned)
         caller, hold = self.lock.attempt()
         self.lock.begin(caller, hold, block=block)
         lost = {each.hold for each in self.owned if each.owner == who and each.hold.loss}
@@ -376,7 +388,7 @@ class Callers:
         last = self.last[who]
         last.hold._machine.state, last.hold.was_admitted = State.HELD, True
         if last.block:
-            self.lock.entered(last.block)
+            self.targets.setdefault(last, (self.lock.entered(last.block), last.hold))
 
     def fails(self, who):
         last = self.last[who]
@@ -393,18 +405,17 @@ class Callers:
         last = self.last.get(who)
         admitted = [each for each in self.owned if each.hold.was_admitted and not each.hold.is_released]
         plain = {each.hold for each in admitted if not each.block}
-        with suppress(InvalidArgument):
-            self.lock.release(this_caller(), None)
+        if is_counted(self.lock):
             self.releases_for_others += last not in admitted
         if last in admitted:
             assert last.hold.is_released, "rule 1: release leaves the caller's hold"
-            return {last.hold}
+            return {last.hold} | (plain if self.releases_for_others >= len(plain - {last.hold}) else set())
         if last and not last.hold.was_admitted:
             return set()
-        if len(plain) == 1:
+        if len(plain) == 1 and not self.has_replaced:
             assert last or not plain & self.open_holds(), "rule 1: release leaves the only plain acquire"
             return plain
-        return plain if self.releases_for_others >= len(plain) else {each for each in plain if each.loss}
+        return plain if self.releases_for_others >= len(plain) else set()
 
     def exits(self, who, index):
         (owned := self.owned[index]).has_exited = True
@@ -424,6 +435,7 @@ class Callers:
             len(self.lock._blocks._blocks),
             self.lock._holds._is_contended,
             self.releases_for_others,
+            self.has_replaced,
         )
 
 
@@ -459,11 +471,79 @@ def test_no_interleaving_of_three_callers_ends_the_wrong_hold():
     assert explore_callers(moves_max=short_or_long(4, 5)) > short_or_long(1_000, 10_000)
 
 
+# ---- hand-overs: two callers acquire a shared lock object, and a job releases each hold once -------------------
+
+
+class HandOvers:
+    """A job is a child of the caller that has acquired, or a stranger. It releases with or without its token."""
+
+    def __init__(self, claim):
+        self.lock, self.contexts = OfflineLock(claim, False, None, "me"), [Context(), Context()]
+        self.holds, self.working = [], {}
+
+    def moves(self):
+        busy = {who for who, hold in self.holds if hold.held}
+        if len(self.holds) < short_or_long(2, 3):
+            yield from (("acquires", who) for who in range(2 if self.holds else 1) if who not in busy)
+        for index in self.working:
+            if self.holds[index][1].held:
+                yield "loses", index
+            yield from (("ends", index, way) for way in ("child", "stranger", "token"))
+
+    def acquires(self, who):
+        caller, hold = self.contexts[who].run(self.lock.attempt)
+        self.lock.begin(caller, hold)
+        hold._machine.state, hold.was_admitted, hold.token = State.HELD, True, len(self.holds) + 1
+        self.working[len(self.holds)] = caller
+        self.holds.append((who, hold))
+
+    def loses(self, index):
+        _, hold = self.holds[index]
+        hold._machine.state, hold.loss = State.LOST, LeaseLost("expired")
+
+    def ends(self, index, way):
+        (_, hold), parent, context = self.holds[index], self.working.pop(index), Context()
+        context.run(_lineage.set, (HoldCaller("job"), parent) if way == "child" else ())
+        if way == "token":
+            others = {each for _, each in self.holds if each.held} - {hold}
+            self.lock.release(context.run(this_caller), None, hold.token)
+            assert {each for _, each in self.holds if each.held} == others, "rule 1: a token is not exact"
+        else:
+            assert context.run(is_counted, self.lock), "rule 1: a hand-over is refused"
+        for number, (_, each) in enumerate(self.holds):
+            assert number not in self.working or each.held or each.loss, "a working job's hold has ended"
+            assert self.working or way == "token" or each.is_released, (
+                "rule 2: a hold stays after all releases"
+            )
+
+
+def explore_hand_overs():
+    """Plays every story of a few holds. Returns the number of stories."""
+    claim, stories = AsyncClient(["unused.example:2379"]).semaphore("l", 3)._state.claim, [()]
+    for story in stories:
+        jobs = HandOvers(claim)
+        try:
+            for name, *arguments in story:
+                getattr(jobs, name)(*arguments)
+        except AssertionError as error:
+            error.add_note("\n".join(map(str, story)))
+            raise
+        stories += [(*story, move) for move in jobs.moves()]
+    return len(stories)
+
+
+@pytest.mark.slow
+def test_no_interleaving_of_hand_overs_and_losses_ends_the_wrong_hold():
+    assert explore_hand_overs() > short_or_long(100, 10_000)
+
+
 # ---- planted bugs ---------------------------------------------------------------------------------------------
 
 MACHINE = "client.coordination.hold_machine:HoldMachine._transition"
 RULE = "locking.admission:Admission.admitted"
 RELEASE = "client.coordination.owners:HoldOwners.to_release"
+PLAIN = "client.coordination.owners:is_plain"
+REPLACE = "client.coordination.hold:HoldDriver.replace"
 EXIT = "client.coordination.owners:OpenBlocks.remove"
 BUGS = [
     ("invariant 2", MACHINE, "return state, Action.REMOVE", "return State.ENDED, Action.FORGET"),
@@ -475,8 +555,9 @@ BUGS = [
     ("stuck", MACHINE, "return State.PAUSED, Action.PAUSE", "return (State.PAUSED,)"),
     ("too many holders", RULE, "islice(front, self.limit)", "islice(front, self.limit + 1)"),
     ("too many holders", RULE, "takewhile(", "filter("),
-    ("another caller's hold", RELEASE, "each.was_admitted and not each.in_block", "each.was_admitted"),
-    ("another caller's hold", RELEASE, "len(self._unknown_releases) < len(plain_holds)", "False"),
+    ("another caller's hold", PLAIN, "hold.was_admitted and not hold.in_block", "hold.was_admitted"),
+    ("another caller's hold", RELEASE, "len(self._counted) >= len(possible)", "True"),
+    ("working job", REPLACE, "if self.in_block", "if True"),
     ("another caller's hold", EXIT, "self._unknown_exits >= len(others)", "True"),
 ]  # fmt: skip
 
@@ -491,5 +572,8 @@ def test_a_planted_bug_is_found(monkeypatch, violation, at, old, new):
     real = function_of(importlib.import_module(edit.module))
     monkeypatch.setattr(real, "__code__", function_of(SimpleNamespace(**changed)).__code__)
     parties, faults_max = SCENARIOS["read-write lock"], 0 if at == RULE else 2
+    explorers = dict.fromkeys((PLAIN, RELEASE, EXIT), lambda: explore_callers(4)) | {
+        REPLACE: explore_hand_overs
+    }
     with pytest.raises(AssertionError, match=violation):
-        explore_callers(moves_max=4) if at in (RELEASE, EXIT) else explore_contenders(parties, faults_max)
+        explorers.get(at, lambda: explore_contenders(parties, faults_max))()

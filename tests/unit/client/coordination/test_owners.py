@@ -119,8 +119,7 @@ async def test_other_tasks_may_monitor_and_release(kv, stage):
 @simulated
 async def test_a_block_releases_what_it_has_acquired_again(kv, stage):
     lock = kv.lock("l")
-    async with lock as target:
-        assert target is lock
+    async with lock:
         await lock.release()
         await lock.acquire()
         with pytest.raises(InvalidArgument, match="already"):
@@ -179,7 +178,9 @@ async def test_a_helper_of_a_lost_hold_neither_sees_nor_releases_the_next_one(se
             kv.delete(lock.key)
             assert lock.lost.wait(20)
             rival.submit(lock.acquire).result()
-            helper.submit(lock.release).result()
+            with pytest.raises(InvalidArgument, match="token="):
+                helper.submit(lock.release).result()
+            helper.submit(lock.release, token=token).result()
             assert rival.submit(lambda: lock.held).result()
             with pytest.raises(LeaseLost):
                 helper.submit(lambda: lock.fencing_token).result()
@@ -443,3 +444,86 @@ async def test_finished_callers_leave_nothing_in_a_shared_object(kv):
     await asyncio.sleep(30)
     gc.collect()
     assert len(holds) < 10, "the client's own tasks keep the contexts of a few callers"
+
+
+# ---- named holds -----------------------------------------------------------------------------------------
+
+
+async def lost_and_live(kv, lock):
+    """Acquires the lock, loses it, and acquires it again. Returns both tokens."""
+    token = await lock.acquire()
+    await kv.delete(lock.key)
+    await lock.lost.wait()
+    return token, await lock.acquire()
+
+
+@simulated
+@pytest.mark.parametrize("start", [asyncio.create_task, in_other_task])
+@pytest.mark.parametrize("is_writer", [False, True])
+async def test_a_release_that_may_be_late_raises_and_counts(kv, stage, start, is_writer):
+    lock = kv.read_write_lock("l").write() if is_writer else kv.lock("l")
+    for _ in range(2):
+        await lost_and_live(kv, lock)
+        with pytest.raises(InvalidArgument, match="token="):
+            await start(lock.release())
+        assert lock.held
+        await start(lock.release())
+        assert not keys(stage)
+
+
+@simulated
+async def test_a_token_releases_its_own_hold_once(kv, stage):
+    lost, live = await lost_and_live(kv, lock := kv.lock("l"))
+    await lock.release(token=lost)
+    for wrong in (lost, 0, str(live)):
+        with pytest.raises(InvalidArgument, match="token="):
+            await lock.release(token=wrong)
+    assert lock.held
+    await in_other_task(lock.release(token=live))
+    assert not keys(stage)
+
+
+@simulated
+async def test_a_release_that_is_retried_with_its_token_counts_once(kv):
+    async def job():
+        with pytest.raises(InvalidArgument, match="token="):
+            await lock.release()
+        await lock.release(token=live)
+
+    _, live = await lost_and_live(kv, lock := kv.lock("l"))
+    await asyncio.create_task(job())
+    await lock.acquire()
+    with pytest.raises(InvalidArgument, match="token="):
+        await asyncio.create_task(lock.release())
+    assert lock.held
+
+
+@simulated
+async def test_lost_holds_that_are_never_released_do_not_pile_up(kv, monkeypatch):
+    monkeypatch.setattr(owners, "REPLACED_MAX", 2)
+    lock = kv.lock("l")
+    for _ in range(5):
+        await lost_and_live(kv, lock)
+        await lock.release()
+    assert len(lock._state._holds._open) == 2
+
+
+@simulated
+@pytest.mark.parametrize("through", ["lock", "mine"])
+async def test_the_target_of_a_block_never_shows_a_stale_task_the_next_hold(kv, stage, through):
+    async def stale():
+        await is_next.wait()
+        assert (mine.held, mine.key, mine.lost) == (False, b"", lost)
+        with pytest.raises(InvalidArgument, match="released"):
+            await mine.release()
+
+    lock, is_next = kv.lock("l"), asyncio.Event()
+    async with lock as mine:
+        lost, task = mine.lost, asyncio.create_task(stale())
+    again = mine if through == "mine" else lock
+    token = await again.acquire()
+    is_next.set()
+    await task
+    assert await again.guard(token_of(again)) == token
+    await asyncio.wait_for(again.release(), 5)
+    assert not keys(stage)
