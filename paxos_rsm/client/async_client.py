@@ -798,6 +798,7 @@ class AsyncClient:
         work: Callable[[float, AsyncHold], Awaitable[Any]],
         *,
         repeat: bool = True,
+        max_hold_s: float | None = None,
         ttl_s: int = 10,
         grace_s: float = 10.0,
         owner: StrOrBytes | None = None,
@@ -811,12 +812,13 @@ class AsyncClient:
         ``scheduled_at`` is the start of the interval in seconds since 1970, by a server's clock. Runs never overlap,
         and missed intervals are skipped. An exception in ``work`` is logged, and the run counts as done. With
         ``repeat``, another process repeats a run whose process died, or that was told to stop. The call returns when
-        the client is closed. See :meth:`run_as_leader` for the other arguments.
+        the client is closed. See :meth:`run_as_leader` for the other arguments. After ``max_hold_s``, a run loses its
+        lock. Even if it does not stop, other processes then continue at once, and this one after ``grace_s``.
         """
         from paxos_rsm.client.coordination.intervals import Timetable, follow
         from paxos_rsm.client.coordination.runner import Runner
 
-        runner = Runner(self, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner)
+        runner = Runner(self, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner, max_hold_s)
         await runner.run(partial(follow, Timetable(self, name, interval_s, repeat=repeat)))
 
     async def run_cron(
@@ -828,6 +830,7 @@ class AsyncClient:
         tz: str | tzinfo = "UTC",
         max_delay_s: float = 3600,
         repeat: bool = True,
+        max_hold_s: float | None = None,
         ttl_s: int = 10,
         grace_s: float = 10.0,
         owner: StrOrBytes | None = None,
@@ -846,7 +849,7 @@ class AsyncClient:
         from paxos_rsm.client.coordination.intervals import follow
         from paxos_rsm.client.coordination.runner import Runner
 
-        runner = Runner(self, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner)
+        runner = Runner(self, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner, max_hold_s)
         await runner.run(partial(follow, CronTimetable(self, name, expression, tz, max_delay_s, repeat)))
 
     # ---- any state machine -------------------------------------------------------------------------------

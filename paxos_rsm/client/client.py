@@ -265,13 +265,14 @@ class Client:
         work: Callable[[float, Hold], Any],
         *,
         repeat: bool = True,
+        max_hold_s: float | None = None,
         ttl_s: int = 10,
         grace_s: float = 10.0,
         owner: StrOrBytes | None = None,
     ) -> None:
         from paxos_rsm.client.coordination.intervals import Timetable, follow
 
-        runner = self._runner(name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner)
+        runner = self._runner(name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner, max_hold_s)
         runner.block(partial(follow, Timetable(self._async, name, interval_s, repeat=repeat)))
 
     @described_by(AsyncClient.run_cron)
@@ -284,6 +285,7 @@ class Client:
         tz: str | tzinfo = "UTC",
         max_delay_s: float = 3600,
         repeat: bool = True,
+        max_hold_s: float | None = None,
         ttl_s: int = 10,
         grace_s: float = 10.0,
         owner: StrOrBytes | None = None,
@@ -291,7 +293,7 @@ class Client:
         from paxos_rsm.client.coordination.cron import CronTimetable
         from paxos_rsm.client.coordination.intervals import follow
 
-        runner = self._runner(name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner)
+        runner = self._runner(name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner, max_hold_s)
         runner.block(partial(follow, CronTimetable(self._async, name, expression, tz, max_delay_s, repeat)))
 
     @described_by(AsyncClient.lock)

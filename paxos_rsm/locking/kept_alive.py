@@ -61,9 +61,11 @@ async def guarded(
             return await task
         raise why()
     finally:
+        # Only a shutdown of the loop cancels ``stopped``. It cancels every task, but no plain future.
+        if not (stopped.cancelling() and task in asyncio.all_tasks()):
+            task.cancel()
         stopped.cancel()
         if not task.done():
-            task.cancel()
             await asyncio.wait([task])
             if not task.cancelled() and task.exception() is not None:
                 log.warning("an operation that needed a lost lease failed as well", exc_info=task.exception())

@@ -64,7 +64,7 @@ class CronTimetable(Timetable):
         times = (int(minute.timestamp()) + second for minute in minutes for second in self._seconds)
         return next(at_s for at_s in times if at_s > now_s)
 
-    def _interval_at(self, now_ms: int) -> tuple[int, int]:
+    def interval_at(self, now_ms: int) -> tuple[int, int]:
         if not self._current_ms <= now_ms < self._next_ms:
             now_s = now_ms // 1000  # cronsim's reverse order misses times in a repeated hour, so search
             self._current_ms = bisect(range(now_s), now_s, key=self._after_s) * 1000
@@ -77,6 +77,9 @@ class CronTimetable(Timetable):
         if not 0 < self._since_ms // 1000 <= now_s:  # a start in the future comes from a wrong clock
             found = await self._client.api.get(self._cron_key, timeout_s=timeout_s)
             starts = {text: int(at) for at, text in re.findall(rb"(?m)^(\d+) (.+)", found.value or b"")}
+            last_s = (await self._read_last_run(timeout_s)).at_ms // 1000
+            if starts.get(self._schedule, now_s) < last_s <= now_s and self._after_s(last_s - 1) != last_s:
+                del starts[self._schedule]  # another schedule has run since, so this one starts again
             if starts.get(self._schedule, now_s + 1) > now_s:  # keeps the other version of a deployment
                 lines = [b"%d %s" % (at, text) for text, at in (starts | {self._schedule: now_s}).items()]
                 await self._client.api.txn([], [Op.put(self._cron_key, b"\n".join(lines[-2:]))])

@@ -103,7 +103,7 @@ class Timetable:
         """Returns ``(run, 0)`` if a run is due or running, or else ``(None, milliseconds to wait)``. Needs no lock."""
         last = await self._read_last_run(timeout_s)
         now_ms = await clock_ms(self._client)
-        current_ms, next_ms = self._interval_at(now_ms)
+        current_ms, next_ms = self.interval_at(now_ms)
         # 1. If the clock disagrees with the last run, ask all servers.
         tolerance_ms = next_ms - current_ms + SKEW_MS
         if last.revision and abs(now_ms - last.at_ms) > tolerance_ms:
@@ -113,7 +113,7 @@ class Timetable:
         if self.started_at is not None:
             now_ms -= int((asyncio.get_running_loop().time() - self.started_at) * 1000)
             now_ms += min(int(self._interval_ms * EARLY_SHARE), EARLY_MS_MAX)
-        current_ms, next_ms = self._interval_at(now_ms)
+        current_ms, next_ms = self.interval_at(now_ms)
         # 3. Repeat an unfinished run, or else begin the run of the current interval.
         if self._repeat and last.state is not RunState.DONE and not is_in_future:
             repeats_late = last.state is RunState.RUNNING and self.started_at is None
@@ -127,7 +127,7 @@ class Timetable:
             return ScheduledRun(current_ms, state, last.revision), 0
         return None, next_ms - now_ms
 
-    def _interval_at(self, now_ms: int) -> tuple[int, int]:
+    def interval_at(self, now_ms: int) -> tuple[int, int]:
         """Returns the last scheduled time up to ``now_ms``, and the next one."""
         current_ms = now_ms - now_ms % self._interval_ms
         return current_ms, current_ms + self._interval_ms
@@ -166,7 +166,8 @@ async def follow(timetable: Timetable, runner: Runner) -> None:
         async with runner.lock(runner.name) as lock:
             if (run := await timetable.begin(lock)) is None:
                 return True
-            if finished := await runner.work(lock, run.at_ms / 1000, may_fail=True):
+            interval_s = (timetable.interval_at(run.at_ms)[1] - run.at_ms) / 1000
+            if finished := await runner.work(lock, run.at_ms / 1000, interval_s=interval_s):
                 await runner.retry(partial(timetable.finish, run))
             return finished
 

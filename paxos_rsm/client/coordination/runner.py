@@ -101,19 +101,20 @@ class Runner:
         ttl_s: int,
         grace_s: float,
         owner: StrOrBytes | None,
+        max_hold_s: float | None = None,
     ) -> None:
         check_callback("work", work, *parameters)
         if self._is_wrong_kind(work.func if isinstance(work, partial) else work):
             raise WrongKindOfWork(self.WRONG_KIND)
         self.name = to_bytes(name, "a name")
         self.client, self.ttl_s = RecipeClient(client), ttl_s
-        self._claim = HoldRequest(self.client, self.name, ttl_s)
+        self._claim = HoldRequest(self.client, self.name, ttl_s, max_hold_s=max_hold_s)
         self._owner = owner_value(owner)
         if not is_seconds(grace_s) or grace_s < 0:
             raise InvalidArgument(f"grace_s={grace_s!r} is not a time in seconds; for no limit give math.inf")
         self._label = shown(self.name)
         self.retry = Retries(f"run {self._label}", LeaseLost, *TRANSIENT).until
-        self._work, self._grace_s = work, grace_s
+        self._work, self._grace_s = work, min(grace_s, GRACE_S_MAX)
         self._task: asyncio.Task[None] | None = None
         self._grace: asyncio.TimerHandle | None = None
         """Set once the call is ending."""
@@ -181,7 +182,7 @@ class Runner:
         """Begins to end the call, which then raises ``error``. From now on, ``work`` has ``grace_s`` to return."""
         self._error = self._error or error
         if self._task is not None and self._grace is None and self._task.cancel():
-            self._grace = self._task.get_loop().call_later(min(self._grace_s, GRACE_S_MAX), self.give_up)
+            self._grace = self._task.get_loop().call_later(self._grace_s, self.give_up)
 
     async def end(self) -> None:
         """Ends the call, and waits until it has released its locks."""
@@ -211,10 +212,10 @@ class Runner:
                 lock.abandon()  # the log has one line for the lease, and needs none for each of its locks
             await lock.end_block(None, raise_if_lost=False)
 
-    async def work(self, lock: HoldDriver, *arguments: object, may_fail: bool = False) -> bool:
+    async def work(self, lock: HoldDriver, *arguments: object, interval_s: float | None = None) -> bool:
         """Calls ``work``, and returns whether it has finished. Work that was told to stop may be incomplete.
 
-        Transient errors are logged, and others end the call. With ``may_fail``, any error is logged and finishes it.
+        Transient errors are logged, and others end the call. A run with an ``interval_s`` is finished by any error.
         A cancellation tells ``work`` to stop, and is not raised. The caller checks :func:`is_cancelled`.
         """
         if self._grace is not None:
@@ -226,16 +227,24 @@ class Runner:
             arguments, lock, lambda error: None if outcome.done() else outcome.set_result(error)
         )
         self._running[outcome] = lock
-        lost: asyncio.Future[Any] = asyncio.ensure_future(lock.lost.wait())
+        lost: asyncio.Task[Any] = asyncio.create_task(lock.lost.wait())
+        wait = partial(asyncio.wait, [outcome, lost], return_when=asyncio.FIRST_COMPLETED)
         with suppress(asyncio.CancelledError):
-            await asyncio.wait([outcome, lost], return_when=asyncio.FIRST_COMPLETED)
+            if not (await wait(timeout=interval_s))[0]:
+                log.warning("a run of %s has outlasted its interval; see max_hold_s", self._label)
+                await wait()
+        # Only a shutdown of the loop cancels ``lost``. It cancels ``work`` too, which may be cleaning up by now.
+        is_shutdown = lost.cancelling()
         lost.cancel()
-        if not outcome.done():
+        if is_shutdown or not outcome.done():
             lock.ask_to_stop()
-            stop_work()
+            if not is_shutdown:
+                stop_work()
             warning_format = "the work of %s was told to stop %g s ago, and is still running"
             warning = loop.call_later(SLOW_STOP_S, log.warning, warning_format, self._label, SLOW_STOP_S)
+            limit = loop.call_later(self._grace_s if lock.claim.max_hold_s else GRACE_S_MAX, self.give_up)
             await outlast([outcome])
+            limit.cancel()
             warning.cancel()
         del self._running[outcome]
 
@@ -243,10 +252,10 @@ class Runner:
         if error is None:
             return lock.held
         is_failure = isinstance(error, Exception) and not isinstance(error, WrongKindOfWork)
-        if is_failure and (may_fail or is_transient(error)):
+        if is_failure and (interval_s is not None or is_transient(error)):
             trace = None if is_transient(error) else error
             log.warning("the work of %s failed: %r", self._label, error, exc_info=trace)
-            return may_fail and lock.held
+            return interval_s is not None and lock.held
         if not (isinstance(error, asyncio.CancelledError) and lock.lost.is_set()):
             self.stop(error)
             with suppress(asyncio.CancelledError):  # takes the cancellation here, not in the release

@@ -97,7 +97,7 @@ async def test_both_changes_of_daylight_saving_time(fleet, clock, monkeypatch, e
 def test_a_process_that_starts_during_a_change_knows_the_times_around_it(now, last, following):
     """In 2027, Berlin skips 02:00 to 03:00 on 28 March, and repeats that hour on 31 October."""
     now_ms, *expected = (int(seconds(f"2027-{each}") * 1000) for each in (now, last, following))
-    assert list(timetable("30 2 * * *", BERLIN)._interval_at(now_ms)) == expected
+    assert list(timetable("30 2 * * *", BERLIN).interval_at(now_ms)) == expected
 
 
 async def test_the_first_run_is_at_the_next_scheduled_time(fleet, clock):
@@ -141,6 +141,14 @@ async def test_a_changed_schedule_begins_at_its_next_time(fleet, clock, expressi
     for at in ("01 03:00", "02 03:00"):
         await run_briefly(fleet, clock, f"2027-01-{at}", expression, tz=tz)
     assert times(fleet) == ["01 02:30", "02 02:45"]
+
+
+@pytest.mark.slow
+async def test_going_back_to_an_earlier_schedule_repeats_no_run(fleet, clock):
+    """The job moves to 02:10 and back. A run that is missed after that is made up as usual."""
+    for at, minute in (("01 02:00", 30), ("01 02:09:59", 10), ("01 02:40", 30), ("02 02:40", 30)):
+        await run_briefly(fleet, clock, f"2027-01-{at}", f"{minute} 2 * * *")
+    assert times(fleet) == ["01 02:10", "02 02:30"]
 
 
 async def test_an_interrupted_run_is_repeated_after_max_delay(fleet, clock):
@@ -202,7 +210,7 @@ def timetable(expression, tz):
 )
 def test_an_expression_gives_the_next_time_after_new_year_2027(expression, tz, following):
     assert (
-        timetable(expression, tz)._interval_at(int(seconds("2027-01-01")) * 1000)[1]
+        timetable(expression, tz).interval_at(int(seconds("2027-01-01")) * 1000)[1]
         == seconds(following) * 1000
     )
 

@@ -242,3 +242,28 @@ async def test_a_foreign_value_is_not_overwritten(kv):
 async def test_the_interval_is_a_number_of_seconds(kv, interval_s):
     with pytest.raises(InvalidArgument, match="interval_s"):
         Timetable(kv, "job", interval_s)
+
+
+each_schedule = pytest.mark.parametrize("call", [("run_every", 2), ("run_cron", "*/2 * * * * *")])
+
+
+@each_schedule
+@pytest.mark.parametrize("work_s", [1.5, 100])
+async def test_a_run_that_outlasts_its_interval_is_logged_once(fleet, caplog, call, work_s):
+    fleet.work_s = work_s
+    fleet.start("a", *call)
+    await asyncio.sleep(7)
+    assert caplog.text.count("outlasted") == (work_s > 2)
+
+
+@each_schedule
+@pytest.mark.parametrize("processes", ["a", "ab"])
+async def test_max_hold_lets_the_schedule_go_on_beside_a_hung_run(fleet, call, processes):
+    fleet.stop_s = 8
+    for name in processes:
+        fleet.start(name, *call, max_hold_s=1, grace_s=1)
+    await until(lambda: fleet.runs)
+    hung, fleet.work_s = fleet.runs[0], 0
+    await until(lambda: fleet.runs[-1].subject > hung.subject)
+    assert (hung.ended, hung.lock.held) == (None, False)
+    await until(lambda: hung.ended)
