@@ -65,7 +65,7 @@ class Follower(Generic[E]):
         self._convert = convert
         self.copy: tuple[dict[str, E], int] = {}, 0
         """The entries and their revision, 0 at first. The dict stays the same object while no entry changes."""
-        self.is_stopped = False
+        self.is_stopped = self.starts_empty = False
         self.in_child: Callable[[], object] | None = None
         """Called when a child process first uses the client."""
         self._restores = 0
@@ -91,6 +91,7 @@ class Follower(Generic[E]):
 
     async def start(self, timeout_s: float | None, wait: bool = True) -> None:
         """Follows the keys until :meth:`stop` or the client's end. With ``wait``, first reads them or raises."""
+        self.starts_empty = not wait
         if wait:
             await self._read(timeout_s)
         if not self.is_stopped:
@@ -107,14 +108,14 @@ class Follower(Generic[E]):
         self._client.core.closers.pop(self.stop, None)
         if self._task is not None:
             self._task.cancel()
-        self._wake_waiters()
+        self.wake_waiters()
 
-    def stop_soon(self) -> None:
-        """Like :meth:`stop`, for any thread."""
+    def soon(self, call: Callable[[], None]) -> None:
+        """Calls ``call`` on the event loop that follows the prefix, if there is one. Thread-safe."""
         this_process()
         if self._task is not None:
             with suppress(RuntimeError):  # the loop is closed
-                self._task.get_loop().call_soon_threadsafe(self.stop)
+                self._task.get_loop().call_soon_threadsafe(call)
 
     async def until(self, condition: Callable[[], object], timeout_s: float | None = None) -> None:
         """Waits until the copy meets ``condition``. Raises DeadlineExceeded, or Unavailable if it is stopped."""
@@ -225,9 +226,9 @@ class Follower(Generic[E]):
         """Replaces the copy. Keeps the old dict if it is equal, so that readers can detect changes by identity."""
         is_same = entries is self.entries or entries == self.entries
         self.copy = self.entries if is_same else entries, revision
-        self._wake_waiters()
+        self.wake_waiters()
 
-    def _wake_waiters(self) -> None:
+    def wake_waiters(self) -> None:
         self._changed.set()
         self._changed.clear()
 

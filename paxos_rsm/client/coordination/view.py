@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Generic, Self, TypeVar, cast
+from weakref import WeakKeyDictionary
 
 from paxos_rsm.client.background import Background, blocking, described_by
 from paxos_rsm.client.commands import to_bytes
@@ -90,14 +91,19 @@ class ViewChange(Generic[T]):
     """The keys that were added, deleted or given another value."""
 
 
+def _change(before: ViewSnapshot[T], after: ViewSnapshot[T]) -> ViewChange[T]:
+    differing = before._entries.items() ^ after._entries.items()  # noqa: SLF001
+    return ViewChange(before, after, frozenset(key for key, _ in differing))
+
+
 class _LiveMapping(Mapping[str, T]):
     """The common part of live views. Each method reads one snapshot, so no change disturbs an iteration."""
 
     def __init__(self, follower: Follower[_ViewEntry]) -> None:
         self._follower = follower
         self._callbacks: dict[object, Callable[[ViewChange[T]], object]] = {}
-        self._reported = ViewSnapshot[T]({}, 0)
-        """The last state that was passed to the callbacks."""
+        self._reported: WeakKeyDictionary[object, ViewSnapshot[T]] = WeakKeyDictionary()
+        """The last state that each callback knows."""
         self._dispatchers: dict[int, object] = {}
         """The thread or task that runs the callbacks, by process."""
 
@@ -163,7 +169,7 @@ class _LiveMapping(Mapping[str, T]):
 
         The callbacks of a view run one after the other, and may use the client. Client runs them in a separate thread.
         AsyncClient runs them in a task, and also accepts coroutine functions. Changes that arrive meanwhile are
-        combined. Exceptions from callbacks are logged.
+        combined. Exceptions from callbacks are logged. With ``wait=False``, each callback first gets all keys.
         """
         check_callback("callback", callback, "change")
         if inspect.iscoroutinefunction(callback) and isinstance(self, LiveView):
@@ -172,16 +178,25 @@ class _LiveMapping(Mapping[str, T]):
         def remove() -> None:
             self._callbacks.pop(remove, None)
 
-        self._reported = self._reported if self._callbacks else self.snapshot()
+        self._reported[remove] = ViewSnapshot({}, 0) if self._follower.starts_empty else self.snapshot()
         self._callbacks[remove] = callback
+        self._follower.soon(self._follower.wake_waiters)
         self._start_dispatcher()
         self._follower.in_child = self._start_dispatcher  # a child may never read the view
         return remove
 
-    def _run_callbacks(self, change: ViewChange[T]) -> Iterator[object]:
-        self._reported = change.after  # first, so that a child forked by a callback does not repeat it
-        for token in self._callbacks.copy():
-            if (callback := self._callbacks.get(token)) is not None:
+    def _differs_from(self, known: ViewSnapshot[T]) -> bool:
+        return (old := known._entries) is not self._follower.entries and old != self._follower.entries  # noqa: SLF001
+
+    def _due_callbacks(self) -> list[object]:
+        return [token for token in self._callbacks.copy() if self._differs_from(self._reported[token])]
+
+    def _run_callbacks(self) -> Iterator[object]:
+        tokens, after = list(self._callbacks), self.snapshot()
+        for token in tokens:
+            # First, so that a child forked by a callback does not repeat it.
+            change, self._reported[token] = _change(self._reported[token], after), after
+            if change.keys and (callback := self._callbacks.get(token)) is not None:
                 try:
                     yield callback(change)
                 except (Exception, asyncio.CancelledError):  # such as the result of a cancelled task
@@ -207,7 +222,7 @@ class AsyncLiveView(_LiveMapping[T]):
 
     def __del__(self) -> None:
         if "_follower" in vars(self):
-            self._follower.stop_soon()
+            self._follower.soon(self._follower.stop)
 
     async def __aenter__(self) -> Self:
         return self
@@ -238,11 +253,8 @@ class AsyncLiveView(_LiveMapping[T]):
         before = self.snapshot() if known is None else known
         if type(before) is not ViewSnapshot:
             raise InvalidArgument(f"wait takes a snapshot of this view, not {known!r}; name timeout_s")
-        old, follower = before._entries, self._follower  # noqa: SLF001
-        await follower.until(lambda: follower.entries is not old and follower.entries != old, timeout_s)
-        after = self.snapshot()
-        differing = old.items() ^ follower.entries.items()
-        return ViewChange(before, after, frozenset(key for key, _ in differing))
+        await self._follower.until(partial(self._differs_from, before), timeout_s)
+        return _change(before, self.snapshot())
 
     async def close(self) -> None:
         """Stops following the prefix. Called at the end of ``async with``."""
@@ -278,8 +290,8 @@ class AsyncLiveView(_LiveMapping[T]):
         """Runs the callbacks after each change, until the view is closed."""
         with suppress(Unavailable):
             while True:
-                change = await self.wait(self._reported)
-                for result in filter(inspect.isawaitable, self._run_callbacks(change)):
+                await self._follower.until(self._due_callbacks)
+                for result in filter(inspect.isawaitable, self._run_callbacks()):
                     try:
                         await without_stray_cancellation(result)
                     except Exception:
@@ -329,4 +341,5 @@ class LiveView(_LiveMapping[T]):
     def _dispatch(self) -> None:
         with suppress(Unavailable, UnknownOutcome):  # closed, or a greenlet that a fork has copied
             while True:
-                list(self._run_callbacks(self.wait(self._reported)))
+                self._background.run(partial(self._follower.until, self._due_callbacks))
+                list(self._run_callbacks())

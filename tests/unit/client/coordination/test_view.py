@@ -143,6 +143,16 @@ async def test_a_view_that_does_not_wait_starts_in_an_outage_and_loads_later(kv,
     assert view.age_s < 2
 
 
+async def test_each_callback_gets_the_first_read_however_late_it_is_added(kv):
+    await kv.put("f/k", "v")
+    view, seen = await kv.view("f/", wait=False), []
+    await until(lambda: view.is_loaded)
+    for count in (1, 2):
+        view.on_change(seen.append)
+        await settle()
+        assert [(each.before, each.keys) for each in seen] == [({}, {"k"})] * count
+
+
 async def test_a_write_before_the_first_read_waits_for_it(kv):
     await kv.put("f/old", "1")
     view = await kv.view("f/", wait=False)
