@@ -413,3 +413,20 @@ def test_the_commands_of_the_scripts_page_work(machine):
     machine.start("sh", "-c", f"exec {watch}")
     reloaded = machine.folder / "reloaded"
     eventually(lambda: reloaded.exists() and reloaded.read_bytes() == b"a\0b\n", "run of the command")
+
+
+def test_grace_outlasts_the_lease_and_the_default_on_a_shutdown(machine):
+    script = """trap 'sleep 6; touch saved; exit' TERM; echo $$ >>pids; while :; do sleep 0.1; done"""
+    wrapper = machine.lock(script, "--grace", "10min", "--ttl", "5")
+    machine.pids(1)
+    wrapper.terminate()
+    assert not machine.running_for_next_holder()
+    assert (machine.folder / "saved").exists()
+
+
+def test_grace_does_not_prolong_a_command_whose_lock_is_lost(machine):
+    wrapper = machine.lock(STUBBORN, "--grace", "10min", "--ttl", "600")
+    machine.pids(1)
+    machine.kv.delete(prefix=f"{machine.name}/")
+    assert wrapper.wait(TIMEOUT_S) == 1
+    assert not machine.running()

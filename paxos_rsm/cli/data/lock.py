@@ -6,9 +6,10 @@ The keys are etcd's, so etcdctl and these commands exclude each other.
 import asyncio
 import logging
 import os
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -17,6 +18,7 @@ from paxos_rsm.cli.answers import show
 from paxos_rsm.cli.connect import connected
 from paxos_rsm.cli.data.kv_requests import execute
 from paxos_rsm.cli.data.user_programs import (
+    GRACE_S,
     ExecCommand,
     child_environment,
     run_command,
@@ -53,6 +55,7 @@ ATTEMPT_S_MIN = 1.0
     WAIT,
 )
 @option("--every DURATION", "Run COMMAND only if no machine has run it in this interval.", INTERVAL)
+@option("--grace DURATION", "Time between SIGTERM and SIGKILL on a shutdown.", WAIT, default=f"{GRACE_S:g}s")
 @option("--owner TEXT", "Holder name shown to other clients. Default: host name and process id.", str)
 @click.pass_context
 def lock(
@@ -63,6 +66,7 @@ def lock(
     ttl: int,
     timeout: float | None,
     every: float | None,
+    grace: float,
     owner: str | None,
 ) -> None:
     """Hold the lock NAME while COMMAND runs, or until Ctrl-C.
@@ -113,9 +117,8 @@ def lock(
                 async with client.lock(key, ttl_s=ttl, timeout_s=wait_s, owner=owner_bytes) as held:
                     if not command:
                         await _hold_until_interrupted(settings, client, held)
-                    if timetable is not None:
-                        return await _run_if_due(timetable, held, command)
-                    return await _run_holding(held, command)
+                    work = partial(_run_holding, held, command, grace)
+                    return await (work() if timetable is None else _run_if_due(timetable, held, work))
             except Busy as busy:
                 holder = busy.owner or "a client without a name"
                 raise LockHeld(f"the lock {name} is held by {holder}") from None
@@ -123,17 +126,17 @@ def lock(
     ctx.exit(asyncio.run(main()))
 
 
-async def _run_holding(held: "AsyncLock", command: tuple[str, ...]) -> int:
+async def _run_holding(held: "AsyncLock", command: tuple[str, ...], grace_s: float) -> int:
     environment = child_environment("LOCK", {"KEY": held.key, "REV": held.fencing_token})
     with _loss_as_only_message(held):
-        return await held.guard(run_command(command, environment, held.lease))
+        return await held.guard(run_command(command, environment, held.lease, grace_s))
 
 
-async def _run_if_due(timetable: "Timetable", held: "AsyncLock", command: tuple[str, ...]) -> int:
+async def _run_if_due(timetable: "Timetable", held: "AsyncLock", work: Callable[[], Awaitable[int]]) -> int:
     """Runs the command unless an earlier holder has completed this interval's run."""
     if (run := await timetable.begin(held)) is None:
         return 0
-    status = await _run_holding(held, command)
+    status = await work()
     try:
         await timetable.finish(run)
     except ClientError:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from paxos_rsm.client.leases import AsyncLease
 
 GRACE_S = 5.0
-"""Maximum seconds between SIGTERM and SIGKILL."""
+"""Default seconds between SIGTERM and SIGKILL, and the maximum after the loss of a lease."""
 KILL_MARGIN_S = 0.1
 """Seconds before the earliest expiry of a lease at which its command gets SIGKILL."""
 NOTICE_SHARE = 0.1
@@ -102,7 +102,10 @@ def _variable_text(name: str, value: bytes) -> str:
 
 
 async def run_command(
-    command: Sequence[str], environment: Mapping[str, str], lease: "AsyncLease | None" = None
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    lease: "AsyncLease | None" = None,
+    grace_s: float = GRACE_S,
 ) -> int:
     """Runs a command until it ends. Returns its :func:`exit_status`. Raises OSError if it cannot be started.
 
@@ -115,13 +118,13 @@ async def run_command(
 
         return await run_in_job(command, environment)
     if (start := guardian_command()) is None:
-        return exit_status(await _run_unguarded(command, environment))
+        return exit_status(await _run_unguarded(command, environment, min(grace_s, GRACE_S)))
     ours, theirs = socket.socketpair()
     with ours:
         with theirs:
             process = _start_guardian(start, theirs.fileno())
         try:
-            return exit_status(await _run_guarded(ours, command, environment, lease))
+            return exit_status(await _run_guarded(ours, (list(command), dict(environment), grace_s), lease))
         finally:
             ours.close()
             process.wait()  # takes time only after a second cancellation, which must not free a lock early
@@ -153,9 +156,7 @@ def _start_guardian(start: list[str], channel: int) -> "subprocess.Popen[bytes]"
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
 
 
-async def _run_guarded(
-    channel: socket.socket, command: Sequence[str], environment: Mapping[str, str], lease: "AsyncLease | None"
-) -> int:
+async def _run_guarded(channel: socket.socket, request: guardian.Request, lease: "AsyncLease | None") -> int:
     """Lets the guardian at the other end of ``channel`` run the command. ``guardian.py`` describes the messages."""
     reports, orders = await asyncio.open_connection(sock=channel)
 
@@ -172,7 +173,8 @@ async def _run_guarded(
     if lease is not None:
         notice_s = min(lease.ttl_s * NOTICE_SHARE, GRACE_S)
         lease.when_renewed(lambda at: order("lease", at - KILL_MARGIN_S - notice_s, at - KILL_MARGIN_S))
-    order("run", list(command), dict(environment), GRACE_S)
+        lease.when_lost(lambda: order("lost", GRACE_S))
+    order("run", *request)
     job, last_order = None, "end"
     try:
         while True:
@@ -184,7 +186,7 @@ async def _run_guarded(
                     last_order = "leave" if code >= 0 and not _signals.get() else "end"
                     return code
                 case ["failed", int(number)]:
-                    raise OSError(number, os.strerror(number), command[0])
+                    raise OSError(number, os.strerror(number), request[0][0])
                 case ["expired"]:
                     raise LeaseLost(
                         "the lock is lost: its lease was not renewed in time. The command was ended"
@@ -202,7 +204,7 @@ async def _run_guarded(
             orders.transport.abort()
 
 
-async def _run_unguarded(command: Sequence[str], environment: Mapping[str, str]) -> int:
+async def _run_unguarded(command: Sequence[str], environment: Mapping[str, str], grace_s: float) -> int:
     """Runs the command without a guardian. A cancellation ends only the command's own process, not its children."""
     process = await asyncio.create_subprocess_exec(*command, env=environment, close_fds=False)
     try:
@@ -211,7 +213,7 @@ async def _run_unguarded(command: Sequence[str], environment: Mapping[str, str])
         with contextlib.suppress(ProcessLookupError):
             process.terminate()
         try:
-            await asyncio.wait_for(process.wait(), GRACE_S)
+            await asyncio.wait_for(process.wait(), grace_s)
         except TimeoutError:
             with contextlib.suppress(ProcessLookupError):
                 process.kill()

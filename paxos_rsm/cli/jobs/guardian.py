@@ -5,6 +5,7 @@ It acts even if the wrapper is killed or stopped. Both exchange JSON arrays over
 =========================  ========================================================================================
 ``lease TERM_AT KILL_AT``  from the wrapper, after each renewal: when to send SIGTERM and SIGKILL, by ``steady_s``
 ``run COMMAND ENV GRACE``  from the wrapper, once. GRACE is the maximum seconds between SIGTERM and SIGKILL
+``lost GRACE``             from the wrapper: the lease is lost, so send SIGKILL within GRACE seconds
 ``started PID OWN SID``    from the guardian: the arguments of a ``ShellJob``. Or ``failed ERRNO``
 ``exited CODE``            from the guardian: the command has ended. Or ``expired``: the lease was not renewed
 ``leave``                  from the wrapper: exit, and let background processes run on
@@ -30,6 +31,7 @@ ENDING_SIGNALS = ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT", "SIGUSR1", "SIGUSR2"
 """The signals that people and supervisors use to end a process."""
 CLOCK_POLL_S = 0.25
 """Maximum seconds between clock checks. Timeouts do not count the time in which the machine sleeps."""
+Request = tuple[list[str], dict[str, str], float]  # the arguments of ``run``
 
 
 class Guardian:
@@ -42,7 +44,7 @@ class Guardian:
         signal.set_wakeup_fd(wake, warn_on_full_buffer=False)
         self._sources = [channel, self._woken]
         self._term_at = self._kill_at = math.inf
-        self._request: tuple[list[str], dict[str, str], float] | None = None
+        self._request: Request | None = None
         self._last_order = ""
         """``leave`` or ``end``, once the wrapper has decided."""
 
@@ -110,6 +112,8 @@ class Guardian:
                     self._term_at, self._kill_at = term_at, kill_at
                 case ["run", command, environment, grace_s]:
                     self._request = command, environment, grace_s
+                case ["lost", grace_s]:
+                    self._kill_at = min(self._kill_at, steady_s() + grace_s)
                 case [order]:
                     self._last_order = order
 

@@ -79,10 +79,10 @@ async def test_runs_a_command_to_its_end():
 async def test_cancelling_run_command_ends_the_process(stubborn, has_guardian, monkeypatch, capfd):
     """A stubborn process ignores SIGTERM, and is killed after the grace period."""
     monkeypatch.setattr("paxos_rsm.cli.data.user_programs.can_list_processes", lambda: has_guardian)
-    monkeypatch.setattr("paxos_rsm.cli.data.user_programs.GRACE_S", 0.2 if stubborn else 60.0)
+    grace_s = 0.2 if stubborn else 60.0
     ignore = "signal.signal(signal.SIGTERM, signal.SIG_IGN);" if stubborn else ""
     code = f"import os, signal, time; {ignore} print(os.getpid(), flush=True); time.sleep(600)"
-    running = asyncio.create_task(run_command([sys.executable, "-c", code], os.environ))
+    running = asyncio.create_task(run_command([sys.executable, "-c", code], os.environ, grace_s=grace_s))
     pid = ""
     while not pid.endswith("\n"):
         await asyncio.sleep(0.02)
