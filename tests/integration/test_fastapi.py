@@ -1,14 +1,17 @@
 """The FastAPI recipe of docs/build/recipes.md and its variants, under uvicorn, while the leading server is killed."""
 
 import re
+import subprocess
+import sys
 from contextlib import ExitStack, closing
 from http.client import HTTPConnection
 from itertools import accumulate
 
 import pytest
 
-from tests.integration.coordination_page import new_site
+from tests.integration.coordination_page import PAGE, new_site
 from tests.integration.waiting import TIMEOUT_S, eventually
+from tests.manual import blocks
 
 pytestmark = pytest.mark.manual
 
@@ -17,7 +20,8 @@ REQUESTS = 6
 LOCK = {'semaphore("exports", 3)': 'lock("exports")'}
 SYNCHRONOUS = {
     "AsyncClient": "Client",
-    "async ": "",
+    "async with": "with",
+    "async def export": "def export",
     "await export_orders(permit.fencing_token)": "asyncio.run(export_orders(permit.fencing_token))",
     "from fastapi": "import asyncio\nfrom fastapi",
 }
@@ -93,3 +97,11 @@ def test_each_request_keeps_its_own_permit(edits, limit, tmp_path):
         assert max(accumulate(steps)) == limit
         eventually(lambda: not queue(), "empty queue")
         eventually(lambda: not kv.leases(), "end of all leases")
+
+
+def test_the_test_of_the_recipe_passes(tmp_path):
+    for file, _, text in blocks(PAGE):
+        if file in ("api.py", "test_api.py"):
+            (tmp_path / file).write_text(text)
+    (tmp_path / "myapp.py").write_text("async def export_orders(token): assert token")
+    subprocess.run([sys.executable, "-m", "pytest", "test_api.py"], cwd=tmp_path, check=True)
