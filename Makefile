@@ -24,9 +24,9 @@ PYTEST := $(BIN)/pytest -q $(if $(filter-out 1,$(PYTEST_WORKERS)),-n $(PYTEST_WO
 
 # The tiers of tests, by the markers that pyproject.toml explains.
 FAST := not slow and not nightly
-SLOW := slow and not nightly and not etcd
+SLOW := slow and not nightly and not etcd and not redis
 # What runs again with other versions of Python and of our dependencies.
-PORTABLE := not nightly and not etcd and not manual and not upgrade
+PORTABLE := not nightly and not etcd and not redis and not manual and not upgrade
 
 # What the style tools look at; folders that are not there (yet) are left out.
 CODE := $(wildcard paxos_rsm tools tests benchmarks examples)
@@ -45,7 +45,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .PHONY: help setup demo test test-slow campaigns nightly check fmt gen docs bench bench-peers build release clean \
-        test-unit test-integration test-manual test-upgrades test-etcd test-cases test-long test-long-servers \
+        test-unit test-integration test-manual test-upgrades test-etcd test-redis test-cases test-long test-long-servers \
         test-browser test-lowest test-pythons test-interop test-kubernetes test-windows sim worlds exhaustive model fuzz mutants \
         crash-images ageing chaos lint types floors check-gen hooks pins distclean
 
@@ -144,7 +144,7 @@ test-unit: $(STAMP)
 	$(PYTEST) $(TESTS) -m 'not integration and not nightly'
 
 test-integration: $(STAMP)
-	$(PYTEST) $(TESTS) -m 'integration and not nightly and not etcd'
+	$(PYTEST) $(TESTS) -m 'integration and not nightly and not etcd and not redis'
 
 test-manual: $(STAMP)
 	$(PYTEST) $(TESTS) -m manual
@@ -161,6 +161,10 @@ test-etcd: $(STAMP)
 	    echo "test-etcd needs $$tool, which is not there: apt-get install -y etcd-server etcd-client" >&2; \
 	    echo "(or name one: make test-etcd ETCD=path ETCDCTL=path)" >&2; exit 1; }; done
 	$(BIN)/pytest -q -n 2 --dist loadfile $(PYTEST_ARGS) tests/etcd
+
+test-redis: $(STAMP)
+	@command -v redis-server >/dev/null || { echo "test-redis needs Redis: apt-get install -y redis-server" >&2; exit 1; }
+	$(BIN)/pytest -q $(PYTEST_ARGS) tests/integration/test_celery_scheduler.py -m redis
 
 # ---- parts of `make nightly`, with fixed seeds unless their variable names others -----------------------------------
 

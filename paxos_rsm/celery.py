@@ -8,13 +8,19 @@ broker, the leader releases the lock. The next leader starts from the recorded t
 import logging
 import os
 import socket
+import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import ExitStack, suppress
+from contextvars import copy_context
 from datetime import datetime
+from functools import partial
+from queue import SimpleQueue
 from typing import Any, cast
 
 from celery import Celery, beat
+from celery.schedules import crontab
 from kombu.exceptions import OperationalError
 
 from paxos_rsm.client import Client, Compare, GetResult, Lock, Op
@@ -41,7 +47,7 @@ REMOVED_TTL_S = 3600
 SKEW_S = 600
 """Maximum seconds by which a last run may be in the future. Within this limit, waiting is better than repeating it."""
 BROKER_TIMEOUT_S = 10
-"""Seconds after which a silent broker counts as an outage. A send that hangs would keep the lock."""
+"""Maximum seconds for a whole send, and for each reply of the broker. A send that hangs would keep the lock."""
 TIMEOUT_OPTIONS = {
     "amqp": ("read_timeout", "write_timeout"),
     "redis": ("socket_timeout", "socket_connect_timeout"),
@@ -51,6 +57,40 @@ TRANSIENT = (LeaseLost, Unavailable, DeadlineExceeded, UnknownOutcome, ResourceE
 """Errors after which the scheduler campaigns again. Kombu raises OperationalError if the broker fails."""
 
 log = logging.getLogger(__name__)
+
+
+class _TaskSender:
+    """Sends one leader's tasks in a thread, so that the leader can abandon a send that hangs."""
+
+    def __init__(self, app: Celery, producer: Any) -> None:
+        self._app, self._producer = app, producer
+        self._publish, producer.publish = producer.publish, self._publish_unless_closed
+        self.sends: SimpleQueue[tuple[Callable[[], object], Future[object]] | None] = SimpleQueue()
+        self._is_closed = self.may_have_sent = self.has_sent = False
+        # An executor would wait for its thread at exit.
+        threading.Thread(target=self._run, name="paxos_rsm beat sender", daemon=True).start()
+
+    def close(self) -> None:
+        self._is_closed = True
+        self.sends.put(None)
+
+    def _run(self) -> None:
+        self._app.set_current()
+        for call, result in iter(self.sends.get, None):
+            try:
+                result.set_result(call())
+            except BaseException as error:
+                result.set_exception(error)
+        self._producer.connection.collect()
+
+    def _publish_unless_closed(self, *args: Any, **kwargs: Any) -> object:
+        if self._producer.connection.transport.driver_type == "redis":
+            self._producer.channel.client.ping()  # a frozen Redis would accept the task, and queue it later
+        self.may_have_sent = True  # before the check, because the leader reads it after closing
+        if self._is_closed:
+            raise OperationalError("the send was abandoned")
+        result, self.has_sent = self._publish(*args, **kwargs), True
+        return result
 
 
 class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
@@ -68,13 +108,13 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
     - ``paxos_rsm_beat_ttl_s`` is the number of seconds after which a dead leader's lock expires. The default is 10.
 
     A new entry starts when a leader first has it in its schedule. A removed entry loses its last run time after an
-    hour. A changed entry keeps it, so a changed crontab or time zone can be due at once, as in Celery's scheduler.
+    hour. As in Celery's scheduler, a changed crontab can be due at once, and a changed time zone restarts crontabs.
 
     Celery evaluates the schedules with the leader's clock. A new leader restarts an entry whose last run is more than
     ten minutes in the future.
 
-    Sending to Redis or RabbitMQ times out after ten seconds, unless ``broker_transport_options`` has other timeouts.
-    A task whose send timed out may arrive twice. With other brokers or AMQP over TLS, a hung send can block failover.
+    A send, including its calls to the result backend, times out after ten seconds. The leader then resigns, and the run
+    stays due. The task may arrive twice only if the broker failed while the task was being published.
     """
 
     def __init__(self, app: Celery, *args: Any, **kwargs: Any) -> None:
@@ -92,6 +132,9 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
         self._leadership = ExitStack()
         """Releases the leader's lock and its connection to the broker."""
         self._known_leader = ""
+        self._sending: beat.ScheduleEntry | None = None
+        self._failure: BaseException | None = None
+        """The error of the last send, which Celery's ``apply_entry`` only logs."""
         super().__init__(app, *args, **kwargs)
 
     @property
@@ -125,20 +168,41 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
 
     def apply_entry(self, entry: beat.ScheduleEntry, producer: Any = None) -> None:
         """Records a run and sends its task. If the broker fails, the run stays due."""
-        self._record(entry.name, entry.default_now)
-        log.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)  # Celery's wording
+        self._record(entry)
+        self._sender.may_have_sent, self._sender.has_sent = self.app.conf.task_always_eager, False
+        self._sending, self._failure = entry, None
+        super().apply_entry(entry, producer=producer)
+        self._sending = None
+        if _is_outage(self._failure):
+            self._sender.close()
+            if not self._sender.has_sent:
+                self._record(entry, entry.last_run_at)
+            # Moves the entry to the end, so that it cannot block the others if the broker refuses only this one.
+            self.schedule[entry.name] = self.schedule.pop(entry.name)
+            raise OperationalError(f"cannot send {entry.name}: {self._failure!r}")
+        if self._failure:
+            log.error("skipping a run of %s, because its task cannot be sent", entry.name)
+
+    def apply_async(self, entry: beat.ScheduleEntry, *args: Any, **kwargs: Any) -> object:
+        """Sends a task. A scheduled run has a deadline."""
+        send = partial(copy_context().run, super().apply_async, entry, *args, **kwargs)
         try:
-            self.apply_async(entry, producer=producer, advance=False)
-        except beat.SchedulingError as error:
-            if _is_outage(cause := error.__context__):
-                self._record(entry.name, lambda: entry.last_run_at)
-                # Moves the entry to the end, so that it cannot block the others if the broker refuses only this one.
-                self.schedule[entry.name] = self.schedule.pop(entry.name)
-                raise OperationalError(f"cannot send {entry.name}: {cause!r}") from cause
-            log.exception("skipping a run of %s, because its task cannot be sent", entry.name)
+            if self._sending is None or self.app.conf.task_always_eager:
+                return send()
+            self._sender.sends.put((send, result := Future[object]()))
+            return result.result(BROKER_TIMEOUT_S)
+        except Exception as error:
+            self._failure = error
+            raise
 
     def close(self) -> None:
         """Releases the lock, so that a standby takes over at once. Celery calls this from its signal handler."""
+        if self._lock is not None:
+            self._sender.close()
+        if (entry := self._sending) is not None and not self._sender.may_have_sent:
+            still_due = Op.put(f"{LAST_RUN}{entry.name}", entry.last_run_at.isoformat())
+            with suppress(*TRANSIENT):
+                self._store.txn([self._still_leads], [still_due])
         self._client.close()
         super().close()
 
@@ -151,11 +215,12 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
 
         # Celery would retry for most of an hour, although a standby may be able to reach the broker.
         connection = self.app.connection_for_write()
-        self._leadership.callback(connection.collect)
+        self.producer = self.Producer(connection, auto_declare=False)
+        self._sender = _TaskSender(self.app, self.producer)
+        self._leadership.callback(self._sender.close)
         for option in TIMEOUT_OPTIONS.get(connection.transport.driver_type, ()):
             connection.transport_options.setdefault(option, BROKER_TIMEOUT_S)
         connection.ensure_connection(max_retries=len(connection.alt))
-        self.producer = self.Producer(connection, auto_declare=False)
 
         self._load_last_runs()
         log.info("leading %s with fencing token %d", self._prefix, lock.fencing_token)
@@ -167,24 +232,24 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
         self.setup_schedule()  # new entries start now, not when this process became a standby
         stored = {each.key.decode(): each for each in self._store.scan(prefix=LAST_RUN) if each.value}
         for name, entry in self.schedule.items():
-            key = f"{LAST_RUN}{name}"
-            record = stored.pop(key, None)
+            record = stored.pop(f"{LAST_RUN}{name}", None)
             is_restored = record is not None and _restore(entry, record.value)
             # Without a permanent record, each failover would postpone the first run.
             if record is None or record.lease or not is_restored:
-                self._store.txn([self._still_leads], [Op.put(key, entry.last_run_at.isoformat())])
+                self._record(entry, entry.last_run_at)
         if removed := [each for each in stored.values() if not each.lease]:
             lease = self._store.grant(REMOVED_TTL_S).id
             for each in removed:
                 self._store.txn([self._still_leads], [Op.put(each.key, each.value, lease=lease)])
         self.populate_heap()
 
-    def _record(self, name: str, last_run_at: Callable[[], datetime]) -> None:
-        """Writes a last run time. Waits until the outcome is known, because no other process sends a recorded run."""
-        key = f"{LAST_RUN}{name}"
+    def _record(self, entry: beat.ScheduleEntry, at: datetime | None = None) -> None:
+        """Records a run ``at`` a time, or now. Waits for the outcome, because no other process sends a recorded run."""
+        key = f"{LAST_RUN}{entry.name}"
         in_doubt: set[bytes] = set()
         while True:
-            value = last_run_at().isoformat().encode()
+            now = entry.default_now()
+            value = (at.astimezone(now.tzinfo) if at and now.tzinfo else at or now).isoformat().encode()
             try:
                 result = self._store.txn([self._still_leads], [Op.put(key, value)], [Op.get(key)])
             except (UnknownOutcome, Unavailable, DeadlineExceeded) as error:
@@ -192,7 +257,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
                     in_doubt.add(value)
                 if not in_doubt:
                     raise
-                log.warning("cannot record the run of %s, trying again: %r", name, error)
+                log.warning("cannot record the run of %s, trying again: %r", entry.name, error)
                 time.sleep(RETRY_S)
             else:
                 if result.succeeded or cast(GetResult, result.responses[0]).value in in_doubt:
@@ -201,22 +266,22 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
 
 
 def _restore(entry: beat.ScheduleEntry, record: bytes) -> bool:
-    """Sets the entry's last run time. Returns False, and restarts the entry, if the record is no time in the past."""
-    now, last_run_at = entry.default_now(), None
+    """Sets the entry's last run time. Returns False, and restarts the entry, after a wrong clock or a new zone."""
+    now, why = entry.default_now(), "is in the future or invalid; check the clocks"
     with suppress(ValueError):
-        last_run_at = datetime.fromisoformat(record.decode())
-    if last_run_at is None or last_run_at.timestamp() > now.timestamp() + SKEW_S:
-        text = "restarting %s, because its last run %r is in the future or invalid; check the clocks"
-        log.warning(text, entry.name, record.decode(errors="replace"))
-        entry.last_run_at = now
-        return False
-    # A crontab counts in the time zone of the last run, and the text has only an offset.
-    entry.last_run_at = last_run_at.astimezone(now.tzinfo) if now.tzinfo else last_run_at
-    return True
+        if (at := datetime.fromisoformat(record.decode())).timestamp() <= now.timestamp() + SKEW_S:
+            # A crontab counts in the time zone of the last run, and the text has only an offset.
+            entry.last_run_at = at.astimezone(now.tzinfo) if now.tzinfo else at
+            if at.utcoffset() == entry.last_run_at.utcoffset() or not isinstance(entry.schedule, crontab):
+                return True
+            why = "was in another time zone"
+    log.warning("restarting %s, because its last run %r %s", entry.name, record.decode(errors="replace"), why)
+    entry.last_run_at = now
+    return False
 
 
 def _is_outage(error: BaseException | None) -> bool:
-    """Whether a send failed because of the broker. Some of Kombu's transports raise or wrap an OSError."""
-    return error is not None and (
-        isinstance(error, OperationalError | OSError) or _is_outage(error.__cause__)
-    )
+    """Whether a send failed because of the broker or the result backend. Many drivers wrap an OSError."""
+    while error is not None and not isinstance(error, OperationalError | OSError):
+        error = error.__cause__ or error.__context__
+    return error is not None

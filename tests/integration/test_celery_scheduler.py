@@ -4,13 +4,19 @@ A schedule such as ``{"a": 10}`` runs the task "a" every 10 seconds.
 """
 
 import logging
+import shutil
+import signal
 import socket
 import struct
+import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from uuid import uuid4
 
 import pytest
+import redis
 from amqp.serialization import dumps
 from celery import Celery
 from celery.beat import BeatLazyFunc
@@ -20,7 +26,7 @@ from kombu.exceptions import OperationalError
 from paxos_rsm import Client, InvalidArgument, Unavailable, UnknownOutcome
 from paxos_rsm import celery as module
 from paxos_rsm.testing import PortHolder
-from tests.integration.waiting import TIMEOUT_S
+from tests.integration.waiting import TIMEOUT_S, eventually
 
 HOUR_S = 3600
 
@@ -279,3 +285,93 @@ def test_a_broken_entry_is_logged_and_skipped(shop, caplog):
 def test_a_permanent_error_ends_beat(shop):
     with pytest.raises(InvalidArgument, match="paxos_rsm_beat_ttl_s"):
         shop.beat({}, paxos_rsm_beat_ttl_s="long").tick()
+
+
+def test_a_changed_time_zone_repeats_no_run(shop):
+    """13:00 in Bogota is 18:00 UTC. The zone changes at 19:00 UTC."""
+    schedules = {"a": crontab(minute=0, hour=13)}
+    assert shop.run_once(schedules) + shop.run_once(schedules, HOUR_S) == ["a"]
+    sent = [shop.run_once(schedules, hours * HOUR_S, timezone="America/Bogota") for hours in (6, 23)]
+    assert sent == [[], ["a"]]
+
+
+def test_a_hook_of_celerys_scheduler_sees_each_run(shop, monkeypatch):
+    seen = []
+    monkeypatch.setattr(
+        "celery.beat.Scheduler.apply_entry", lambda _, entry, producer: seen.append(entry.name)
+    )
+    for after_s in (0, 10):
+        shop.run_once({"a": 10}, after_s)
+    assert seen == ["a"]
+
+
+def test_a_shutdown_before_the_task_is_published_leaves_the_run_due(shop):
+    scheduler = shop.beat({"a": 10})
+    shop.run(scheduler)
+    scheduler.app.send_task = lambda *_, **__: scheduler.close()
+    shop.now += timedelta(seconds=10)
+    scheduler.tick()
+    assert shop.run_once({"a": 10}) == ["a"]
+
+
+class RedisServer:
+    """A real Redis on a free port."""
+
+    def __init__(self, port, folder):
+        self.url = f"redis://127.0.0.1:{port}"
+        self._command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--dir", folder]
+        self.start()
+
+    def start(self):
+        self.process = subprocess.Popen([*self._command, "--save", ""], stdout=subprocess.DEVNULL)
+        eventually(lambda: self.tasks() is not None, "Redis")
+
+    def tasks(self):
+        with suppress(redis.ConnectionError), redis.Redis.from_url(self.url) as client:
+            return client.llen("celery")
+
+    def stop(self):
+        self.process.kill()
+        self.process.wait()
+
+
+@pytest.fixture
+def two_redis(tmp_path):
+    if not shutil.which("redis-server"):
+        pytest.skip("needs redis-server")
+    with PortHolder() as holder:
+        servers = [RedisServer(port, tmp_path) for port in holder.take(2)]
+        yield servers
+        for server in servers:
+            server.stop()
+
+
+@pytest.mark.redis
+@pytest.mark.parametrize("fault", ["stopped", "frozen"])
+@pytest.mark.parametrize("role", ["broker", "backend", "both"])
+def test_a_leader_resigns_while_redis_fails_and_the_run_arrives_once(
+    shop, kv, two_redis, monkeypatch, role, fault
+):
+    broker, backend = two_redis[0], two_redis[role != "both"]
+    failing, threads = broker if role == "broker" else backend, set(threading.enumerate())
+    scheduler = shop.beat({"a": 10}, broker_write_url=broker.url, result_backend=backend.url)
+    del scheduler.app.send_task
+    shop.run(scheduler)
+    if role != "backend":  # a send waits for the backend only while it connects
+        shop.run(scheduler, 10)
+    earlier = broker.tasks()
+    (sender,) = (each for each in set(threading.enumerate()) - threads if "sender" in each.name)
+
+    failing.stop() if fault == "stopped" else failing.process.send_signal(signal.SIGSTOP)
+    with monkeypatch.context() as patch:
+        patch.setattr(module, "BROKER_TIMEOUT_S", 0.5)
+        shop.run(scheduler, 10)
+    assert not kv.range(prefix=f"celery/{shop.name}/leader/")
+
+    # The abandoned send ends without publishing. A restarted broker has lost the first task.
+    failing.start() if fault == "stopped" else failing.process.send_signal(signal.SIGCONT)
+    eventually(lambda: not sender.is_alive(), "end of the abandoned send")
+    earlier = 0 if (failing, fault) == (broker, "stopped") else earlier
+    assert broker.tasks() == earlier
+    shop.run(scheduler)
+    assert broker.tasks() == earlier + 1
