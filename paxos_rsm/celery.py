@@ -8,7 +8,6 @@ broker, the leader releases the lock. The next leader starts from the recorded t
 import logging
 import os
 import socket
-import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -17,6 +16,7 @@ from contextvars import copy_context
 from datetime import datetime
 from functools import partial
 from queue import SimpleQueue
+from threading import Thread
 from typing import Any, cast
 
 from celery import Celery, beat
@@ -60,15 +60,14 @@ log = logging.getLogger(__name__)
 
 
 class _TaskSender:
-    """Sends one leader's tasks in a thread, so that the leader can abandon a send that hangs."""
+    """Sends one leader's tasks in a daemon thread, so that a send that hangs blocks neither failover nor exit."""
 
     def __init__(self, app: Celery, producer: Any) -> None:
         self._app, self._producer = app, producer
         self._publish, producer.publish = producer.publish, self._publish_unless_closed
         self.sends: SimpleQueue[tuple[Callable[[], object], Future[object]] | None] = SimpleQueue()
         self._is_closed = self.may_have_sent = self.has_sent = False
-        # An executor would wait for its thread at exit.
-        threading.Thread(target=self._run, name="paxos_rsm beat sender", daemon=True).start()
+        Thread(target=self._run, name="paxos_rsm beat sender", daemon=True).start()
 
     def close(self) -> None:
         self._is_closed = True

@@ -160,7 +160,6 @@ class AsyncLock(Contender[LockState]):
         """Releases the caller's hold. After Unavailable or UnknownOutcome, the client keeps trying to delete the key.
 
         With ``token``, any thread or task releases exactly the hold of this object that has this fencing token.
-
         Otherwise, a caller without a hold may release the object's only plain ``acquire``, but never a block. It gets
         InvalidArgument if its own attempt has failed, if it has already released and callers have competed, or if it
         could mean a lost hold as well as a live one. In the last case, all holds end once each has had a release.
