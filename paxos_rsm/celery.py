@@ -169,17 +169,17 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
         """Records a run and sends its task. If the broker fails, the run stays due."""
         self._record(entry)
         self._sender.may_have_sent, self._sender.has_sent = self.app.conf.task_always_eager, False
-        self._sending, self._failure = entry, None
+        self._sending = entry
         super().apply_entry(entry, producer=producer)
-        self._sending = None
-        if _is_outage(self._failure):
+        failure, self._failure, self._sending = self._failure, None, None
+        if _is_outage(failure):
             self._sender.close()
             if not self._sender.has_sent:
                 self._record(entry, entry.last_run_at)
             # Moves the entry to the end, so that it cannot block the others if the broker refuses only this one.
             self.schedule[entry.name] = self.schedule.pop(entry.name)
-            raise OperationalError(f"cannot send {entry.name}: {self._failure!r}")
-        if self._failure:
+            raise OperationalError(f"cannot send {entry.name}: {failure!r}")
+        if failure:
             log.error("skipping a run of %s, because its task cannot be sent", entry.name)
 
     def apply_async(self, entry: beat.ScheduleEntry, *args: Any, **kwargs: Any) -> object:

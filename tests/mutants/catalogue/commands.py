@@ -28,8 +28,8 @@ COMMANDS = (
     Mutant(
         name="command-outlives-its-lock",
         at="cli.data.lock:_run_holding",
-        old="held.guard(run_command(command, environment, held.lease))",
-        new="run_command(command, environment, held.lease)",
+        old="held.guard(run_command(command, environment, held.lease, grace_s))",
+        new="run_command(command, environment, held.lease, grace_s)",
         rule="a lock has one holder",
         why="the command of `lock` continues after the lock is lost",
         tests=("tests/unit/cli/data/test_lock.py::test_losing_the_lock_ends_the_command_with_one_message",),
