@@ -22,7 +22,6 @@ from weakref import WeakKeyDictionary, WeakValueDictionary, ref
 from paxos_rsm.client.blocks import Block
 from paxos_rsm.client.coordination.hold import HoldDriver
 from paxos_rsm.errors import InvalidArgument
-from paxos_rsm.util.forks import this_process
 
 ANCESTORS_MAX = 16
 """Number of callers that a context remembers, so that a chain of tasks does not grow without end."""
@@ -163,7 +162,6 @@ class HoldOwners:
 
     def shown(self) -> HoldDriver | None:
         """Returns the hold that the caller sees: its own, the one it saw last, or the oldest. It may have ended."""
-        this_process()  # detects a fork
         if (attempts := self.inherited()) is not None:
             if (hold := _admitted_or_first(list(attempts)[::-1])) is not None:
                 return hold
