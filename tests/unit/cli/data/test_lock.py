@@ -42,7 +42,7 @@ def test_a_failed_release_keeps_the_exit_code_of_the_command(start, monkeypatch,
     """The command stops two of three servers, so the key of the lock cannot be deleted."""
     server, *others = start(3)
 
-    async def run_command(command, environment, lease):
+    async def run_command(command, environment, lease, grace_s):
         for other in others:
             await other.server.stop()
         return 7
@@ -92,7 +92,7 @@ def runs(monkeypatch):
     """
     started = []
 
-    async def run_command(command, environment, lease):
+    async def run_command(command, environment, lease, grace_s):
         started.append(command[0])
         if command[0] == "missing":
             raise FileNotFoundError(2, "No such file or directory")
