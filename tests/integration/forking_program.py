@@ -65,7 +65,8 @@ def undisturbed(client):
     streams = core.session, core.keep_alives, core.watches
     calls = [each._call for each in streams]
     yield
-    assert [each._call for each in streams] == calls
+    # A stream may open meanwhile, as for the first renewal of a lease.
+    assert all(each._call is call for each, call in zip(streams, calls, strict=True) if call is not None)
 
 
 def everything_from_before():
