@@ -13,7 +13,8 @@ So the leader also waits until the rules are needed (:data:`RULES_MARGIN_BYTES`)
 while every member is connected and supports that (:data:`QUOTA_LEVEL`).
 
 A cluster that is founded empty and without a retention gets rules at once, because they record that it may halve its
-history. They say ``HALVE_LATER``, which release 0.2.0 applies alike, until ``HALVE`` is needed (:data:`HALVE_LEVEL`).
+history. They say ``HALVE_LATER``, which release 0.2.0 applies alike, until the store nears its quota. Then the leader
+chooses the newest rule for halving that all members support (:data:`HALVING_LEVELS`).
 """
 
 import asyncio
@@ -28,7 +29,15 @@ from paxos_rsm.errors import PaxosRsmError
 from paxos_rsm.etcd.autocompaction import AutoCompaction, CompactionMode, parse_retention
 from paxos_rsm.etcd.default_quota import default_quota_bytes
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import HALVE, HALVE_LATER, Compact, KvError, SetQuota, SetRules
+from paxos_rsm.machines.kv.types import (
+    HALVE,
+    HALVE_LATER,
+    HALVE_ON_WRITE,
+    Compact,
+    KvError,
+    SetQuota,
+    SetRules,
+)
 from paxos_rsm.machines.kv.validation import TXN_OPS_MAX
 from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.util.heap import return_free_memory
@@ -42,8 +51,8 @@ QUOTA_LEVEL = 1
 """Protocol level (core/transport/handshake.py) from which servers support SetQuota."""
 RULES_LEVEL = 6
 """Protocol level from which servers support SetRules."""
-HALVE_LEVEL = 7
-"""Protocol level from which servers support HALVE."""
+HALVING_LEVELS = {HALVE_ON_WRITE: 8, HALVE: 7}
+"""Protocol level from which servers support each rule for halving, the newest first."""
 RULES_MARGIN_BYTES = 512 * 2**20
 """Bytes left in the quota below which the rules begin. The margin gives a member that is down time to return."""
 
@@ -65,7 +74,7 @@ RETURN_BYTES_MIN = 16 * 2**20
 
 def required_level(rules: SetRules) -> int:
     """Returns the protocol level that a server needs to apply these rules."""
-    return HALVE_LEVEL if rules.kept_revisions == HALVE else RULES_LEVEL
+    return HALVING_LEVELS.get(rules.kept_revisions, RULES_LEVEL)
 
 
 class Housekeeping:
@@ -237,15 +246,15 @@ class Housekeeping:
         )
 
     def _halving(self) -> int:
-        """Returns HALVE, HALVE_LATER, or 0 for a store that does not halve its history."""
+        """Returns one of the HALVE constants, or 0 for a store that does not halve its history."""
         machine = self._machine
         begins = self._is_new() and not self._is_restored and self._wanted_quota_bytes() > 0
         if self._has_retention_setting or not (begins or machine.halves_history):
             return 0
-        if machine.rules is not None and machine.rules.kept_revisions == HALVE:
-            return HALVE
-        is_due = self._is_near_quota() and self._replica.peers.least_level_seen() >= HALVE_LEVEL
-        return HALVE if is_due else HALVE_LATER
+        level = required_level(machine.rules or NO_RULES)
+        if level > RULES_LEVEL or self._is_near_quota():
+            level = max(level, self._replica.peers.least_level_seen())
+        return next((rule for rule, needed in HALVING_LEVELS.items() if level >= needed), HALVE_LATER)
 
     def _is_near_quota(self) -> bool:
         return 0 < self._wanted_quota_bytes() < self._machine.state_bytes + RULES_MARGIN_BYTES

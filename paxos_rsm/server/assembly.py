@@ -6,6 +6,7 @@ import random
 import secrets
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import TypeAlias
 
 from paxos_rsm.config import ServerConfig, Tuning
@@ -30,6 +31,7 @@ from paxos_rsm.etcd.housekeeping import required_level
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.server.bootstrap.joining import check_founder, first_members
+from paxos_rsm.server.format_mark import mark_if_needed
 from paxos_rsm.server.tls_setup import peer_tls
 from paxos_rsm.util.logging import waiting_for
 from paxos_rsm.util.steady_clock import HAS_STEADY_CLOCK
@@ -71,6 +73,8 @@ async def make_replica(
     """Returns the replica, not started yet. Raises ConfigError, StorageError, MachineFailed or RefusedByCluster."""
     node = await _make_node(config.tuning, directory, machine)
     check_founder(config, directory, node.configuration)
+    if isinstance(machine, KeyValueMachine):
+        directory.log.before_append = partial(mark_if_needed, directory, machine)
     identity = directory.identity
     me = Member(identity.incarnation, identity.member_id, config.name, config.peer_url, config.client_urls)
     founders = list(config.member_ids.values()) if config.joined_ids is None else ()

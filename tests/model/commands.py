@@ -15,6 +15,7 @@ from paxos_rsm.machines.kv.reserve import COMPACTOR_KEY
 from paxos_rsm.machines.kv.types import (
     HALVE,
     HALVE_LATER,
+    HALVE_ON_WRITE,
     Compact,
     CompareTarget,
     DeleteRange,
@@ -156,7 +157,7 @@ def rules(random):
         random.choice([0, 1, 1500, 1500, 3000, 6000]),
         random.choice([0, 700, 5500, 12_000]),
         random.choice([1, 3, 4, 128, 1000]),
-        random.choice([0, 0, HALVE_LATER, 1, 4, HALVE, HALVE]),
+        random.choice([0, 0, HALVE_LATER, 1, 4, HALVE, HALVE_ON_WRITE, HALVE_ON_WRITE]),
         random.choice([0, 0, 2, 5, 1000]),
     )
 

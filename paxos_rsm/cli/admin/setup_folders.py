@@ -27,12 +27,6 @@ SETTINGS = """\
 # BEGIN paxos-rsm setup: install.sh replaces these lines.
 {}# END paxos-rsm setup. Your own settings go below; they stay, and win. After a change, restart the service.
 """
-RETENTION = """
-# History to keep. Deleted keys can be brought back only that far, but without a limit old versions fill the quota.
-PAXOS_RSM_AUTO_COMPACTION_MODE=revision
-PAXOS_RSM_AUTO_COMPACTION_RETENTION=500000
-"""
-"""Stands outside the replaced lines, so a server that has settings already keeps its history."""
 
 
 @dataclass(frozen=True)
@@ -77,7 +71,7 @@ def write_folders(directory: Path, plan: ClusterPlan, days: int) -> None:
         issue(certificates, user, (), days)
 
     for name in plan.machines:
-        settings = SETTINGS.format(_assignments(_server_settings(plan, name))) + RETENTION
+        settings = SETTINGS.format(_assignments(_server_settings(plan, name)))
         _write_folder(directory / name, ("paxos-rsm.service",), {"paxos-rsm.default": settings})
         if plan.package:
             shutil.rmtree(directory / name / "package", ignore_errors=True)

@@ -23,6 +23,7 @@ identity are in place (:meth:`DataDirectory.check`). Otherwise it writes nothing
 import contextlib
 import dataclasses
 import os
+import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, cast
@@ -88,6 +89,7 @@ class DataDirectory:
     on_repaired: Callable[[], None] = lambda: None
     """Called when these are durable again, except for the state: the initial one and the snapshots may be lost, too."""
     _has_reported_initial: bool = False
+    _identity_lock: threading.Lock = dataclasses.field(default_factory=threading.Lock)
 
     def __post_init__(self) -> None:
         self.log.on_lost = self.check
@@ -166,14 +168,20 @@ class DataDirectory:
             return None
         return read_initial(self.files, self.path, self.identity.restored_from)
 
+    def change_identity(self, **changes: Any) -> None:
+        """Changes fields of the identity durably. Any thread may call this. Raises OSError."""
+        with self._identity_lock:
+            identity = dataclasses.replace(self.identity, **changes)
+            write_identity(self.files, self.path, identity)
+            self.identity = identity
+
     def mark_refused(self, why: str) -> None:
         """Records durably that a peer has refused this directory as a copy. Raises LogIOError and DiskFull.
 
         That peer may be the only one that can tell, and may be down at the next start.
         """
-        self.identity = dataclasses.replace(self.identity, refusal=why)
         try:
-            write_identity(self.files, self.path, self.identity)
+            self.change_identity(refusal=why)
         except OSError as error:
             raise storage_error(error, f"recording the refusal in {self.path}") from error
 

@@ -23,12 +23,14 @@ from paxos_rsm.settings.definitions import ServerConfig
 from paxos_rsm.util.structs import record
 
 FORMAT_VERSION = 2
-"""Version of the data directory. Increase it with every change that older versions would misread.
+"""Version of a new data directory.
 
 1: the log is never compacted, and records have their content in the payload. 2: snapshots, ``start``, records of
 version 2.
 """
-_READABLE = (1, FORMAT_VERSION)
+MARKED_FORMAT_VERSION = 3
+"""Version of a directory whose log releases before 0.4.0 would misread (``server/format_mark.py``)."""
+_READABLE = (1, FORMAT_VERSION, MARKED_FORMAT_VERSION)
 
 ANCESTORS_MAX = 6
 """Maximum length of the ancestors of a cluster. They must fit into the head of a backup."""
@@ -75,7 +77,7 @@ class Identity:
             self,
             boot_count=self.boot_count + 1,
             boots=(*self.boots, boot)[-BOOTS_MAX:],
-            format_version=FORMAT_VERSION,
+            format_version=max(self.format_version, FORMAT_VERSION),
             hold_us=max(hold_us, self.hold_us),
         )
 
@@ -140,7 +142,7 @@ def read_identity(files: FileSystem, directory: str, name: str = IDENTITY_NAME) 
     if message.format_version not in _READABLE:
         raise IdentityMismatch(
             f"the data directory {directory} has format {message.format_version}, but this version of paxos_rsm only "
-            f"knows formats up to {FORMAT_VERSION}. Start the version of paxos_rsm that wrote it, or a newer one"
+            f"knows formats up to {max(_READABLE)}. Start the version of paxos_rsm that wrote it, or a newer one"
         )
     numbers = (message.incarnation, message.cluster_id, message.member_id)
     if not all(0 < number <= _NUMBER_MAX for number in numbers) or message.boot_count > _NUMBER_MAX:

@@ -45,13 +45,13 @@ from paxos_rsm.util.structs import mutable, record
 PROTOCOL_VERSIONS = (1,)
 """Versions of the peer protocol that this code supports."""
 
-LEVEL = 7
+LEVEL = 8
 """Extensions of the protocol that this code supports. Each level includes those below it. Level 1: the message
 StateDigest, and the command that sets the quota of the key-value store. Level 2: users of frames, and access control.
 Level 3: TimerRequest and TimerReply. Level 4: alarms that people set. Level 5: rules that make the commands of objects
 independent of the process, and marks of colliding leases. Level 6: the command that sets the rules of the
-key-value store. Level 7: a full store that halves its history. A server uses an extension only if all servers concerned
-support it."""
+key-value store. Level 7: a full store that halves its history. Level 8: only writes halve it. A server uses an
+extension only if all servers concerned support it."""
 
 LEVEL_OF: Mapping[type, int] = MappingProxyType(
     {StateDigest: 1, TimerRequest: 3, TimerReply: 3, ReplaceMember: 5, BeginStrict: 5}

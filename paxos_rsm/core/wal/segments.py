@@ -97,6 +97,8 @@ class SegmentLog:
         """Number of the segment of the last try to rewrite the log."""
         self.on_lost: Callable[[], None] = self.repair
         """Called by :meth:`append` if it misses a file. It must call :meth:`repair` if there are lost files."""
+        self.before_append: Callable[[Sequence[Write]], None] = lambda writes: None
+        """Called with each group before it is written, and again if it finds the disk full."""
         self.pause: Callable[[], object] = lambda: None
         """Gives a program that is deleting the whole data directory the time to finish."""
         self.blocked_by = ""
@@ -182,6 +184,7 @@ class SegmentLog:
                 self.on_lost()
             self._kept.add(writes)
             try:
+                self._with_space(partial(self.before_append, writes))
                 self._append_group(writes, rows)
             except FileNotFoundError:
                 self._is_cut_short = True

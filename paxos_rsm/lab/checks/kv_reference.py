@@ -5,6 +5,7 @@ store. ``tests/model`` compares the two on drawn commands, and ``tests/etcd`` ru
 """
 
 from collections.abc import Iterable, Iterator
+from copy import copy
 from operator import eq, gt, lt, ne
 from typing import Any, NamedTuple
 
@@ -87,6 +88,8 @@ class KvReference:
 
     def execute(self, command: t.Command) -> t.Result:
         try:
+            if self._has_rule(t.HALVE_ON_WRITE) and self._is_full() and self._would_add(command):
+                self._halve()
             result = self._command(command)
         except _Refused as refused:
             return refused.error
@@ -113,7 +116,11 @@ class KvReference:
         if isinstance(command, t.Compact):
             announced = self.at(b"compact_rev_key", self.revision)
             is_announced = announced is not None and announced.value == str(command.revision).encode()
-            if is_announced and self._halves() and command.revision <= self.compacted:
+            if (
+                is_announced
+                and self._has_rule(t.HALVE, t.HALVE_ON_WRITE)
+                and command.revision <= self.compacted
+            ):
                 return t.CompactResult(self.revision)
             return self._compact(command.revision)
         if isinstance(command, t.SetQuota):
@@ -180,6 +187,8 @@ class KvReference:
         may_grow = any(isinstance(each, t.Put | t.LeaseGrant) for each in _all_operations(command))
         if not may_grow or not self._is_full():
             return 0
+        if self._has_rule(t.HALVE_ON_WRITE) and self._live_bytes() < self.quota:
+            return 0
         full = _Refused(RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
         if self.rules is None or isinstance(command, t.LeaseGrant):
             raise full
@@ -194,17 +203,33 @@ class KvReference:
             raise full
         return taken
 
-    def _halves(self) -> bool:
-        """Whether the retention rule halves the history whenever the store is full."""
-        return self.rules is not None and self.rules.kept_revisions == t.HALVE
+    def _has_rule(self, *rules: int) -> bool:
+        return self.rules is not None and self.rules.kept_revisions in rules
+
+    def _live_bytes(self) -> int:
+        compacted = copy(self)
+        compacted.compacted = self.revision
+        return compacted.state_bytes()
+
+    def _would_add(self, command: t.Command) -> bool:
+        """Whether the command adds a value or a lease to a copy of this store that has no quota."""
+        trial = copy(self)
+        trial.quota, trial.events, trial.ended, trial.leases = 0, [], [], dict(self.leases)
+        trial._versions = {key: [*versions] for key, versions in self._versions.items()}
+        trial.execute(command)
+        return len(trial.leases) > len(self.leases) or any(each.version for each in trial.events)
+
+    def _halve(self) -> None:
+        while self._is_full() and self._has_old_versions():
+            self._compact(self.revision - (self.revision - max(self.compacted, 1)) // 2)
 
     def _has_old_versions(self) -> bool:
         return any(each.version != 1 and each.mod_revision > self.compacted for each in self.events)
 
     def _drop_expired(self) -> None:
         """Compacts a full store as far as its retention rule allows."""
-        while self._halves() and self._is_full() and self._has_old_versions():
-            self._compact(self.revision - (self.revision - max(self.compacted, 1)) // 2)
+        if self._has_rule(t.HALVE):
+            self._halve()
         if self.rules is None or not self._is_full():
             return
         kept, expired = self.rules.kept_revisions, self.rules.expired_revision

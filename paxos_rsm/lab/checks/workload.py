@@ -118,7 +118,8 @@ class KvWorkload:
         """Draws unique rules for the store. The quota holds some dozens of versions, and the reserve a few more."""
         quota_bytes = rnd.choice((5_000, 10_000, 20_000, 1_000_000)) + client
         kept, expired = rnd.randint(1, 40), max(0, self._revision - rnd.randint(0, 20))
-        retention = rnd.choice(((0, 0), (kept if kept <= 25 else t.HALVE, 0), (0, expired)))
+        halving = t.HALVE if kept <= 30 else t.HALVE_ON_WRITE
+        retention = rnd.choice(((0, 0), (kept if kept <= 25 else halving, 0), (0, expired)))
         return encode_command(t.SetRules(quota_bytes, 6_000 + number, rnd.choice((1, 3, 4, 128)), *retention))
 
     def _lease_command(self, rnd: Random, draw: float) -> t.LeaseGrant | t.LeaseKeepAlive | t.LeaseRevoke:

@@ -67,31 +67,22 @@ class ChangeLog:
             ]
         return records
 
-    def begin_deletion(self, keys: list[bytes], revision: int) -> None:
+    def begin_deletion(self, keys: list[bytes], revision: int, freed_bytes: int) -> None:
         """Appends the deletion of many keys, without creating its records. There can be only one at a time."""
         self.deletion = LargeDeletion(self.end, keys, deletion(b"", revision))
         self.records += repeat(self.deletion.blank, len(keys))
-        self.freed += repeat(0, len(keys))
+        self.freed += repeat(0, len(keys) - 1)
+        self.freed.append(freed_bytes)  # for all its records, because no compaction splits a revision
 
     def is_blank(self, at: int) -> bool:
         """Whether the record of key number ``at`` of the large deletion is not created yet."""
         large = self.deletion
         return large is not None and self.records[large.start + at - self._dropped] is large.blank
 
-    def blank_keys(self) -> list[bytes]:
-        """Returns the keys of the large deletion whose records are not created yet."""
-        large = self.deletion
-        if large is None:
-            return []
-        start, blank = large.start - self._dropped, large.blank
-        records = self.records[start : start + len(large.keys)]
-        return [key for key, record in zip(large.keys, records, strict=True) if record is blank]
-
-    def complete(self, at: int, record: Record, freed: int) -> None:
+    def complete(self, at: int, record: Record) -> None:
         """Sets the record of key number ``at`` of the large deletion."""
         if self.deletion is not None:
-            index = self.deletion.start + at - self._dropped
-            self.records[index], self.freed[index] = record, freed
+            self.records[self.deletion.start + at - self._dropped] = record
 
     def after(self, revision: int) -> int:
         """Returns the position of the first change after a revision."""

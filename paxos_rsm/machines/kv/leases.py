@@ -63,11 +63,14 @@ class Leases:
     def ids(self) -> list[int]:
         return sorted(self._leases)
 
-    def grant(self, lease: int, ttl_s: int) -> GrantedLease | KvError:
+    def grant_error(self, lease: int, ttl_s: int) -> KvError | None:
         if ttl_s > LEASE_TTL_MAX_S:
             return LEASE_TTL_TOO_LARGE
-        if lease in self._leases:
-            return LEASE_EXISTS
+        return LEASE_EXISTS if lease in self._leases else None
+
+    def grant(self, lease: int, ttl_s: int) -> GrantedLease | KvError:
+        if (error := self.grant_error(lease, ttl_s)) is not None:
+            return error
         granted = self._leases[lease] = GrantedLease(lease, max(ttl_s, LEASE_TTL_MIN_S), 0)
         self._arm(granted)
         return granted

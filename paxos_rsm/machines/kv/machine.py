@@ -22,7 +22,7 @@ from paxos_rsm.machines.kv.records import Record
 from paxos_rsm.machines.kv.reserve import bytes_from_reserve, is_of_compactor
 from paxos_rsm.machines.kv.running_hash import RunningHash
 from paxos_rsm.machines.kv.store import MultiVersionStore, OperationCounts
-from paxos_rsm.machines.kv.txn import begin_txn, execute_txn
+from paxos_rsm.machines.kv.txn import begin_txn, execute_txn, will_put
 from paxos_rsm.machines.kv.types import (
     AccessResult,
     Command,
@@ -128,7 +128,12 @@ class KeyValueMachine:
     @property
     def is_over_quota(self) -> bool:
         """Whether puts are refused with NO_SPACE, except for those that the reserve allows."""
-        return self._store.free_bytes <= 0
+        store = self._store
+        return store.free_bytes <= 0 and not (store.halves and store.free_bytes + store.old_bytes() > 0)
+
+    def discardable_bytes(self) -> int:
+        """Returns the size of the history that will make way for writes."""
+        return self.old_bytes() if self.halves_history and not self.is_over_quota else 0
 
     @property
     def rules(self) -> t.SetRules | None:
@@ -138,7 +143,7 @@ class KeyValueMachine:
     @property
     def halves_history(self) -> bool:
         """Whether the store discards old history instead of becoming full, or will do so near its quota."""
-        return self.rules is not None and self.rules.kept_revisions in (t.HALVE, t.HALVE_LATER)
+        return self._store.halves or (self.rules is not None and self.rules.kept_revisions == t.HALVE_LATER)
 
     @property
     def txn_ops_max(self) -> int:
@@ -236,11 +241,24 @@ class KeyValueMachine:
                 return error
         if self.alarms and (error := self._alarm_refusal(command)) is not None:
             return error
+        if needs_reserve and store.halves:  # under HALVE, a full store has no old versions
+            if self._takes_space(command):
+                self._force_compaction(store.halved_revision())
+            needs_reserve = self.is_over_quota
         # The reserve comes after the permissions, because its answer tells whether keys exist.
         result = self._run_on_reserve(command) if needs_reserve else self._run(command, caller)
         if store.free_bytes <= 0:
             self._drop_expired()
         return result
+
+    def _takes_space(self, command: Command) -> bool:
+        """Whether a command would add a value or a lease. One that fails anyway must not cost any history."""
+        store = self._store
+        if isinstance(command, t.LeaseGrant):
+            return store.leases.grant_error(command.id, command.ttl_s) is None
+        if isinstance(command, Txn):
+            return will_put(store, command)
+        return isinstance(command, Put) and store.put_error(command) is None
 
     def _run_on_reserve(self, command: Command) -> Result:
         """Executes a write in a full store if the reserve allows it, and charges the reserve."""
@@ -254,9 +272,10 @@ class KeyValueMachine:
 
     def _drop_expired(self) -> None:
         """Compacts the history that is beyond the retention. Call it whenever a change leaves the store full."""
-        store = self._store
-        while store.free_bytes <= 0 and max(store.compacted_revision, 1) < store.expired_revision:
-            revision = store.expired_revision
+        self._force_compaction(self._store.expired_revision)
+
+    def _force_compaction(self, revision: int) -> None:
+        if revision > max(self.compacted_revision, 1):
             self._run(t.Compact(revision), None)
             self.forced_compaction = revision
 

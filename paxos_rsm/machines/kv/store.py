@@ -55,6 +55,7 @@ from paxos_rsm.machines.kv.types import (
     COMPACTED,
     FUTURE_REVISION,
     HALVE,
+    HALVE_ON_WRITE,
     KEY_NOT_FOUND,
     LEASE_NOT_FOUND,
     Compact,
@@ -245,24 +246,25 @@ class MultiVersionStore:
     def _delete(self, keys: list[bytes], revision: int) -> None:
         """Deletes existing keys, which must be in order."""
         self.revision = revision
-        self.free_bytes -= sum(map(len, keys)) + RECORD_BYTES * len(keys)
-        log = self.log
+        deletion_bytes = sum(map(len, keys)) + RECORD_BYTES * len(keys)
+        self.free_bytes -= deletion_bytes
+        log, newest = self.log, self._newest
         if len(keys) > self.deleted_at_once_max:
             if log.deletion is not None:  # an earlier large deletion
                 self._settle_next(len(log.deletion.keys))
             self._live, self._dead = move_all(keys, self._live, self._dead)
-            log.begin_deletion(keys, revision)
+            value_bytes = sum([len(newest[key][VALUE]) for key in keys])
+            log.begin_deletion(keys, revision, 2 * deletion_bytes + value_bytes)
             self._settled = 0
             return
         for key in keys:
             self._live.remove(key)
-            record, freed = self._record_deletion(key, revision)
-            log.records.append(record)
-            log.freed.append(freed)
+            log.freed.append(2 * (len(key) + RECORD_BYTES) + len(newest[key][VALUE]))
+            log.records.append(self._record_deletion(key, revision))
         self._dead.update(keys)
 
-    def _record_deletion(self, key: bytes, revision: int) -> tuple[Record, int]:
-        """Deletes a key. Returns the record of the deletion, and the bytes that a compaction at its revision frees."""
+    def _record_deletion(self, key: bytes, revision: int) -> Record:
+        """Deletes a key. Returns the record of the deletion."""
         old, record = self._newest.pop(key), deletion(key, revision)
         if old[LEASE]:
             self.leases.detach(old[LEASE], key)
@@ -271,7 +273,7 @@ class MultiVersionStore:
             self._older[key] = [old, record]
         else:
             versions += old, record
-        return record, 2 * (len(key) + RECORD_BYTES) + len(old[VALUE])
+        return record
 
     def _settle(self, key: bytes) -> None:
         """Moves the versions of a key to ``_older``, if a large deletion has deleted it but not yet done so."""
@@ -279,7 +281,7 @@ class MultiVersionStore:
         if large is not None:
             at = bisect_left(large.keys, key)
             if at < len(large.keys) and large.keys[at] == key and self.log.is_blank(at):
-                self.log.complete(at, *self._record_deletion(key, large.blank[MOD]))
+                self.log.complete(at, self._record_deletion(key, large.blank[MOD]))
 
     def _settle_next(self, keys_max: int) -> None:
         """Settles the next ``keys_max`` keys of the large deletion, and ends the deletion after the last one."""
@@ -289,7 +291,7 @@ class MultiVersionStore:
         start, self._settled = self._settled, self._settled + keys_max
         for at, key in enumerate(large.keys[start : self._settled], start):
             if log.is_blank(at):
-                log.complete(at, *self._record_deletion(key, large.blank[MOD]))
+                log.complete(at, self._record_deletion(key, large.blank[MOD]))
         if self._settled >= len(large.keys):
             log.deletion = None
 
@@ -331,11 +333,9 @@ class MultiVersionStore:
 
         The sum is cached, and each call adds the records since the last one, so that writes need not count.
         """
-        freed = self._freed_between(self._old_to, self.log.end)
-        if self.log.deletion is None:
-            self._old_bytes, self._old_to = self._old_bytes + freed, self.log.end
-            return self._old_bytes
-        return self._old_bytes + freed
+        self._old_bytes += self.log.freed_between(self._old_to, self.log.end)
+        self._old_to = self.log.end
+        return self._old_bytes
 
     def set_quota(self, quota_bytes: int) -> None:
         """Sets the maximum size of the state. 0: no limit."""
@@ -356,7 +356,16 @@ class MultiVersionStore:
     @property
     def halves(self) -> bool:
         """Whether a full store discards the older half of its revisions."""
-        return self.rules is not None and self.rules.kept_revisions == HALVE
+        return self.rules is not None and self.rules.kept_revisions in (HALVE, HALVE_ON_WRITE)
+
+    def halved_revision(self) -> int:
+        """Returns where to compact: the history is halved until the store has space, or no old version is left."""
+        revision, start, freed = max(self.compacted_revision, 1), self._tidy_to, 0
+        while self.free_bytes + freed <= 0 and freed < self.old_bytes():
+            revision = (revision + self.revision + 1) // 2
+            end = self.log.after(revision)
+            start, freed = end, freed + self.log.freed_between(start, end)
+        return revision
 
     @property
     def expired_revision(self) -> int:
@@ -364,8 +373,8 @@ class MultiVersionStore:
         rules = self.rules
         if rules is None:
             return 0
-        if self.halves:
-            return (max(self.compacted_revision, 1) + self.revision + 1) // 2 if self.old_bytes() else 0
+        if rules.kept_revisions == HALVE:
+            return self.halved_revision()
         if rules.kept_revisions:
             return self.revision - rules.kept_revisions
         return min(rules.expired_revision, self.revision)
@@ -555,22 +564,13 @@ class MultiVersionStore:
             return FUTURE_REVISION
         self.compacted_revision = revision
         end = self.log.after(revision)
-        freed_bytes = self._freed_between(self._tidy_to, end)
+        freed_bytes = self.log.freed_between(self._tidy_to, end)
         self.free_bytes += freed_bytes
         self._refill(freed_bytes)
         self._tidy_to = end
         self._old_bytes, self._old_to = 0, end
         self.tidy(TIDY_RECORDS)
         return CompactResult(self.revision)
-
-    def _freed_between(self, start: int, end: int) -> int:
-        """Returns the bytes that a compaction of the log between two positions frees."""
-        freed = self.log.freed_between(start, end)
-        if (large := self.log.deletion) is not None and start <= large.start < end:
-            left = self.log.blank_keys()
-            freed += 2 * (sum(map(len, left)) + RECORD_BYTES * len(left))
-            freed += sum([len(self._newest[key][VALUE]) for key in left])
-        return freed
 
     @property
     def is_untidy(self) -> bool:

@@ -82,6 +82,12 @@ def planned_puts(store: MultiVersionStore, txn: Txn) -> list[Put]:
     return [step for step in _plan(store, txn).leaves if isinstance(step, Put)]
 
 
+def will_put(store: MultiVersionStore, txn: Txn) -> bool:
+    """Whether executing the transaction now would write a value."""
+    plan = _plan(store, txn)
+    return any(isinstance(step, Put) for step in plan.leaves) and _error(store, plan) is None
+
+
 def _begin(store: MultiVersionStore, plan: _Plan, keys_left: int) -> tuple[KvTxnResult | LargeTxn, int]:
     """Runs a read-only plan, leaving ranges unread once ``keys_left`` keys are read. Also returns the rest of that."""
     responses: list[Any] = []

@@ -166,9 +166,11 @@ class SetQuota(NamedTuple):
 
 
 HALVE = 2**62
-"""As ``kept_revisions``: a full store discards the older half of its history. Release 0.2.0 keeps all instead."""
+"""As ``kept_revisions``: any change that fills the store halves its history. Only used beside release 0.3."""
 HALVE_LATER = HALVE + 1
-"""As ``kept_revisions``: keeps all, in every release. The leader changes it to HALVE when the store nears its quota."""
+"""As ``kept_revisions``: keeps all, in every release. The leader begins the halving when the store nears its quota."""
+HALVE_ON_WRITE = HALVE + 2
+"""As ``kept_revisions``: a write that finds the store full first discards the older half of the history."""
 
 
 class SetRules(NamedTuple):
@@ -181,7 +183,7 @@ class SetRules(NamedTuple):
     txn_ops_max: int
     """Maximum number of conditions, or of operations in a branch, of a transaction."""
     kept_revisions: int = 0
-    """Number of latest revisions that a full store keeps. 0: all. May also be HALVE or HALVE_LATER."""
+    """Number of latest revisions that a full store keeps. 0: all. May also be one of the HALVE constants."""
     expired_revision: int = 0
     """A revision that is older than the retention. A full store is compacted there. 0: none."""
 

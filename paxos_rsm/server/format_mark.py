@@ -1,0 +1,44 @@
+"""Marks a data directory before its log gets entries that earlier releases would misread. They then refuse it.
+
+They take ``HALVE_ON_WRITE`` for a number of revisions, so their replay would refuse acknowledged writes. A server marks
+before it votes for that rule, so a quorum has the mark when the rule is decided. The formats of objects need no mark,
+because a server stops at an edition that it does not know.
+"""
+
+from collections.abc import Sequence
+
+from paxos_rsm._proto.kv_pb2 import SetRulesRequest
+from paxos_rsm.core.api.identity import SERVER
+from paxos_rsm.core.codec.frames import decode_frame
+from paxos_rsm.core.codec.kv import KvCodec
+from paxos_rsm.core.datadir.directory import DataDirectory
+from paxos_rsm.core.datadir.identity import MARKED_FORMAT_VERSION
+from paxos_rsm.core.paxos.ready import Write, WriteAccepted, WriteDecided
+from paxos_rsm.core.paxos.types import Batch, split_frames
+from paxos_rsm.machines.frames import Frame
+from paxos_rsm.machines.kv.machine import KeyValueMachine
+from paxos_rsm.machines.kv.types import HALVE_ON_WRITE, SetRules
+
+ENCODED_RULE = SetRulesRequest(kept_revisions=HALVE_ON_WRITE).SerializeToString()
+"""Only entries with these bytes are decoded."""
+
+
+def mark_if_needed(directory: DataDirectory, store: KeyValueMachine, writes: Sequence[Write]) -> None:
+    """Runs on the log's thread. The store may also have the rule from a snapshot or a backup. Raises OSError."""
+    if directory.identity.format_version < MARKED_FORMAT_VERSION and (
+        _is_new_rule(store.rules) or any(map(_sets_new_rule, writes))
+    ):
+        directory.change_identity(format_version=MARKED_FORMAT_VERSION)
+
+
+def _is_new_rule(command: object) -> bool:
+    return isinstance(command, SetRules) and command.kept_revisions == HALVE_ON_WRITE
+
+
+def _sets_new_rule(write: Write) -> bool:
+    entry = write.entry if isinstance(write, (WriteAccepted, WriteDecided)) else None
+    if not isinstance(entry, Batch) or ENCODED_RULE not in entry.data:
+        return False
+    frames = map(decode_frame, split_frames(entry.data))
+    own = [frame for frame in frames if isinstance(frame, Frame) and frame.caller == SERVER]
+    return any(_is_new_rule(KvCodec().decode(command)) for frame in own for command in frame.commands)
