@@ -25,7 +25,7 @@ from paxos_rsm.settings.definitions import (
 )
 from paxos_rsm.settings.etcd_flags import EtcdFlag, FlagRefusal
 from paxos_rsm.settings.sources import ETCD_FILE_VARIABLE, RawValue, Sources, read_sources
-from paxos_rsm.settings.values import checked
+from paxos_rsm.settings.values import checked, unit_warnings
 from paxos_rsm.util.text_files import unquoted
 from paxos_rsm.util.units import SWITCHES
 
@@ -79,7 +79,8 @@ def load_config(
     The keys of ``flags`` are field names, or etcd flags such as ``--snapshot-count``. A value of None, () or an empty
     string counts as not set. ``environ`` defaults to ``os.environ``. ``file`` contains TOML, environment variables or
     etcd's YAML, and can also be named by PAXOS_RSM_CONFIG_FILE. ``warn`` is called with a message for each etcd setting
-    that has no effect. ``probe`` is called only if etcd's variables would reconfigure a server that already has data.
+    that has no effect, and for each number that seems to lack its unit.
+    ``probe`` is called only if etcd's variables would reconfigure a server that already has data.
     Raises ConfigError, which names the source of an invalid value.
     """
     sources = read_sources(flags or {}, os.environ if environ is None else environ, file)
@@ -104,6 +105,7 @@ def _merge(sources: Iterable[RawValue]) -> Loaded:
             etcd_only.append((option, raw))
         elif option not in winners:
             winners[option], values[option] = raw, checked(option, raw.value, raw.source)
+            warnings += unit_warnings(option, raw.value, raw.source)
         elif not raw.is_etcds:  # overridden, but it must still be valid
             checked(option, raw.value, raw.source)
         elif not _agrees(option, raw, values[option]):

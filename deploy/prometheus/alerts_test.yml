@@ -11,7 +11,8 @@ tests:
       - {series: 'etcd_server_has_leader{job="paxos", instance="n1"}', values: "1x60"}
       - {series: 'paxos_rsm_voters{job="paxos", instance="n1"}', values: "3x60"}
       - {series: 'paxos_rsm_spare_voters{job="paxos", instance="n1"}', values: "1x60"}
-      - {series: 'etcd_server_leader_changes_seen_total{job="paxos", instance="n1"}', values: "1x60"}
+      - {series: 'etcd_server_leader_changes_seen_total{job="paxos", instance="n1"}', values: "0+1x60"}
+      - {series: 'paxos_rsm_failovers_total{job="paxos", instance="n1"}', values: "1x60"}
       - {series: 'etcd_server_proposals_pending{job="paxos", instance="n1"}', values: "3x60"}
       - {series: 'etcd_server_proposals_committed_total{job="paxos", instance="n1"}', values: "0+1000x60"}
       - {series: 'etcd_server_proposals_applied_total{job="paxos", instance="n1"}', values: "0+1000x60"}
@@ -22,7 +23,7 @@ tests:
       - {series: 'paxos_rsm_disk_full{job="paxos", instance="n1"}', values: "0x60"}
       - {series: 'etcd_mvcc_db_total_size_in_bytes{job="paxos", instance="n1"}', values: "1e9x60"}
       - {series: 'etcd_server_quota_backend_bytes{job="paxos", instance="n1"}', values: "2e9x60"}
-      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="paxos", instance="n2"}', values: "1.9e9x60"}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="paxos", instance="n2"}', values: "2.2e9x60"}
       - {series: 'paxos_rsm_discardable_bytes{job="paxos", instance="n2"}', values: "1e9x60"}
       - {series: 'etcd_server_quota_backend_bytes{job="paxos", instance="n2"}', values: "2e9x60"}
       - {series: 'paxos_rsm_fitting_quota_bytes{job="paxos", instance="n1"}', values: "2e9x60"}

@@ -242,6 +242,9 @@ class StatusResponse(_message.Message):
     CONNECTED_VOTERS_FIELD_NUMBER: _builtins.int
     ALERTS_FIELD_NUMBER: _builtins.int
     AT_MS_FIELD_NUMBER: _builtins.int
+    PHASE1_QUORUM_FIELD_NUMBER: _builtins.int
+    PHASE2_QUORUM_FIELD_NUMBER: _builtins.int
+    CLUSTER_MARKS_FIELD_NUMBER: _builtins.int
     OBJECTS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     name: _builtins.str
@@ -277,6 +280,10 @@ class StatusResponse(_message.Message):
     """voters that it has heard within an election timeout, itself included"""
     at_ms: _builtins.int
     """its clock, in milliseconds since 1970; 0: the server runs an earlier release"""
+    phase1_quorum: _builtins.int
+    """votes that elect a leader; 0: the cluster is forming, or an earlier release"""
+    phase2_quorum: _builtins.int
+    """votes that decide an entry; 0: likewise"""
     @_builtins.property
     def ballot(self) -> _paxos_pb2.Ballot:
         """led or followed"""
@@ -288,6 +295,10 @@ class StatusResponse(_message.Message):
     @_builtins.property
     def alerts(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """critical alerts that follow from this server's own report, as in `Problem.alert`"""
+
+    @_builtins.property
+    def cluster_marks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """low bits of all present and removed incarnations; servers of a cluster share some"""
 
     @_builtins.property
     def objects(self) -> _containers.RepeatedCompositeFieldContainer[Global___ObjectOverview]:
@@ -321,11 +332,14 @@ class StatusResponse(_message.Message):
         connected_voters: _builtins.int = ...,
         alerts: _abc.Iterable[_builtins.str] | None = ...,
         at_ms: _builtins.int = ...,
+        phase1_quorum: _builtins.int = ...,
+        phase2_quorum: _builtins.int = ...,
+        cluster_marks: _abc.Iterable[_builtins.int] | None = ...,
         objects: _abc.Iterable[Global___ObjectOverview] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["ballot", b"ballot"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["alerts", b"alerts", "applied_slot", b"applied_slot", "at_ms", b"at_ms", "ballot", b"ballot", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "compacted_slot", b"compacted_slot", "connected_voters", b"connected_voters", "decided_slot", b"decided_slot", "digest", b"digest", "incarnation", b"incarnation", "leader", b"leader", "leader_age_ms", b"leader_age_ms", "learner", b"learner", "log_bytes", b"log_bytes", "member_id", b"member_id", "members", b"members", "memory_bytes", b"memory_bytes", "name", b"name", "objects", b"objects", "revision", b"revision", "role", b"role", "sessions", b"sessions", "snapshot_slot", b"snapshot_slot", "version", b"version", "voters", b"voters"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["alerts", b"alerts", "applied_slot", b"applied_slot", "at_ms", b"at_ms", "ballot", b"ballot", "boot_count", b"boot_count", "cluster_id", b"cluster_id", "cluster_marks", b"cluster_marks", "compacted_slot", b"compacted_slot", "connected_voters", b"connected_voters", "decided_slot", b"decided_slot", "digest", b"digest", "incarnation", b"incarnation", "leader", b"leader", "leader_age_ms", b"leader_age_ms", "learner", b"learner", "log_bytes", b"log_bytes", "member_id", b"member_id", "members", b"members", "memory_bytes", b"memory_bytes", "name", b"name", "objects", b"objects", "phase1_quorum", b"phase1_quorum", "phase2_quorum", b"phase2_quorum", "revision", b"revision", "role", b"role", "sessions", b"sessions", "snapshot_slot", b"snapshot_slot", "version", b"version", "voters", b"voters"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -512,6 +526,26 @@ class ServerOverview(_message.Message):
         def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
         def WhichOneof(self, oneof_group: _Never) -> None: ...
 
+    @_typing.final
+    class ObjectFormsEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     STATUS_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
     SAMPLES_FIELD_NUMBER: _builtins.int
@@ -560,6 +594,8 @@ class ServerOverview(_message.Message):
     RETENTION_FIELD_NUMBER: _builtins.int
     QUARANTINED_OBJECTS_FIELD_NUMBER: _builtins.int
     OBJECT_MEMORY_BYTES_FIELD_NUMBER: _builtins.int
+    DISCARDABLE_BYTES_FIELD_NUMBER: _builtins.int
+    OBJECT_FORMS_FIELD_NUMBER: _builtins.int
     error: _builtins.str
     """why it does not answer"""
     at_ms: _builtins.int
@@ -590,7 +626,7 @@ class ServerOverview(_message.Message):
     sync_p99_us: _builtins.int
     """99th percentile of the durations of the log's syncs in the last minute"""
     leader_changes: _builtins.int
-    """how often it has seen a new leader in the last minute"""
+    """how often it has seen a new leader in the last minute, without planned transfers"""
     oldest_write_ms: _builtins.int
     """for how long the oldest command of its clients has waited"""
     certificate_file: _builtins.str
@@ -628,6 +664,8 @@ class ServerOverview(_message.Message):
     """its setting with the mode, such as "1h (periodic)"; empty: not set"""
     object_memory_bytes: _builtins.int
     """the limit of the executor; 0: there is none"""
+    discardable_bytes: _builtins.int
+    """the part of `old_bytes` that will make way for writes"""
     @_builtins.property
     def status(self) -> Global___StatusResponse: ...
     @_builtins.property
@@ -663,6 +701,10 @@ class ServerOverview(_message.Message):
     @_builtins.property
     def quarantined_objects(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """the first ones that the caller may read; "": the object of --machine"""
+
+    @_builtins.property
+    def object_forms(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """by object, the hash of this server's class; only what the caller may read"""
 
     def __init__(
         self,
@@ -715,10 +757,12 @@ class ServerOverview(_message.Message):
         retention: _builtins.str = ...,
         quarantined_objects: _abc.Iterable[_builtins.str] | None = ...,
         object_memory_bytes: _builtins.int = ...,
+        discardable_bytes: _builtins.int = ...,
+        object_forms: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["samples", b"samples", "status", b"status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "election_timeout_ms", b"election_timeout_ms", "error", b"error", "executor_restarts", b"executor_restarts", "file_lost_at_ms", b"file_lost_at_ms", "history_limit", b"history_limit", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "memory_limit_bytes", b"memory_limit_bytes", "object_memory_bytes", b"object_memory_bytes", "objects_bytes", b"objects_bytes", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quarantined_objects", b"quarantined_objects", "quota_backend_bytes", b"quota_backend_bytes", "quota_bytes", b"quota_bytes", "read_lease_ms", b"read_lease_ms", "refused", b"refused", "repair_error", b"repair_error", "request_timeout_ms", b"request_timeout_ms", "retention", b"retention", "revision", b"revision", "revocation_list_ends_at_ms", b"revocation_list_ends_at_ms", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "timer_failures", b"timer_failures", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_ms", b"at_ms", "backup_at_ms", b"backup_at_ms", "busy_clients", b"busy_clients", "busy_keys", b"busy_keys", "certificate_ends_at_ms", b"certificate_ends_at_ms", "certificate_file", b"certificate_file", "clock_is_synchronised", b"clock_is_synchronised", "descriptors", b"descriptors", "descriptors_max", b"descriptors_max", "discardable_bytes", b"discardable_bytes", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "divergent", b"divergent", "election_timeout_ms", b"election_timeout_ms", "error", b"error", "executor_restarts", b"executor_restarts", "file_lost_at_ms", b"file_lost_at_ms", "history_limit", b"history_limit", "keys", b"keys", "leader_changes", b"leader_changes", "lease_clients", b"lease_clients", "leases", b"leases", "lost_file", b"lost_file", "memory_limit_bytes", b"memory_limit_bytes", "object_forms", b"object_forms", "object_memory_bytes", b"object_memory_bytes", "objects_bytes", b"objects_bytes", "old_bytes", b"old_bytes", "oldest_write_ms", b"oldest_write_ms", "quarantined_objects", b"quarantined_objects", "quota_backend_bytes", b"quota_backend_bytes", "quota_bytes", b"quota_bytes", "read_lease_ms", b"read_lease_ms", "refused", b"refused", "repair_error", b"repair_error", "request_timeout_ms", b"request_timeout_ms", "retention", b"retention", "revision", b"revision", "revocation_list_ends_at_ms", b"revocation_list_ends_at_ms", "samples", b"samples", "slow_requests", b"slow_requests", "spare_voters", b"spare_voters", "started_at_ms", b"started_at_ms", "state_bytes", b"state_bytes", "status", b"status", "sync_p99_us", b"sync_p99_us", "timer_failures", b"timer_failures", "voters", b"voters", "watches", b"watches"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -12,10 +12,10 @@ import random
 import socket
 import sys
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, TypeVar, cast
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, TypeVar, cast
 
-from paxos_rsm.cli.failures import BadConnection, Failure, plain_reason
+from paxos_rsm.cli.failures import BadConnection, Failure
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.errors import ClientError, DeadlineExceeded, Unavailable, UnknownOutcome
 from paxos_rsm.util.addresses import host_and_port, parse_address, socket_path
@@ -24,7 +24,7 @@ from paxos_rsm.wire.unix_sockets import short_path
 if TYPE_CHECKING:
     import ssl
 
-    from paxos_rsm.client import AsyncClient, MemberStatus
+    from paxos_rsm.client import AsyncClient
 
 T = TypeVar("T")
 OnConnection = Callable[[str, socket.socket], None]
@@ -150,91 +150,6 @@ def run(settings: GlobalOptions, work: "Callable[[AsyncClient], Awaitable[T]]") 
     return asyncio.run(main())
 
 
-DIFFERENT_CLUSTERS_REMEDY = (
-    "Correct --endpoints. If these servers are meant to be one cluster, back up the one whose data you need, and "
-    "restore that file on all of them with the same --initial-cluster (`paxos-rsm snapshot save`, `snapshot restore`)"
-)
-
-
-def different_clusters(rows: "Iterable[MemberStatus]") -> str:
-    """Returns a message that lists the endpoints of each cluster, or "" if all that answer belong to one.
-
-    Clusters that were founded with the same settings have the same ids. Their members differ in their incarnations.
-    """
-
-    def same_cluster(one: "MemberStatus", other: "MemberStatus") -> bool:
-        is_duplicate = one.member_id == other.member_id and one.incarnation != other.incarnation
-        return one.cluster_id == other.cluster_id and not is_duplicate
-
-    clusters: list[list[MemberStatus]] = []
-    for row in (each for each in rows if not each.error):
-        for cluster in clusters:
-            if all(same_cluster(row, each) for each in cluster):
-                cluster.append(row)
-                break
-        else:
-            clusters.append([row])
-    if len(clusters) < 2:
-        return ""
-    listing = [f"{', '.join(row.endpoint for row in each)} (id {each[0].cluster_id:x})" for each in clusters]
-    return f"the endpoints belong to {len(clusters)} different clusters, which share no data: {'; '.join(listing)}"
-
-
-HIDDEN_MEMBERS = "the servers name the members only to a user who is logged in"
-
-
-class VoterCount(NamedTuple):
-    answering: int
-    """Voters that answer this machine. Of hidden voters, those that a server hears."""
-    total: int
-    hidden: int
-    """Voters that have no row, because the servers name the members only to users."""
-
-    def __str__(self) -> str:
-        return f"{self.answering} of {self.total} members answer{'s' * (self.answering == 1)}"
-
-
-def _awaits_founders(rows: "Sequence[MemberStatus]") -> bool:
-    """Whether a new cluster cannot form because one of its initial members does not answer.
-
-    Two other kinds of server also report the role ``forming``. One has lost its snapshot, so its applied slot is below
-    its compacted slot. The other is joining a cluster, and lists no member but itself.
-    """
-    return any(row.error and row.member_id for row in rows) and all(
-        row.role == "forming" and row.applied_slot >= row.compacted_slot for row in rows if not row.error
-    )
-
-
-def count_voters(rows: "Sequence[MemberStatus]") -> VoterCount:
-    """Counts the voters. If no server lists the members, each unreachable endpoint is assumed to be a voter."""
-    has_member_list = _awaits_founders(rows) or any(row.voters and not row.hides_members for row in rows)
-    voters = [row for row in rows if not row.learner and (row.member_id or not has_member_list)]
-    answering = sum(not row.error for row in voters)
-    # The server that hears most voters is right: the others may be cut off.
-    best = max((row for row in rows if row.hides_members), key=lambda row: row.connected_voters, default=None)
-    if best is None or best.voters <= len(voters):
-        return VoterCount(answering, len(voters), 0)
-    hidden = best.voters - len(voters)
-    return VoterCount(max(answering, min(best.connected_voters, answering + hidden)), best.voters, hidden)
-
-
-def missing_quorum(rows: "Sequence[MemberStatus]") -> str:
-    """Returns a message with the number of members that answer and are needed, or "" if a quorum answers."""
-    count = count_voters(rows)
-    is_forming = count.answering > 0 and _awaits_founders(rows)
-    needed = count.total if is_forming else count.total // 2 + 1
-    if count.answering >= needed or not count.total:
-        return ""
-    absent = [
-        f"{' at '.join(filter(None, (row.name, row.endpoint)))}: {plain_reason(row.error)}"
-        for row in rows
-        if row.error and not row.learner
-    ]
-    absent += [HIDDEN_MEMBERS] if count.hidden else []
-    purpose = " to form the cluster" if is_forming else ""
-    return f"there is no quorum: {count}, and {needed} are needed{purpose} ({'; '.join(absent)})"
-
-
 async def _with_quorum_details(
     error: ClientError, client: "AsyncClient", settings: GlobalOptions
 ) -> Exception:
@@ -245,5 +160,7 @@ async def _with_quorum_details(
         rows = await client.status(timeout_s=min(settings.dial_timeout_s, settings.command_timeout_s))
     except ClientError:
         return error
+    from paxos_rsm.cli.assessment import missing_quorum
+
     missing = missing_quorum(rows)
     return Failure(f"{missing}. {error}") if missing else error

@@ -459,6 +459,8 @@ def _declaration(
     more.setdefault("show_default", bool(more.get("default")))
     if type is None:
         more["is_flag"] = True
+    elif isinstance(type, Parsed) and type.name == DURATION.name:
+        help = help.replace(".", " (in seconds, or with a unit).", 1)
     return words, {"type": type, "metavar": value, "help": help, **more}
 
 

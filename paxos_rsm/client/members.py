@@ -110,6 +110,12 @@ class MemberStatus:
     """Number of voters that the member has heard from recently, including itself."""
     hides_members: bool = False
     """Whether the other members are hidden, because access control is on and this client is not logged in."""
+    phase1_quorum: int = 0
+    """Number of votes that elect a leader; 0 while the cluster is forming, or before release 0.4.0."""
+    phase2_quorum: int = 0
+    """Number of votes that commit a write; 0 in the same cases."""
+    cluster_marks: tuple[int, ...] = ()
+    """Random numbers, of which the servers of one cluster share at least one. Empty in the same cases."""
 
 
 class Moved(NamedTuple):

@@ -140,7 +140,7 @@ class ServerOverview:
     slow_requests: tuple[SlowRequest, ...] = ()
     """Recent slow requests, newest first."""
     leader_changes: int = 0
-    """Number of leader changes that the server saw in the last minute."""
+    """Number of unplanned leader changes that the server saw in the last minute."""
     oldest_write_ms: int = 0
     """Milliseconds that the oldest pending client command has been waiting."""
     certificate_file: str = ""

@@ -41,6 +41,7 @@ from paxos_rsm.settings.checks import (
     ports_of,
     url_address,
 )
+from paxos_rsm.util import units
 from paxos_rsm.util.addresses import is_secure, parse_host_address, socket_path
 from paxos_rsm.util.home import with_home
 from paxos_rsm.util.structs import record
@@ -89,31 +90,31 @@ tls_switch = partial(switch, tls=True)
 class Tuning:
     """Times, sizes and limits, which should be the same on all members. The defaults suit members in one region."""
 
-    tick_ms: int = number(25, 1, 1_000, "milliseconds per tick of the protocol's clock")
+    tick_ms: int = number(25, 1, 1_000, "time per tick of the protocol's clock")
     heartbeat_ms: int = number(
         50,
         1,
         10_000,
-        "milliseconds between heartbeats; the interval may double while the cluster has a leader",
+        "time between heartbeats; the interval may double while the cluster has a leader",
         "heartbeat-interval",
     )
     election_timeout_ms: int = number(
         500,
         10,
         50_000,
-        "milliseconds without a heartbeat from the leader before an election; longer on high-latency links",
+        "time without a heartbeat from the leader before an election; longer on high-latency links",
         "election-timeout",
     )
     request_bytes_max: int = number(
-        1_572_864, KIB, 64 * MIB, "maximum size of a client's request in bytes", "max-request-bytes"
+        1_572_864, KIB, 64 * MIB, "maximum size of a client's request", "max-request-bytes"
     )
     entry_bytes_max: int = number(
         1_572_864 + 64 * KIB,
         4 * KIB,
         128 * MIB,
-        "maximum size of an entry in the log in bytes; a larger request gets a separate entry",
+        "maximum size of an entry in the log; a larger request gets a separate entry",
     )
-    log_segment_bytes: int = number(64 * MIB, 64 * KIB, GIB, "size of each write-ahead log file in bytes")
+    log_segment_bytes: int = number(64 * MIB, 64 * KIB, GIB, "size of each write-ahead log file")
     window_entries: int = number(
         8, 1, 4_096, "maximum number of proposed but undecided entries that the leader keeps in flight"
     )
@@ -121,62 +122,58 @@ class Tuning:
         64 * MIB,
         MIB,
         4 * GIB,
-        "maximum bytes of requests queued at this server; large requests may use a sixteenth of this at a time",
+        "maximum size of requests queued at this server; large requests may use a sixteenth of this at a time",
     )
     results_bytes_max: int = number(
-        16 * MIB, 64 * KIB, GIB, "maximum bytes of unread results buffered per client stream"
+        16 * MIB, 64 * KIB, GIB, "maximum size of unread results buffered per client stream"
     )
     unary_in_flight_max: int = number(8_192, 1, 1_000_000, "maximum number of unary requests in progress")
     watch_stream_bytes_max: int = number(
-        4 * MIB, 64 * KIB, GIB, "maximum bytes of unread events buffered per watch stream"
+        4 * MIB, 64 * KIB, GIB, "maximum size of unread events buffered per watch stream"
     )
     watch_stall_ms: int = number(
         DAY_MS,
         100,
         7 * DAY_MS,
-        "milliseconds before a watch stream with a full buffer is closed if its client reads nothing",
+        "time before a watch stream with a full buffer is closed if its client reads nothing",
     )
     watch_fragment_bytes: int = number(
-        2 * MIB, 4 * KIB, GIB, "maximum size of a response to a watch that accepts fragments, in bytes"
+        2 * MIB, 4 * KIB, GIB, "maximum size of a response to a watch that accepts fragments"
     )
     watch_progress_notify_ms: int = number(
-        600_000, 100, DAY_MS, "milliseconds between progress notifications to a watch that requests them"
+        600_000, 100, DAY_MS, "time between progress notifications to a watch that requests them"
     )
     watches_bytes_max: int = number(
         256 * MIB,
         64 * KIB,
         64 * GIB,
-        "maximum bytes for all watches on this server; each watch counts as the size of its keys plus 1 KiB",
+        "maximum memory for all watches on this server; each watch counts as the size of its keys plus 1 KiB",
     )
-    peer_queue_bytes_max: int = number(
-        64 * MIB, MIB, 4 * GIB, "maximum size of messages queued for one peer, in bytes"
-    )
+    peer_queue_bytes_max: int = number(64 * MIB, MIB, 4 * GIB, "maximum size of messages queued for one peer")
     session_timeout_ms: int = number(
-        60_000, 1_000, DAY_MS, "milliseconds without contact before a client's session may expire"
+        60_000, 1_000, DAY_MS, "time without contact before a client's session may expire"
     )
-    request_timeout_ms: int = number(
-        7_000, 100, 600_000, "timeout for requests without a deadline, in milliseconds"
-    )
+    request_timeout_ms: int = number(7_000, 100, 600_000, "timeout for requests without a deadline")
     shutdown_grace_ms: int = number(
-        5_000, 0, 600_000, "milliseconds that a stopping server waits for requests in progress"
+        5_000, 0, 600_000, "time that a stopping server waits for requests in progress"
     )
     snapshot_log_bytes: int = number(
         64 * MIB,
         64 * KIB,
         64 * GIB,
-        "log size in bytes that triggers a snapshot; raised to a quarter of the last snapshot's size if that is larger",
+        "log size that triggers a snapshot; raised to a quarter of the last snapshot's size if that is larger",
     )
     snapshot_rate_bytes_per_s: int = number(
         128 * MIB,
         64 * KIB,
         64 * GIB,
-        "maximum rate at which a snapshot is sent to another server, in bytes per second",
+        "maximum snapshot data sent to another server per second",
     )
     quota_backend_bytes: int = number(
         0,
         -1,
         1_024 * GIB,
-        "maximum size of the key-value store in bytes; 0: keep the current quota, -1: no limit",
+        "maximum size of the key-value store; 0: keep the current quota, -1: no limit",
     )
     auto_compaction_mode: str = setting(
         "periodic",
@@ -187,13 +184,13 @@ class Tuning:
         "",
         check_retention,
         "history that automatic compaction keeps, as a number of hours, a duration such as 1h30m, or a number of "
-        "revisions; 0: keep all; not set: a new cluster discards the older half whenever the store is full",
+        "revisions; 0: keep all; not set: a new cluster discards the older half when a write needs the space",
     )
     read_lease_ms: int = number(
         0,
         0,
         10_000,
-        "milliseconds for which the leader may serve reads after a quorum has confirmed it; 0: confirm every read",
+        "time for which the leader may serve reads after a quorum has confirmed it; 0: confirm every read",
     )
     read_lease_drift_percent: int = number(
         10,
@@ -207,7 +204,7 @@ class Tuning:
     phase2_quorum: int = number(
         0, 0, 127, "number of votes needed to decide an entry (Flexible Paxos); 0: a majority"
     )
-    auth_token_ttl: int = number(300, 1, 31_536_000, "seconds until an unused login token expires")
+    auth_token_ttl: int = number(300, 1, 31_536_000, "time until an unused login token expires")
     bcrypt_cost: int = number(
         10, 4, 31, "bcrypt cost factor for hashing passwords (log2 of the number of rounds)"
     )
@@ -423,7 +420,7 @@ class ServerConfig:
         300,
         0,
         DAY_MS,
-        "milliseconds after which a request is logged as slow, with a timing breakdown; 0: never",
+        "time after which a request is logged as slow, with a timing breakdown; 0: never",
         "warning-unary-request-duration",
     )
     enable_distributed_tracing: bool = switch(
@@ -463,14 +460,14 @@ class ServerConfig:
         10_000,
         0,
         7 * DAY_MS,
-        "milliseconds of inactivity before the server pings a client; 0: never",
+        "period of inactivity before the server pings a client; 0: never",
         "grpc-keepalive-interval",
     )
     keepalive_timeout_ms: int = number(
         5_000,
         0,
         7 * DAY_MS,
-        "milliseconds that a client has to answer a ping; 0: no pings",
+        "time that a client has to answer a ping; 0: no pings",
         "grpc-keepalive-timeout",
     )
     distributed_tracing_instance_id: str = setting(
@@ -797,7 +794,10 @@ def _options() -> Iterator[Option]:
                 check, description, explicit_flag, tls = each.metadata["setting"]
                 flag = explicit_flag or each.name.replace("_", "-")
                 env = ENVIRONMENT_PREFIX + flag.upper().replace("-", "_")
-                yield Option(each.name, flag, env, each.default, description, owner is Tuning, check, tls)
+                option = Option(each.name, flag, env, each.default, description, owner is Tuning, check, tls)
+                first, semicolon, rest = description.partition(";")
+                note = f" (in {unit}, or with a unit)" if (unit := units.UNITS.get(option.unit)) else ""
+                yield replace(option, description=first + note + semicolon + rest)
 
 
 OPTIONS = tuple(_options())

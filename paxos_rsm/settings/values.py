@@ -7,7 +7,7 @@ from paxos_rsm.errors import ConfigError
 from paxos_rsm.settings.checks import OneOf, check_initial_cluster, check_retention
 from paxos_rsm.settings.definitions import Option
 from paxos_rsm.util.text_files import listed, unquoted
-from paxos_rsm.util.units import parse_switch, parse_whole
+from paxos_rsm.util.units import UNITS, parse_switch, parse_whole
 
 KINDS = {bool: "neither on nor off", int: "not a whole number", str: "not a text"}
 """What is wrong with a value of another type."""
@@ -17,6 +17,9 @@ ETCD_WORDS = {
     "log_format": {"console": "text"},
 }
 """Values that only etcd has, by field, with ours."""
+
+SMALL = {"ms": (1_000, "s"), "bytes": (64 * 1024, "MiB")}
+"""By unit: the limit below which a bare number may be a mistake, and the unit that was probably meant."""
 
 
 def is_unset(value: Any) -> bool:
@@ -32,6 +35,16 @@ def checked(option: Option, value: Any, source: str) -> Any:
     except (ConfigError, ValueError) as error:
         raise ConfigError(f"{source}: {error}") from None
     return converted
+
+
+def unit_warnings(option: Option, value: Any, source: str) -> list[str]:
+    """Returns a warning for a valid bare number that is small, and less than a tenth of the default."""
+    text, (limit, meant) = unquoted(str(value)).strip(), SMALL.get(option.unit, (0, ""))
+    if option.default or option.unit == "ms":  # a default size of 0 stands for a large one
+        limit = limit and min(limit, option.default // 10)
+    if not (limit and text.isdecimal() and 0 < int(text) < limit):
+        return []
+    return [f"{source}: {text} means only {text} {UNITS[option.unit]}. Add a unit, as in {text}{meant}"]
 
 
 def _converted(option: Option, value: Any) -> Any:

@@ -8,6 +8,7 @@ import asyncio
 import itertools
 import os
 import runpy
+import shutil
 import subprocess
 import sys
 import time
@@ -335,7 +336,41 @@ def test_only_a_cluster_founded_by_this_version_compacts_automatically_when_full
         cluster["n3"].terminate()
         run_from(cluster["n3"], older)
         cluster["n3"].start()
-        eventually(lambda: "upgrade paxos-rsm there" in cluster["n3"].log(), "refusal")
+        eventually(lambda: "has format 3" in cluster["n3"].log(), "refusal")
+
+
+@pytest.mark.parametrize("release", ["25c5df24", "70f679be"])
+def test_the_way_back_with_objects_is_a_restore_by_this_version(new_cluster, older, tmp_path):
+    cluster = new_cluster(1, objects={"ids": "paxos_rsm.recipes:Counter"})
+    (server,), backup = cluster, str(tmp_path / "backup.db")
+
+    def count():
+        cluster.start()
+        with Client(server.endpoint, timeout_s=DEADLINE_S) as client:
+            return client.object(recipes.Counter, "ids").call(recipes.Counter.add)
+
+    def command(*words):
+        subprocess.run([sys.executable, "-m", "paxos_rsm.cli", "snapshot", *words], check=True)
+
+    run_from(server, older)
+    assert count() == 1
+    command("save", backup, "--endpoints", server.endpoint)
+    server.terminate()
+    run_from(server, ROOT)
+    assert count() == 2
+    server.terminate()
+    run_from(server, older)
+    server.start()
+    eventually(lambda: "Error: " in server.log(), "refusal")
+    server.kill()
+
+    shutil.rmtree(server.data_dir)
+    names = "--name", "--data-dir", "--initial-cluster", "--initial-cluster-token"
+    flags = [word for pair in itertools.pairwise(server.flags) if pair[0] in names for word in pair]
+    command("restore", backup, "--bump-revision", "1000", "--mark-compacted", *flags)
+    assert count() == 2
+    assert is_older(server)
+    assert status_now(server).revision > 1000
 
 
 def check_fetches_snapshot(late, *others):

@@ -119,11 +119,13 @@ def test_the_commands_of_the_operations_pages_work_in_sequence(terminal, here, t
 
     # Removes an object, deploys a changed class, and loads the object again.
     assert "Warning" not in terminal.type(remove)
+    terminal.run(remove)  # a repeated step must keep the dump
     (tmp_path / "shop.py").write_text(SHOP.replace("stock", "items") + "\n")  # Python notices another size
     for name in NAMES:
         terminal.kill(servers[name])
         servers[name] = start(name)
     eventually(lambda: terminal.run(load)[0] == 0, "the new class")
+    assert terminal.run(load)[0], "a repeated load would overwrite later changes"
     assert terminal.type(COUNT) == "3\n5\n"
 
     # Diagnosis.

@@ -152,11 +152,9 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     reader.type(renew)
     reader.wait_until_well()
 
-    # An upgrade keeps the settings of the operator, here also the whole history.
+    # An upgrade keeps the settings of the operator.
     for name in SERVERS:
-        computers[name].type(
-            "cd /etc/default; sed -i /COMPACTION/d paxos-rsm; echo PAXOS_RSM_LOG_FORMAT=json >> paxos-rsm"
-        )
+        computers[name].type("cd /etc/default; echo PAXOS_RSM_LOG_FORMAT=json >> paxos-rsm")
     settings = reader.type("ssh db1 cat /etc/default/paxos-rsm")
     renumber(*dist.iterdir(), "99.0")
     reader.type(steps[0] + upgrade)
@@ -187,7 +185,6 @@ def test_the_deployment_guide_and_the_runbook_work_as_written(computers, tell):
     reader.buy("db4")
     output = reader.type(inline("paxos-rsm setup db4="))
     reader.type("sh paxos/db4/install.sh db4 dist/*.whl")
-    computers["db4"].type("sed -i /COMPACTION/d /etc/default/paxos-rsm")  # as on the other servers
     reader.follow(output, "paxos-rsm member add")
     reader.type(f"ssh db4 systemctl enable --now paxos-rsm\n{renew}")
     reader.wait_until_well(4)

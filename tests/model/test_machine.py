@@ -163,7 +163,7 @@ def copied(model):
     made = copy.copy(model)
     for name in ("events", "leases", "ended"):
         setattr(made, name, copy.copy(getattr(model, name)))
-    made._versions = {key: versions[:] for key, versions in model._versions.items()}
+    made.versions = {key: versions[:] for key, versions in model.versions.items()}
     return made
 
 

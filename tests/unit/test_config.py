@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from paxos_rsm.config import OPTIONS, ServerConfig, Tuning, load_config
 from paxos_rsm.core.datadir.identity import IDENTITY_NAME
 from paxos_rsm.errors import ConfigError
@@ -349,3 +351,18 @@ def test_data_is_found_in_a_folder_that_an_earlier_release_named_with_quotes(mon
         Path(name).mkdir()
         earlier.joinpath(IDENTITY_NAME).rename(Path(name, IDENTITY_NAME))
         assert load_config({"data_dir": name}, {}).directory == Path(name)
+
+
+@pytest.mark.parametrize(
+    ("field", "unit", "slip", "fine"),
+    [
+        ("object_timeout_ms", "milliseconds", 30, ["30ms", "5000"]),
+        ("object_memory_bytes", "bytes", "512", ["0", "1G"]),
+    ],
+)
+def test_the_help_and_a_warning_name_the_unit_of_a_bare_number(field, unit, slip, fine):
+    assert unit in next(option.description for option in OPTIONS if option.field == field)
+    warnings = []
+    for value in (slip, *fine):
+        load_config({field: value}, {}, warn=warnings.append)
+    assert [f"{slip} {unit}" in each for each in warnings] == [True]

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from paxos_rsm.cli.answers import show, show_or_print_lines
-from paxos_rsm.cli.connect import dial, missing_quorum
+from paxos_rsm.cli.connect import dial
 from paxos_rsm.cli.direct import ask_any
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.options import GlobalOptions, Parsed, command_group, option, subcommand
@@ -149,6 +149,7 @@ def replace(settings: GlobalOptions, which: str) -> None:
     the state from the others, and votes again when it has caught up. The member must be down, and a quorum of the
     others must be running. The command is safe to repeat.
     """
+    from paxos_rsm.cli.assessment import missing_quorum
     from paxos_rsm.client.members import ask_members, member_names, replace_member
 
     async def work(calls: "Calls") -> "tuple[str, cluster_pb2.MemberReplaceResponse]":

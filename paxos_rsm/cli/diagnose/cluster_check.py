@@ -14,7 +14,13 @@ from google.protobuf.message import Message
 
 from paxos_rsm._proto import admin_pb2 as pb
 from paxos_rsm._version import __version__, source_of
-from paxos_rsm.cli.connect import DIFFERENT_CLUSTERS_REMEDY, HIDDEN_MEMBERS, count_voters, different_clusters
+from paxos_rsm.cli.assessment import (
+    DIFFERENT_CLUSTERS_REMEDY,
+    HIDDEN_MEMBERS,
+    count_voters,
+    different_clusters,
+    missing_quorum,
+)
 from paxos_rsm.cli.direct import ask_each, without_login
 from paxos_rsm.cli.failures import describe
 from paxos_rsm.client.members import MemberStatus, status_of
@@ -28,6 +34,7 @@ from paxos_rsm.server.monitoring.problems import (
     differences,
     problems_of,
 )
+from paxos_rsm.server.monitoring.reported_quorums import votes_needed
 
 JUDGED_FROM_ALL = ("PaxosNoLeader", "PaxosNoSpareVoter")
 """Alerts for which one server's view is not enough, because that server may be cut off."""
@@ -61,6 +68,7 @@ async def ask_cluster(endpoints: Sequence[str], timeout_s: float) -> ClusterRepo
     problems = [
         *mixed,
         *overview.problems,
+        *_missing_quorum(overview.servers),
         # Servers of older versions do not compare the members.
         *(each for each in differences(overview.servers) if each not in overview.problems),
         *_local_clock_skew(overview, asked_ms),
@@ -85,6 +93,18 @@ def _answering(servers: Iterable[pb.ServerOverview]) -> list[pb.ServerOverview]:
 def _different_clusters(statuses: Iterable[tuple[str, pb.StatusResponse]]) -> Iterator[pb.Problem]:
     if text := different_clusters(status_of(endpoint, status) for endpoint, status in statuses):
         yield pb.Problem(critical=True, text=text, remedy=DIFFERENT_CLUSTERS_REMEDY)
+
+
+def _missing_quorum(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
+    """Yields the verdict of ``status``. A silent member counts as present if another one hears it."""
+    members = [member for server in servers for member in server.status.members]
+    heard = {member.member_id for member in members if member.connected}
+    learners = {member.member_id for member in members if member.learner}
+    rows = [
+        status_of("", each.status, "" if each.status.member_id in heard else each.error) for each in servers
+    ]
+    if text := missing_quorum([row for row in rows if row.member_id not in learners]):
+        yield pb.Problem(critical=True, text=text, remedy="Bring the missing members back")
 
 
 def _merged(overviews: Sequence[pb.OverviewResponse]) -> pb.OverviewResponse:
@@ -196,12 +216,13 @@ async def ask_without_user(
 
 def _report_of(status: pb.StatusResponse, now_ms: int) -> pb.ServerOverview:
     """Returns the part of a server's report that follows from its status."""
+    needed = votes_needed([status], status.voters, has_leader=False)
     return pb.ServerOverview(
         status=status,
         at_ms=now_ms,
         started_at_ms=now_ms,
         voters=status.voters,
-        spare_voters=status.connected_voters - (status.voters // 2 + 1) if status.voters else 0,
+        spare_voters=status.connected_voters - needed if status.voters else 0,
     )
 
 

@@ -15,13 +15,6 @@ from rich.text import Text
 
 from paxos_rsm._version import describe_versions
 from paxos_rsm.cli.answers import print_fields, with_id_format
-from paxos_rsm.cli.connect import (
-    DIFFERENT_CLUSTERS_REMEDY,
-    HIDDEN_MEMBERS,
-    count_voters,
-    different_clusters,
-    missing_quorum,
-)
 from paxos_rsm.cli.diagnose.top_screen import describe_object
 from paxos_rsm.cli.direct import ask_each
 from paxos_rsm.cli.failures import BadConnection, Failure, describe, plain_reason
@@ -154,6 +147,7 @@ def status(settings: GlobalOptions, digest: bool, watch: bool) -> None:
 
 def _show(settings: GlobalOptions, digest: bool, clear: Callable[[], None] = lambda: None) -> None:
     """Prints the status of all members. Calls ``clear`` right before. Raises Failure if there is no quorum."""
+    from paxos_rsm.cli import assessment
     from paxos_rsm.client.members import from_message
     from paxos_rsm.client.overview import ObjectOverview
 
@@ -186,16 +180,16 @@ def _show(settings: GlobalOptions, digest: bool, clear: Callable[[], None] = lam
     if all(row.error for row in rows):
         reasons = "; ".join(f"{row.endpoint}: {plain_reason(row.error)}" for row in rows)
         raise BadConnection(f"no server answers ({reasons}). Start a server there, or set --endpoints")
-    if different := different_clusters(rows):
-        raise Failure(f"{different}. {DIFFERENT_CLUSTERS_REMEDY}")
+    if different := assessment.different_clusters(rows):
+        raise Failure(f"{different}. {assessment.DIFFERENT_CLUSTERS_REMEDY}")
     rows_hiding_members = [row for row in rows if row.hides_members]
-    reasons = missing_quorum(rows)
+    reasons = assessment.missing_quorum(rows)
     if (settings.user or rows_hiding_members) and not any(row.leader for row in rows):
         # Servers of earlier releases do not count the voters, so these rows may not show that a quorum is missing.
         reasons = "; ".join(filter(None, (reasons, NO_LEADER)))
     if reasons:
         raise Failure(reasons)
-    count = count_voters(rows)
+    count = assessment.count_voters(rows)
     if count.hidden or any(not row.voters for row in rows_hiding_members):
         known = f"{count}, but not all are shown" if count.hidden else "members may be missing above"
-        warn(f"{known}: {HIDDEN_MEMBERS}. Give --user, or all --endpoints")
+        warn(f"{known}: {assessment.HIDDEN_MEMBERS}. Give --user, or all --endpoints")

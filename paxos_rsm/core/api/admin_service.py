@@ -98,8 +98,7 @@ class AdminService:
     def status(self, *, with_members: bool = True) -> pb.StatusResponse:
         status, identity, machine = self._replica.status(), self._identity, self._machine
         leader = leader_of(status)
-        voters = frozenset() if status.configuration is None else status.configuration.nodes
-        return pb.StatusResponse(
+        answer = pb.StatusResponse(
             cluster_id=identity.cluster_id,
             name=self._config.name,
             member_id=identity.member_id,
@@ -120,9 +119,14 @@ class AdminService:
             sessions=status.sessions,
             snapshot_slot=status.snapshot_slot,
             learner=is_learner(status, identity.member_id),
-            voters=len(voters),
-            connected_voters=len(voters & status.reachable),
         )
+        if (configuration := status.configuration) is not None:
+            voters, quorum = configuration.nodes, configuration.quorum
+            answer.voters, answer.connected_voters = len(voters), len(voters & status.reachable)
+            answer.phase1_quorum, answer.phase2_quorum = quorum.phase1, quorum.phase2
+            nodes = *configuration.everybody, *configuration.removed
+            answer.cluster_marks.extend(node & 0xFFFF_FFFF for node in nodes)
+        return answer
 
     def _members(self, status: ReplicaStatus) -> list[pb.MemberStatus]:
         """Returns the members of the decided configuration or, before there is one, of the initial cluster."""

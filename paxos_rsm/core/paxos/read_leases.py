@@ -86,6 +86,8 @@ class Holds:
         """Whether there can be holds or leases. If not, :meth:`read_clock` need not be called."""
         self._free_at: int | None = None if earlier_hold_us else 0
         """When the holds of an earlier process are over. None until the clock was first read."""
+        self.given_up = NO_BALLOT
+        """The highest ballot whose leader is known to have handed over."""
         self._holds: dict[NodeId, tuple[Ballot, int]] = {}
         """By leader: its highest ballot, and the end of the hold."""
         self._new: list[tuple[Ballot, int]] = []
@@ -120,6 +122,7 @@ class Holds:
 
     def release(self, ballot: Ballot) -> None:
         """Ends the holds for the leader of ``ballot``, up to that ballot. The leader has given up those leases."""
+        self.given_up = max(self.given_up, ballot)
         self._new = [new for new in self._new if new[0].node != ballot.node or new[0] > ballot]
         held = self._holds.get(ballot.node)
         if held is not None and held[0] <= ballot:

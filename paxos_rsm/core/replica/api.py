@@ -150,6 +150,7 @@ class ReplicaHandle:
             lost_file=loop.file_watch.lost_path,
             repair_error=loop.directory.log.blocked_by,
             leader_changes=loop.leader_changes,
+            failovers=loop.failovers,
             read_waits=loop.read_waits,
             syncs=loop.writer.syncs,
             syncing_s=loop.writer.syncing_s,
@@ -344,6 +345,8 @@ class ReplicaStatus:
     """Why lost files cannot be written again. Meanwhile the server neither votes nor leads."""
     leader_changes: int
     """Times that this server has seen a new leader."""
+    failovers: int
+    """The same, without its first leader and without planned transfers."""
     read_waits: Histogram
     """Seconds until a read index was confirmed, counted once for all reads of a turn. It keeps counting."""
     syncs: Histogram

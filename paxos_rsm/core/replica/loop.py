@@ -31,7 +31,7 @@ from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.paxos.messages import Message
 from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.ready import Write
-from paxos_rsm.core.paxos.types import NodeId, Route, Slot
+from paxos_rsm.core.paxos.types import NO_BALLOT, NodeId, Route, Slot
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict, describe_difference
 from paxos_rsm.core.replica.entry_times import EntryTimes
 from paxos_rsm.core.replica.file_watch import FileWatch
@@ -135,7 +135,8 @@ class ReplicaLoop:
         self.install_watchers: list[Callable[[bool], None]] = []
         self.times = EntryTimes()
         self.read_waits = Histogram(WAIT_SECONDS)
-        self.leader_changes = 0
+        self.leader_changes = self.failovers = 0
+        self._last_leader_ballot = NO_BALLOT
         self.disk_full = False
         self.rebuilds = 0
         """Times that the state of this server was found to be wrong."""
@@ -348,6 +349,9 @@ class ReplicaLoop:
         self._stop_if_forked()
         if route is not None and (before is None or before.leader != route.leader):
             self.leader_changes += 1
+            self.failovers += self._last_leader_ballot > self.replica.node.acceptor.holds.given_up
+        if route is not None:
+            self._last_leader_ballot = route.ballot
         for changed in self.route_watchers:
             changed(before, route)
 

@@ -55,18 +55,18 @@ class KvReference:
         self.reserve_left = 0
         self.events: list[t.KeyVersion] = []
         """All changes, in order. Version 0 is a deletion."""
-        self._versions: dict[bytes, list[t.KeyVersion]] = {}
+        self.versions: dict[bytes, list[t.KeyVersion]] = {}
         self.leases: dict[int, ArmedLease] = {}
         self.ended: list[EndedLease] = []
         """All ended leases, in order."""
         self._armings = 0
 
     def at(self, key: bytes, revision: int) -> t.KeyVersion | None:
-        seen = next((kv for kv in reversed(self._versions.get(key, ())) if kv.mod_revision <= revision), None)
+        seen = next((kv for kv in reversed(self.versions.get(key, ())) if kv.mod_revision <= revision), None)
         return seen if seen is not None and seen.version else None
 
     def within(self, key: bytes, range_end: bytes, revision: int) -> list[t.KeyVersion]:
-        found = [self.at(each, revision) for each in sorted(self._versions) if in_range(each, key, range_end)]
+        found = [self.at(each, revision) for each in sorted(self.versions) if in_range(each, key, range_end)]
         return [kv for kv in found if kv is not None]
 
     def keys_of(self, lease: int) -> list[bytes]:
@@ -79,7 +79,7 @@ class KvReference:
     def state_bytes(self) -> int:
         """Returns the size of all leases and of the versions that can still be read, including deletions."""
         total = LEASE_BYTES * len(self.leases)
-        for key, versions in self._versions.items():
+        for key, versions in self.versions.items():
             kept = [kv for kv in versions if kv.mod_revision > self.compacted]
             seen = self.at(key, self.compacted)
             kept += [seen] if seen is not None else []
@@ -215,7 +215,7 @@ class KvReference:
         """Whether the command adds a value or a lease to a copy of this store that has no quota."""
         trial = copy(self)
         trial.quota, trial.events, trial.ended, trial.leases = 0, [], [], dict(self.leases)
-        trial._versions = {key: [*versions] for key, versions in self._versions.items()}
+        trial.versions = {key: [*versions] for key, versions in self.versions.items()}
         trial.execute(command)
         return len(trial.leases) > len(self.leases) or any(each.version for each in trial.events)
 
@@ -287,7 +287,7 @@ class KvReference:
 
     def _write(self, kv: t.KeyVersion) -> None:
         self.revision = kv.mod_revision
-        self._versions.setdefault(kv.key, []).append(kv)
+        self.versions.setdefault(kv.key, []).append(kv)
         self.events.append(kv)
 
     def _expect_old_version(self, put: t.Put) -> None:

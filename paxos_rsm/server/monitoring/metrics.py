@@ -142,7 +142,7 @@ class Metrics(Collector):
         yield Gauge("etcd_debugging_mvcc_watcher_total", text, self._etcd.watch_count)
         yield Gauge("paxos_rsm_leases", "Number of leases.", store.lease_count)
         text = "History that the store discards instead of becoming full."
-        yield Gauge("paxos_rsm_discardable_bytes", text, store.old_bytes() if store.halves_history else 0)
+        yield Gauge("paxos_rsm_discardable_bytes", text, store.discardable_bytes())
         if store.quota_bytes:
             yield Gauge("etcd_server_quota_backend_bytes", "Maximum size of the state.", store.quota_bytes)
 
@@ -175,6 +175,8 @@ class Metrics(Collector):
         )
         text = "Number of leader changes that this server has seen."
         yield Counter("etcd_server_leader_changes_seen", text, state.leader_changes)
+        text = "Leader changes other than planned transfers."
+        yield Counter("paxos_rsm_failovers", text, state.failovers)
         yield Counter("etcd_server_proposals_failed", "Writes whose clients got no result.", failed)
         yield Counter("etcd_network_client_grpc_received_bytes", "Bytes received from clients.", received)
         yield Counter("etcd_network_client_grpc_sent_bytes", "Bytes sent to clients.", sent)

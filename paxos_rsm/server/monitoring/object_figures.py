@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.errors import MachineFailed, Unavailable
+from paxos_rsm.machines.base import VERSION
 
 if TYPE_CHECKING:
     from paxos_rsm.objects.machine.rounds import CallCounts
@@ -31,6 +32,10 @@ class ObjectFigures:
 
     def memory_limit_bytes(self) -> int:
         return self._machine.executor.memory_bytes if self._objects else 0
+
+    def forms(self) -> dict[str, int]:
+        """Returns the hash of this server's class for each object."""
+        return {name: machine.forms[VERSION] for name, machine in self._objects.items()}
 
     def quarantined(self) -> list[str]:
         """Returns the full names of the quarantined objects."""

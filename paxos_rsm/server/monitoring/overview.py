@@ -108,6 +108,7 @@ class OverviewBuilder:
             watches=etcd.watch_count,
             state_bytes=0 if store is None else store.state_bytes,
             old_bytes=0 if store is None else store.old_bytes(),
+            discardable_bytes=0 if store is None else store.discardable_bytes(),
             quota_bytes=0 if store is None else store.quota_bytes,
             quota_backend_bytes=self._tuning.quota_backend_bytes,
             history_limit=self._history_limit(),
@@ -116,6 +117,7 @@ class OverviewBuilder:
             objects_bytes=samples.objects.memory_bytes(),
             object_memory_bytes=samples.objects.memory_limit_bytes(),
             quarantined_objects=samples.objects.quarantined()[:QUARANTINED_MAX],
+            object_forms=samples.objects.forms(),
             timer_failures=timer_failures,
             executor_restarts=executor_restarts,
             disk_free_bytes=samples.disk_free_bytes,
@@ -135,7 +137,7 @@ class OverviewBuilder:
                 if member.incarnation in state.divergent
             ],
             sync_p99_us=samples.sync_p99_us,
-            leader_changes=samples.leader_changes,
+            leader_changes=samples.failovers,
             oldest_write_ms=int(self._replica.frames.oldest_wait_s() * 1000),
             revision=0 if store is None else store.revision,
             election_timeout_ms=state.election_timeout_ms,
@@ -201,6 +203,9 @@ class OverviewBuilder:
             server.busy_keys.extend(readable)
             names = server.quarantined_objects
             names[:] = [name for name in names if self._may_read(caller, b"objects/" + name.encode(), b"")]
+            for name in list(server.object_forms):
+                if not self._may_read(caller, b"objects/" + name.encode(), b""):
+                    del server.object_forms[name]
         return pb.OverviewResponse(
             asked=own.status.name,
             servers=servers,

@@ -15,13 +15,14 @@ from paxos_rsm.core.replica.forked_logs import SEE_FORKS
 from paxos_rsm.core.wal.base import KEEP_BOTH
 from paxos_rsm.core.wal.files import SMALL_DISK
 from paxos_rsm.etcd.default_quota import fitting_quota_bytes
+from paxos_rsm.server.monitoring.reported_quorums import votes_needed
 from paxos_rsm.server.monitoring.reported_rtts import ReportedRtts
 from paxos_rsm.util.units import human_bytes
 
 REMEDIES = {
-    "PaxosNoLeader": "`paxos-rsm status` shows which members answer. Start enough of them for a majority",
+    "PaxosNoLeader": "`paxos-rsm status` shows which members answer. Start enough of them for a quorum",
     "PaxosLeaderChanges": "Check the disks, CPUs and network links of the members. Slow responses cause elections",
-    "PaxosWritesWait": "A write needs a majority of the members and their disks. Find out which of them are slow "
+    "PaxosWritesWait": "A write needs a quorum of the members and their disks. Find out which of them are slow "
     "or missing",
     "PaxosReplicasDiffer": "Run `paxos-rsm doctor`. A member is repaired only if a majority agrees on the state",
     "PaxosFilesLost": "Find the program that deletes or changes the files, such as a cleanup job for `*.log`, and "
@@ -196,6 +197,8 @@ def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
             text=f"the servers run different versions ({runs})",
             remedy="Upgrade the older ones, one after the other",
         )
+    else:  # the hash of a class also depends on the release
+        yield from _different_objects(answering)
     yield from _different_quotas(answering)
     yield from _different_retentions(answering)
     awaits_third = any(
@@ -221,6 +224,20 @@ def differences(servers: Iterable[pb.ServerOverview]) -> Iterator[pb.Problem]:
                     f"the right address of {member.name} (if not: docs/operate/members.md#changing-all-addresses)",
                 )
     yield from ReportedRtts(answering).problems()
+
+
+def _different_objects(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
+    for name in sorted({name for server in servers for name in server.object_forms}):
+        groups: dict[int | None, list[str]] = {}
+        for server in servers:
+            groups.setdefault(server.object_forms.get(name), []).append(server.status.name)
+        if len(groups) > 1:
+            classes = f"has one class on {', but another on '.join(map(_listed, groups.values()))}"
+            state = f"is missing on {_listed(groups[None])}" if None in groups else classes
+            yield pb.Problem(
+                text=f"a deployment is unfinished: the object {name!r} {state}",
+                remedy="Give all servers the same classes and `--object` flags, and restart those that are behind",
+            )
 
 
 def _different_quotas(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem]:
@@ -349,7 +366,7 @@ def _remedy_without_leader(servers: Sequence[pb.ServerOverview], refused: Contai
     """Returns the remedy for a member that is down while there is no leader, so that it cannot be replaced."""
     voters = [server for server in servers if not server.status.learner]
     running = sum(not each.error or bool(OUT_OF_DATE.search(each.error)) for each in voters)
-    if 2 * running > len(voters):
+    if running >= votes_needed([each.status for each in servers], len(voters), has_leader=False):
         return START
     if any(each.error and each.status.member_id in refused for each in voters):
         # A copy has lost writes that only the silent members may have.
@@ -403,9 +420,15 @@ def _of_quorum(servers: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, ...]
         # The server that sees most members is right: the others may be cut off. It also counts those with a full disk.
         spare = max((server.spare_voters for server in answering), default=1) - full_disks
         voters = max((server.voters for server in answering), default=0)
-        if spare < 1 and voters > 2:
+        heard = max((server.status.connected_voters for server in answering), default=0)
+        needed = votes_needed([each.status for each in answering], voters, has_leader=True)
+        if 0 < heard < needed:
+            yield "PaxosWritesWait", "", f"a write needs {needed} votes, but only {heard} can be reached"
+        elif spare < 1 and voters > 2:
             is_missing = len(answering) < max(len(servers), voters)
             remedy = "" if is_missing else REMEDIES["PaxosDiskFillsUp"] if full_disks else REPAIR_LINKS
+            if heard == voters and not full_disks:
+                remedy = "With this `--phase2-quorum`, writes or elections need every voter"
             yield "PaxosNoSpareVoter", "", "the next failure of a member stops the cluster", remedy
 
 
@@ -480,7 +503,11 @@ def _of_progress(answering: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, 
         yield "PaxosWritesWait", "", f"the oldest write has waited for {waited_ms / 1000:.0f} s{why}"
     quick = [server for server in answering if server not in slow and not server.status.learner]
     voters = max((server.voters for server in answering), default=0)
-    if slow and voters and 2 * len(quick) <= voters:  # the voters with fast disks are no majority
+    if (
+        slow
+        and voters
+        and len(quick) < votes_needed([each.status for each in answering], voters, has_leader=True)
+    ):
         yield "PaxosSlowSyncs", "", f"each write waits for slow disks: {_slow_disks(slow)}"
     else:
         for server in slow:
@@ -541,7 +568,8 @@ def _of_quota(answering: Iterable[pb.ServerOverview]) -> Iterator[tuple[str, ...
             )
     else:
         remedy = f"{DELETE_KEYS}. If deleted keys then need a compaction, its command is shown here"
-    if used < 1 and fullest.history_limit == pb.HISTORY_LIMIT_QUOTA:  # its history makes way for new data
+    # History makes way for new data. Release 0.3 does not report how much.
+    if fullest.discardable_bytes or (used < 1 and fullest.history_limit == pb.HISTORY_LIMIT_QUOTA):
         used, remedy = used - fullest.old_bytes / fullest.quota_bytes, DELETE_KEYS
     if used >= 1:
         text = f"the store has reached its quota, so it refuses puts: {parts}"

@@ -45,7 +45,7 @@ class _Totals(NamedTuple):
     write_waits: list[int]
     read_waits: list[int]
     syncs: list[int]
-    leader_changes: int
+    failovers: int
 
 
 class Sampler:
@@ -97,10 +97,10 @@ class Sampler:
         return max(_percentile_us(status.syncs, 99, before), round(status.syncing_s * 1e6))
 
     @property
-    def leader_changes(self) -> int:
-        """How often this server has seen a new leader in the last minute."""
-        before = self._minute[0].leader_changes if self._minute else 0
-        return self._replica.status().leader_changes - before
+    def failovers(self) -> int:
+        """How often this server has seen an unplanned leader change in the last minute."""
+        before = self._minute[0].failovers if self._minute else 0
+        return self._replica.status().failovers - before
 
     async def _return_memory(self) -> None:
         """Returns free memory to the system once a burst of large messages is over. During a burst, it is reused."""
@@ -131,7 +131,7 @@ class Sampler:
             self._replica.frames.waits.counts[:],
             status.read_waits.counts[:],
             status.syncs.counts[:],
-            status.leader_changes,
+            status.failovers,
         )
 
     def _take_sample(self, before: _Totals) -> _Totals:

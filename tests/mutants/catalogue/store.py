@@ -121,6 +121,15 @@ STORE = (
         world=WITH_RULES,
     ),
     Mutant(
+        name="any-change-halves",
+        at="machines.kv.store:MultiVersionStore.expired_revision",
+        old="rules.kept_revisions == HALVE",
+        new="self.halves",
+        rule="the rules of the store",
+        why="a deletion discards the history that could undo it",
+        world=WITH_RULES,
+    ),
+    Mutant(
         name="plain-put-drops-nothing",
         at="machines.kv.machine:KeyValueMachine.apply_batch",
         old="self._drop_expired()",

@@ -9,7 +9,8 @@ import socket
 
 import pytest
 
-from paxos_rsm.cli.connect import dial, dialled, different_clusters, missing_quorum
+from paxos_rsm.cli.assessment import different_clusters, missing_quorum
+from paxos_rsm.cli.connect import dial, dialled
 from paxos_rsm.cli.failures import BadConnection
 from paxos_rsm.cli.options import GlobalOptions
 from paxos_rsm.client import MemberStatus
@@ -136,3 +137,12 @@ def test_clusters_with_the_same_id_are_distinguished_by_their_incarnations():
         "the endpoints belong to 3 different clusters, which share no data: a:1, alias:1, b:1 (id 7); d:1 (id 7); "
         "e:1 (id 8)"
     )
+
+
+@pytest.mark.parametrize(("marks", "is_twin"), [((3, 4), True), ((2, 3), False), ((), False)])
+def test_clusters_with_equal_ids_differ_if_they_share_no_incarnation(marks, is_twin):
+    rows = (
+        MemberStatus("n1", 1, "a:1", cluster_marks=(1, 2)),
+        MemberStatus("n2", 2, "b:1", cluster_marks=marks),
+    )
+    assert bool(different_clusters(rows)) == is_twin

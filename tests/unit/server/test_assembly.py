@@ -13,10 +13,10 @@ from paxos_rsm.core.paxos.quorum import QuorumSizes
 from paxos_rsm.core.paxos.ready import WriteCompacted, WriteDecided, WriteDecidedThrough
 from paxos_rsm.core.paxos.types import Batch, ConfigChange, Noop, join_frames
 from paxos_rsm.errors import LogDamaged
-from paxos_rsm.etcd.housekeeping import HALVE_LEVEL, RULES_LEVEL
+from paxos_rsm.etcd.housekeeping import RULES_LEVEL
 from paxos_rsm.lab.engine.memory import MemoryFiles
 from paxos_rsm.machines.kv.machine import KeyValueMachine
-from paxos_rsm.machines.kv.types import HALVE, HALVE_LATER, SetRules
+from paxos_rsm.machines.kv.types import HALVE, HALVE_LATER, HALVE_ON_WRITE, SetRules
 from paxos_rsm.server.assembly import ServerHost, make_replica
 from tests.unit.core.datadir import helpers
 from tests.unit.core.replica.harness import Journal
@@ -67,7 +67,7 @@ async def test_peers_must_know_the_rules_of_the_store_once_the_log_has_set_any()
     assert loop.network.hello().level_min == 0
     machine.execute(SetRules(0, 0, 500), SERVER)
     assert loop.network.hello().level_min == RULES_LEVEL
-    for kept_revisions, level in ((HALVE_LATER, RULES_LEVEL), (HALVE, HALVE_LEVEL)):
+    for kept_revisions, level in ((HALVE_LATER, RULES_LEVEL), (HALVE, 7), (HALVE_ON_WRITE, 8)):
         machine.execute(SetRules(0, 0, 500, kept_revisions), SERVER)
         assert loop.network.hello().level_min == level
 

@@ -192,3 +192,29 @@ def test_diagnosis_works_with_a_password_although_there_is_no_leader(start):
     alone = run("status", *options[:-1], first.endpoint)  # n1 names no other member without a login
     assert (alone.exit_code, "n1" in alone.stdout) == (1, True)
     assert "there is no leader" in alone.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "phase2", "lost"), [(3, 3, 2), (3, 1, 0), (3, 0, 2), (4, 2, 3)])
+def test_status_and_doctor_use_the_quorums_of_the_servers(start, size, phase2, lost):
+    members = start(size, phase2_quorum=phase2)
+    endpoints = "--endpoints", ",".join(each.endpoint for each in members)
+    asyncio.run(members[lost].crash())
+    asyncio.run(asyncio.sleep(3))
+    fails = run("put", "k", "v", *endpoints).exit_code != 0
+    assert fails == (phase2 in (1, 3))
+    assert run("status", *endpoints).exit_code == fails
+    said = run("doctor", *endpoints).stdout
+    assert ("3 are needed" in said, "next failure" in said) == (fails, not fails)
+
+
+@pytest.mark.slow
+def test_only_unplanned_leader_changes_count(start):
+    members = start(3)
+    for name in ("n2", "n3", "n1", "n3"):
+        assert run("move-leader", name).exit_code == 0
+        asyncio.run(settle())
+    assert run("doctor").exit_code == 0
+    asyncio.run(members[2].crash())
+    asyncio.run(asyncio.sleep(3))
+    assert [each.replica.status().failovers for each in members[:2]] == [1, 1]

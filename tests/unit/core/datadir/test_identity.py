@@ -5,7 +5,13 @@ from random import Random
 
 import pytest
 
-from paxos_rsm.core.datadir.identity import FORMAT_VERSION, Identity, read_identity, write_identity
+from paxos_rsm.core.datadir.identity import (
+    FORMAT_VERSION,
+    MARKED_FORMAT_VERSION,
+    Identity,
+    read_identity,
+    write_identity,
+)
 from paxos_rsm.errors import IdentityMismatch, LogDamaged
 from paxos_rsm.lab.engine.memory import CrashMode, MemoryFiles
 
@@ -40,7 +46,7 @@ def test_a_damaged_identity_is_refused():
 
 def test_a_later_format_is_reported():
     with pytest.raises(IdentityMismatch, match=r"format 3.* or a newer one"):
-        read_identity(directory_of(format_version=FORMAT_VERSION + 1), "/d")
+        read_identity(directory_of(format_version=MARKED_FORMAT_VERSION + 1), "/d")
 
 
 @pytest.mark.parametrize(

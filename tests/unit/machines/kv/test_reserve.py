@@ -15,13 +15,16 @@ from paxos_rsm.machines.kv.types import (
     COMPACTED,
     HALVE,
     HALVE_LATER,
+    HALVE_ON_WRITE,
     NO_SPACE,
     TOO_MANY_OPS,
     Alarm,
     Compact,
+    DeleteRange,
     KvCompare,
     KvError,
     LeaseGrant,
+    LeaseKeepAlive,
     Put,
     Range,
     SetAlarm,
@@ -169,8 +172,24 @@ def test_a_full_store_is_compacted_at_the_expired_revision_and_not_beyond():
     assert (machine.compacted_revision, machine.is_over_quota) == (90, False)
 
 
-def test_a_full_store_discards_the_older_half_of_its_history():
-    machine, compactions = store(kept_revisions=HALVE), []
+def test_only_a_write_that_takes_space_discards_a_deletion_that_has_filled_the_store():
+    machine, compactions = store(quota_bytes=1_000_000, kept_revisions=HALVE_ON_WRITE), []
+    machine.on_compaction = compactions.append
+    for command in (LeaseGrant(60, 7), Put(b"held", lease=7), *(Put(b"a%d" % n) for n in range(2_100))):
+        apply(machine, command)
+    failing = LeaseGrant(60, 7), Put(b"k", lease=8), Txn(success=(Put(b"k", lease=8),))
+    for command in (DeleteRange(b"a", b"b"), LeaseKeepAlive(7), Txn(failure=(Put(b"k"),)), *failing):
+        assert apply(machine, command) != NO_SPACE
+    machine.time_out([Timeout(7, 2)], Position(2, 0))
+    assert machine.discardable_bytes() == machine.state_bytes > machine.quota_bytes
+    assert (compactions, machine.is_over_quota) == ([], False)
+    assert apply(machine, Put(b"k")).revision == 2_105
+    assert compactions == [2_103], "all halvings are one compaction"
+
+
+@pytest.mark.parametrize("rule", [HALVE, HALVE_ON_WRITE])
+def test_a_full_store_discards_the_older_half_of_its_history(rule):
+    machine, compactions = store(kept_revisions=rule), []
     machine.on_compaction = compactions.append
     for _ in range(200):
         assert not isinstance(apply(machine, Put(b"node", bytes(500))), KvError)
@@ -179,8 +198,9 @@ def test_a_full_store_discards_the_older_half_of_its_history():
     assert not machine.is_over_quota, "it halves the history as often as necessary"
 
 
-def test_history_stays_if_it_frees_nothing_or_until_the_halving_begins():
-    machine = store(kept_revisions=HALVE)
+@pytest.mark.parametrize("rule", [HALVE, HALVE_ON_WRITE])
+def test_history_stays_if_it_frees_nothing_or_until_the_halving_begins(rule):
+    machine = store(kept_revisions=rule)
     for number in range(130):
         apply(machine, Put(b"%d" % number, bytes(500)))
     assert (machine.is_over_quota, machine.compacted_revision) == (True, -1)

@@ -464,3 +464,17 @@ def test_objects_near_the_limit_of_the_executor_are_one_warning():
     assert problems(0) == problems(200) == []
     [problem] = problems(100)
     assert "--object-memory-bytes" in problem.remedy
+
+
+@pytest.mark.parametrize(("forms", "words"), [({}, "missing on n3"), ({"shop": 2}, "another on n3")])
+def test_an_unfinished_deployment_names_the_server(forms, words):
+    deployed = [server(number, object_forms={"shop": 1}) for number in (1, 2, 3)]
+    assert alerts_of(*deployed) == []
+    [(_, text)] = alerts_of(*deployed[:2], server(3, object_forms=forms))
+    assert words in text
+
+
+def test_history_above_the_quota_is_a_problem_only_if_it_does_not_make_way():
+    full = {"state_bytes": 120, "old_bytes": 110, "history_limit": pb.HISTORY_LIMIT_QUOTA}
+    assert alerts_of(server(1, **full, discardable_bytes=110)) == []
+    assert alerts_of(server(1, **full))[0][0] == "PaxosQuotaReached"
