@@ -151,7 +151,7 @@ class MachineBesideModel:
             self.model.reserve_left,
         )
         assert self.machine.state_bytes == self.model.state_bytes()
-        assert self.machine.is_over_quota == (0 < self.model.quota <= self.model.state_bytes())
+        assert self.machine.is_over_quota == self.model.is_over_quota()
         require_invariants(self.machine._store)
 
     def the_same_state(self):

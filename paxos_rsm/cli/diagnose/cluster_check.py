@@ -103,7 +103,9 @@ def _missing_quorum(servers: Sequence[pb.ServerOverview]) -> Iterator[pb.Problem
     rows = [
         status_of("", each.status, "" if each.status.member_id in heard else each.error) for each in servers
     ]
-    if text := missing_quorum([row for row in rows if row.member_id not in learners]):
+    voters = [row for row in rows if row.member_id not in learners]
+    is_complete = count_voters(voters).total >= max((row.voters for row in rows), default=0) > 0
+    if is_complete and (text := missing_quorum(voters)):
         yield pb.Problem(critical=True, text=text, remedy="Bring the missing members back")
 
 
@@ -201,6 +203,7 @@ async def ask_without_user(
         *_different_clusters(statuses.items()),
         *_alerts(unique.values()),
         *problems_of(servers, now_ms),
+        *_missing_quorum(servers),
         *_unnamed_missing_voters([status_of("", server.status, server.error) for server in servers]),
     ]
     problems.sort(key=lambda each: not each.critical)

@@ -185,9 +185,7 @@ class KvReference:
     def _expect_space(self, command: t.Command, puts: list[t.Put]) -> int:
         """Returns the bytes that ``puts`` take from the reserve of a full store. Raises _Refused if they do not fit."""
         may_grow = any(isinstance(each, t.Put | t.LeaseGrant) for each in _all_operations(command))
-        if not may_grow or not self._is_full():
-            return 0
-        if self._has_rule(t.HALVE_ON_WRITE) and self._live_bytes() < self.quota:
+        if not may_grow or not self.is_over_quota():
             return 0
         full = _Refused(RESOURCE_EXHAUSTED, "mvcc: database space exceeded")
         if self.rules is None or isinstance(command, t.LeaseGrant):
@@ -206,10 +204,12 @@ class KvReference:
     def _has_rule(self, *rules: int) -> bool:
         return self.rules is not None and self.rules.kept_revisions in rules
 
-    def _live_bytes(self) -> int:
-        compacted = copy(self)
-        compacted.compacted = self.revision
-        return compacted.state_bytes()
+    def is_over_quota(self) -> bool:
+        """Whether the store is full even without the history that a write would discard."""
+        least = copy(self)
+        if self._has_rule(t.HALVE_ON_WRITE):
+            least.compacted = self.revision
+        return 0 < self.quota <= least.state_bytes()
 
     def _would_add(self, command: t.Command) -> bool:
         """Whether the command adds a value or a lease to a copy of this store that has no quota."""
