@@ -140,7 +140,7 @@ def test_status_warns_if_an_earlier_release_hides_the_members(secured):
     """An earlier release does not count its voters in the status, and hides the members from anonymous callers."""
     (first, *_), _ = secured(3, "anonymous")
     answer = asyncio.run(first.call("Admin/Status"))
-    answer.voters = answer.connected_voters = 0
+    answer.voters = answer.connected_voters = answer.phase1_quorum = answer.phase2_quorum = 0
     first.tap.says("Status", answer)
     status = run("status")
     assert (status.exit_code, "members may be missing" in status.stderr) == (0, True)

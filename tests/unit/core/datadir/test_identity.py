@@ -45,7 +45,7 @@ def test_a_damaged_identity_is_refused():
 
 
 def test_a_later_format_is_reported():
-    with pytest.raises(IdentityMismatch, match=r"format 3.* or a newer one"):
+    with pytest.raises(IdentityMismatch, match=r"format 4.* or a newer one"):
         read_identity(directory_of(format_version=MARKED_FORMAT_VERSION + 1), "/d")
 
 
