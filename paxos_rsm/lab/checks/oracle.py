@@ -197,7 +197,8 @@ class Oracle:
         self._chosen_in: dict[Slot, Ballot] = {}
         self._proposed: dict[Slot, dict[Ballot, Entry]] = defaultdict(dict)
         self._votes: defaultdict[Slot, dict[Ballot, _Votes]] = defaultdict(dict)
-        self._digests: dict[Slot, bytes] = {}
+        self._digests: dict[tuple[Slot, bool], bytes] = {}
+        self._running_digests: dict[Slot, bytes] = {}
         self._watermarks: defaultdict[Ballot, Slot] = defaultdict(int)
         """Highest watermark that was sent in each ballot."""
         self._checks: dict[type, Callable[[NodeId, int, DiskModel, Any], None]] = {
@@ -393,10 +394,18 @@ class Oracle:
         if slot > self.applied_through:
             self.applied_through = slot
 
-    def digest(self, host: NodeId, slot: Slot, digest: bytes) -> None:
-        """Checks the state of a server after ``slot``. Servers with the same applied slot must have the same state."""
-        if self._digests.setdefault(slot, digest) != digest:
+    def digest(self, host: NodeId, slot: Slot, digest: bytes, *, has_retired: bool = False) -> None:
+        """Checks the state of a server after ``slot``. Servers with the same applied slot must have the same state.
+
+        Servers that have retired an attribute drop its data, so they are only compared with each other.
+        """
+        if self._digests.setdefault((slot, has_retired), digest) != digest:
             raise Broken("7", f"{host:x} has another state than others after slot {slot}")
+
+    def running_digest(self, host: NodeId, slot: Slot, digest: bytes) -> None:
+        """Checks a digest that servers compare. A short run may end before they would raise the false alarm."""
+        if not self.flaws.ever and self._running_digests.setdefault(slot, digest) != digest:
+            raise Broken("7", f"{host:x} has another running digest than others after slot {slot}")
 
     def stands_for(self, host: NodeId, base: Base, applied: Slot) -> None:
         if base.slot != applied or base.slot > self.applied_through:

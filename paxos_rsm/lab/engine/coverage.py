@@ -32,6 +32,7 @@ MODULES = (
     "paxos_rsm.core.replica.comparison",
     "paxos_rsm.core.replica.expiry",
     "paxos_rsm.core.replica.gate",
+    "paxos_rsm.core.replica.held_work",
     "paxos_rsm.core.replica.local_sessions",
     "paxos_rsm.core.replica.loop",
     "paxos_rsm.core.api.own_sessions",
@@ -53,8 +54,10 @@ REQUIRED = (
     "change refused",
     *(f"changed: {change}Member" for change in ("Add", "Remove", "Replace", "Promote", "Update")),
     *(f"clone refused: {reason}" for reason in ("IN_USE", "ROLLED_BACK")),
+    "costs checked",
     "cut",
     "damage found",
+    "deployment rolled back",
     "distance",
     "duplicate",
     "effect in parts",
@@ -96,6 +99,7 @@ REQUIRED = (
     "too many unary calls",
     "unknown entry",
     "unsynced writes lost",
+    "worker killed",
 )
 """All faults, and consequences that some of them must have."""
 

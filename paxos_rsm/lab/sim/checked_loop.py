@@ -186,6 +186,8 @@ class CheckedLoop(ReplicaLoop):
             executions.applied(self._node, slot, machine.ran)
             if slot % digest_slots == 0:
                 self.compare_digest()
+            if slot % self._host.scenario.compared_slots == 0 and (running := replica.machine.digests()):
+                self._oracle.running_digest(self._node, *running[-1])
 
     def _report_difference(self, difference: Difference) -> None:
         self._host.count(f"states found {difference.verdict.value}")
@@ -199,7 +201,7 @@ class CheckedLoop(ReplicaLoop):
         machine = self.replica.machine
         digest = machine.digest()
         self._env.add_to_hash(digest)
-        self._oracle.digest(self._node, machine.applied_slot, digest)
+        self._oracle.digest(self._node, machine.applied_slot, digest, has_retired=self._host.has_retired)
 
     def serves(self, asked_at: Slot, applied: Slot) -> None:
         """Checks that the server may answer a read: its state must be new, complete, and not known to be wrong."""

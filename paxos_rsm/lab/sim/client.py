@@ -71,8 +71,11 @@ class SimClient:
         oracle: Oracle,
         executions: Executions,
         history: list[ClientCall] | None,
+        burst: int = 0,
     ) -> None:
+        """With ``burst``, the client makes that many commands at once, and no others."""
         self.number = number
+        self._is_burst = burst > 0
         self._env = env = network.env
         self._network = network
         scenario = network.scenario
@@ -85,12 +88,12 @@ class SimClient:
         self._access = workload.access if isinstance(workload, KvWorkload) and workload.has_users else None
         self._access_random = env.rng_for(f"users of client {number}")
         self.window = Window(
-            in_flight_max=scenario.in_flight_max, frame_commands_max=scenario.frame_commands_max
+            in_flight_max=burst or scenario.in_flight_max, frame_commands_max=scenario.frame_commands_max
         )
         self.reading = 0  # reads in flight
         self.home: int | None = None
         """The only server that the client uses. None: any server."""
-        self.commands_left = math.inf
+        self.commands_left = burst or math.inf
         """Number of commands that the client will still make."""
         self.reads_left = math.inf
         self.answered = 0
@@ -193,10 +196,11 @@ class SimClient:
         # Otherwise the client disappears, and the server keeps an attachment that nothing listens to.
 
     def _submit(self, server: SimServer) -> None:
-        """Adds a random number of commands to the window, and sends its next frame, if any."""
+        """Adds a random number of commands to the window, and sends its next frame. A burst sends all frames."""
         scenario, rnd, window = self._scenario, self._random, self.window
         capacity = scenario.in_flight_max - len(window.in_flight) - len(window.pending)
-        for _ in range(rnd.randint(0, int(min(capacity, self.commands_left, scenario.frame_commands_max)))):
+        most = int(min(capacity, self.commands_left, scenario.frame_commands_max))
+        for _ in range(int(self.commands_left) if self._is_burst else rnd.randint(0, most)):
             self._command_count += 1
             self.commands_left -= 1
             command = self._workload.command(rnd, self.number, self._command_count)
@@ -204,8 +208,7 @@ class SimClient:
                 command = encode_command(self._access.draw(self._access_random))
             awaited: Any = _Awaited(self, command, self._env.now)
             window.add(Command(command, math.inf, awaited))
-        message = window.next_message()
-        if message is not None:
+        while self._handle is not None and (message := window.next_message()) is not None:
             data = ClientMessage.FromString(message).submit.frame
             frame = Frame.FromString(data)
             for seq in range(frame.first_seq, frame.first_seq + len(frame.commands)):
@@ -214,6 +217,8 @@ class SimClient:
             if self._access is not None:
                 data += caller_field(self._access.caller(self._access_random))
             server.call(self._submit_frame, self._handle, data, frame.first_seq, len(frame.commands))
+            if not self._is_burst:
+                break
 
     def _submit_frame(self, handle: Attachment, frame: bytes, first_seq: int, count: int) -> None:
         try:

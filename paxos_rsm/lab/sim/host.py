@@ -46,6 +46,10 @@ class Host:
         self.armed: int | None = None
         self.exposure: Exposure | None = None
         """Set from a deletion of files until the server has rewritten them."""
+        self.has_retired = False
+        """Whether the server's classes drop an attribute that other servers may still have."""
+        self.loses_workers = any(scenario.rates.values())
+        """Whether the worker that runs the commands of objects is sometimes killed."""
         self.on_round: Callable[[int], int] = lambda job_count: 0
         """Called when the server's executor begins a round. Returns the minimum duration in units."""
 

@@ -60,6 +60,7 @@ class MemberRun:
         scenario = Simulation(self.seed, changes=self.changes).scenario
         off: dict[str, Any] = {name: 0.0 for name in MEMBER_FAULTS if scenario.rates.get(name)}
         off |= {name: value for name, value in QUIET.items() if getattr(scenario, name) != value}
+        off |= dict.fromkeys(sorted(map(str, scenario.features)), False)
         for name, value in off.items():
             variants[name] = replace(self, changes={**self.changes, name: value})
         steps = [1 << bit for bit in reversed(range((self.events - 1).bit_length()))]

@@ -117,6 +117,7 @@ class SimNemesis(Copies):
             server.resume()
             server.disk.sync_s = UNIT_S
             server.lazy = 0.0
+            server.loses_workers = False
             server.disarm()
             if server.is_old:
                 server.is_old = False  # upgrade and restart it

@@ -342,7 +342,9 @@ class SimulatedPeers:
         return dict(versions) if self._all_are_new else dict.fromkeys(versions, 1)
 
     def other_forms(self) -> Mapping[int, set[int | None]]:
-        return {timer: {form} for timer, form in self._server.loop.watched.forms.items()}
+        """Returns the forms of all running servers. The others will start with a class that fits them."""
+        running = [server for server in self._network.peers.values() if server.up]
+        return {timer: {server.forms[timer] for server in running} for timer in self._server.forms}
 
     @property
     def _all_are_new(self) -> bool:

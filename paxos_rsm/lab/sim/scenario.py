@@ -6,7 +6,6 @@ to find errors that only occur then. Times are in *units*. A tick of a server wi
 
 from collections.abc import Iterable, Mapping
 from dataclasses import field, replace
-from importlib.util import find_spec
 from itertools import cycle, islice
 from random import Random
 from typing import Annotated, Any, TypeAlias, get_args, get_origin
@@ -16,6 +15,7 @@ from paxos_rsm.core.paxos.settings import Settings
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.core.wal.segments import SEGMENT_BYTES_MIN
 from paxos_rsm.errors import ConfigError
+from paxos_rsm.lab.bank.features import HAS_OBJECTS, Feature, draw_features
 from paxos_rsm.lab.engine.faults import MEMBER_FAULTS, name_for_members
 from paxos_rsm.machines.sessions import DIGEST_SLOTS
 from paxos_rsm.util.structs import record
@@ -31,6 +31,9 @@ ENTRY_BYTES = Settings().entry_bytes_max
 SMALL_ENTRY_BYTES = 300
 """Larger than any frame of a simulated client, but smaller than the data that may wait at a server after losses."""
 
+SMALL_GATE_BYTES = 800
+"""A limit on pending frames at which the gate drops some, and servers make their clients send them again."""
+
 _DRAWN_LAST = frozenset({"snapshot", "absence", "interrupt", "rot", "old-copy", "change", "hand-over"})
 
 SPARES = 5
@@ -38,7 +41,7 @@ SPARES = 5
 
 COMPARED_SLOTS = 8
 
-OBJECTS_SHARE = 1 / 8 if find_spec("msgspec") else 0.0
+OBJECTS_SHARE = 1 / 8 if HAS_OBJECTS else 0.0
 """Share of the seeds with replicated objects, which need an optional package."""
 
 SNAPSHOT_LOG_BYTES = (1_500, 4_000, 4_000, 12_000, 1 << 40)
@@ -135,7 +138,11 @@ class Scenario:
     """Maximum one-way latency between two servers, in addition to the random delay (geography.py)."""
 
     objects: bool = False
-    """Whether the store has replicated objects (object_workload.py)."""
+    """Whether the store has replicated objects (``lab/bank/``)."""
+    features: frozenset[Feature] = frozenset()
+    """What the bank uses. :meth:`but` takes the name of each feature like a field."""
+    embedded: bool = False
+    """Whether commands of objects run on the live state, as in an embedded server, instead of on a copy."""
 
     @classmethod
     def draw(cls, rnd: Random) -> "Scenario":
@@ -226,7 +233,8 @@ class Scenario:
     @property
     def compared_slots(self) -> int:
         """Interval in slots at which servers compare their states. Short if the run tests the comparison."""
-        return COMPARED_SLOTS if self.rates.get("diverge") or self.old_server else DIGEST_SLOTS
+        is_tested = self.rates.get("diverge") or self.old_server or self.objects
+        return COMPARED_SLOTS if is_tested else DIGEST_SLOTS
 
     def with_reads(self, rnd: Random) -> "Scenario":
         """Returns this scenario with read leases, quorum reads and their faults drawn from ``rnd``."""
@@ -255,8 +263,8 @@ class Scenario:
         """Returns this scenario in one rack, in one region or on several continents, drawn from ``rnd``."""
         return replace(self, distance_units=rnd.choice((4, 4, 16, 16, 200, 1500)))
 
-    def with_objects(self, rnd: Random) -> "Scenario":
-        """Returns this scenario with objects.
+    def with_objects(self, rnd: Random, changes: Mapping[str, Any]) -> "Scenario":
+        """Returns this scenario with objects. ``changes`` may switch features of the bank on or off.
 
         Frames and entries are so small that effects need parts, and rounds several slots. Clusters are small and fast,
         and faults are milder, so that a short run has many rounds.
@@ -265,12 +273,23 @@ class Scenario:
         window_slots = rnd.choice((2, *[16] * 7))
         entry_bytes_max = rnd.choice((SMALL_ENTRY_BYTES, SMALL_ENTRY_BYTES, 1_600))
         settings = replace(self.settings, heartbeat_ticks=2, window_slots=window_slots, pipeline_bytes=1)
+        features = _switched(draw_features(rnd), changes)
+        is_full = Feature.FULL_STORE in features
         return replace(
             self.but({"servers": servers, "phase2": 0}),
             objects=True,
+            features=features,
+            embedded=rnd.random() < 0.25,
+            unary_clients=max(self.unary_clients, int(is_full)),
+            rules=0.2 if is_full else 0.0,
             users=0.0,
             settings=replace(settings, entry_bytes_max=entry_bytes_max),
-            replica=replace(self.replica, frame_bytes_max=rnd.choice((1_600, 4_000))),
+            replica=replace(
+                self.replica,
+                frame_bytes_max=rnd.choice((1_600, 4_000)),
+                snapshot_log_bytes=4 * self.replica.snapshot_log_bytes,
+                pending_bytes_max=SMALL_GATE_BYTES if rnd.random() < 0.15 else self.replica.pending_bytes_max,
+            ),
             delay_units=min(self.delay_units, 100),
             distance_units=min(self.distance_units, 16),
             sync_units=min(self.sync_units, 100),
@@ -279,7 +298,7 @@ class Scenario:
             late=self.late / 4,
             clients=3,
             client_units=250,
-            in_flight_max=6,
+            in_flight_max=8 if Feature.PIPELINING in features else 2,
             frame_commands_max=rnd.choice((1, 3, 3)),
             reads=0.05,
             rates={name: rate / 4 for name, rate in self.rates.items()} | {"diverge": 0.0},
@@ -324,11 +343,13 @@ class Scenario:
         return self.servers - max(self.quorum.phase1, self.quorum.phase2)
 
     def but(self, changes: Mapping[str, Any]) -> "Scenario":
-        """Returns this scenario with other values for fields, or for the rates of faults. Raises ConfigError."""
+        """Returns this scenario with other values for fields, features or the rates of faults. Raises ConfigError."""
         fields = {name_for_members(name): value for name, value in changes.items()}
         rates = {name: fields.pop(name) for name in list(fields) if name in MEMBER_FAULTS}
         for name, value in [*fields.items(), *rates.items()]:
             _check_value(name, value)
+        switches = {name.value: fields.pop(name) for name in Feature if name in fields}
+        fields["features"] = _switched(fields.get("features", self.features), switches)
         servers = fields.get("servers", self.servers)
         ticks = fields.setdefault("tick_units", tuple(islice(cycle(self.tick_units), servers)))
         if len(ticks) != servers:
@@ -342,14 +363,16 @@ class Scenario:
         return replace(self, **fields, rates=rates)
 
 
+def _switched(features: frozenset[Feature], changes: Mapping[str, Any]) -> frozenset[Feature]:
+    return frozenset(each for each in Feature if changes.get(each, each in features))
+
+
 def _check_value(name: str, value: Any) -> None:
-    """Raises ConfigError unless ``name`` is a field or a fault, and ``value`` has its type and is within its bounds."""
-    declared = Scenario.__dataclass_fields__
-    if name not in MEMBER_FAULTS and name not in declared:
-        raise ConfigError(
-            f"a scenario has no parameter {name!r}; it has {', '.join([*declared, *MEMBER_FAULTS])}"
-        )
-    hint: Any = Share if name in MEMBER_FAULTS else declared[name].type
+    """Raises ConfigError unless ``name`` is a parameter, and ``value`` has its type and is within its bounds."""
+    hints: dict[str, Any] = {key: each.type for key, each in Scenario.__dataclass_fields__.items()}
+    hints |= dict.fromkeys(MEMBER_FAULTS, Share) | dict.fromkeys(map(str, Feature), bool)
+    if (hint := hints.get(name)) is None:
+        raise ConfigError(f"a scenario has no parameter {name!r}; it has {', '.join(hints)}")
     kind, *bounds = get_args(hint) if get_origin(hint) is Annotated else (get_origin(hint) or hint,)
     if not _is_a(kind, value):
         raise ConfigError(f"{name} of a scenario must be of the type {kind.__name__}, not {value!r}")

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, cast
 
 from paxos_rsm.core.api.own_sessions import OwnSessions
 from paxos_rsm.core.codec.entries import CHANGED_CONFIG, entry_to_kind
@@ -38,9 +38,13 @@ from paxos_rsm.lab.sim.clock import SimClock
 from paxos_rsm.lab.sim.environment import EventKind, SimEnvironment
 from paxos_rsm.lab.sim.host import Host
 from paxos_rsm.lab.sim.scenario import TICK_UNITS, UNIT_S, Scenario
+from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.settings.definitions import Tuning
 from paxos_rsm.util.structs import mutable
+
+if TYPE_CHECKING:
+    from paxos_rsm.lab.checks.bank_workload import BankWorkload
 
 CLUSTER_ID = 7
 # These modules log damaged snapshots, lost files and full disks for operators. Here such logs are expected.
@@ -152,6 +156,7 @@ class SimServer(Host):
             directory = self.open_directory(self.files, settings.read_hold_us)
             self.node, self.boot_count = directory.identity.incarnation, directory.identity.boot_count
             watched = self._new_machine(self.node)
+            self.forms = watched.forms if watched.formed is not None else {}
             self._check_log(directory.recovered)
             node = recovered_node(directory, watched, settings, self._random)
         except PowerLost:
@@ -224,12 +229,26 @@ class SimServer(Host):
 
     def _new_machine(self, node: NodeId, beginning: int = 0) -> WatchedMachine:
         marks = Marks(beginning) if self.scenario.is_marked else None
-        machine: Any = self._workload.machine()
-        if self.scenario.objects:
-            from paxos_rsm.lab.sim.slow_executor import SlowExecutor  # needs an optional package
-
-            machine.use_executor(SlowExecutor(self, self.boot_count))
+        machine = self._new_bank() if self.scenario.objects else self._workload.machine()
         return WatchedMachine(node, machine, self._checkers.executions, marks)
+
+    def _new_bank(self) -> StateMachine:
+        """Returns a machine with the installed release of the bank. The imports need an optional package."""
+        from paxos_rsm.lab.bank.accounts import ROLLED_BACK
+        from paxos_rsm.lab.checks.bank_workload import machine_of
+        from paxos_rsm.lab.sim.slow_executor import SlowExecutor
+
+        release = self._release = cast("BankWorkload", self._workload).release
+        self.has_retired = release is ROLLED_BACK
+        machine = machine_of(release)
+        executor = SlowExecutor(self, self.boot_count, machine.objects, lambda: machine_of(release).objects)
+        machine.use_executor(executor)
+        return machine
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether another release of the bank was installed since the server started."""
+        return self.scenario.objects and self._release is not cast("BankWorkload", self._workload).release
 
     def _learn_members(self) -> bool:
         """Sets the member IDs that the server is configured with. Returns False if no peer knows it as a member yet."""
@@ -285,6 +304,10 @@ class SimServer(Host):
             self.kill(f"stops: {error}")
         elif isinstance(error, MachineFailed) and self.loop.rebuilds > REBUILDS_MAX:
             self.env.count("stopped by its memory")
+            self.kill(f"stops: {error}")
+        elif isinstance(error, MachineFailed) and self.is_outdated and self.snapshots.installing:
+            # The snapshot of a server that was rolled back lacks the retired data. The next start must accept it.
+            self.env.count("stopped by a rollback")
             self.kill(f"stops: {error}")
         elif isinstance(error, LogForked) or not isinstance(error, RefusedByCluster):
             self.env.fail(error)

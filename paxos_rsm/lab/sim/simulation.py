@@ -10,10 +10,11 @@ of the key-value store got (``answer_checks.py``).
 import math
 from collections.abc import Mapping
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.core.replica.comparison import StateVerdict
 from paxos_rsm.errors import ConfigError, InvariantViolation, MachineFailed
+from paxos_rsm.lab.bank.features import Feature
 from paxos_rsm.lab.checks.answer_checks import judge
 from paxos_rsm.lab.checks.executions import Executions
 from paxos_rsm.lab.checks.kv_reference import EndedLease
@@ -39,6 +40,9 @@ from paxos_rsm.lab.sim.server import SimServer, number_of
 from paxos_rsm.lab.sim.targeted_partitions import TargetedPartitions
 from paxos_rsm.lab.sim.unary_client import UnaryClient
 
+if TYPE_CHECKING:
+    from paxos_rsm.lab.checks.bank_workload import BankWorkload
+
 HEAL_ELECTIONS = 40
 """Maximum number of election timeouts for the recovery. Each is extended by the longest round-trip time."""
 HEALING_EVENTS = 350
@@ -47,6 +51,10 @@ IDLE_TICKS_MAX = 200_000
 """Maximum ticks of a run, in case too few events happen."""
 FAULT_FREE_EVENTS = 100
 """Minimum number of events after the recovery of a cluster with objects."""
+DEPLOYMENT_EVENTS = 1_000
+"""Maximum number of additional events for a deployment and its rollback."""
+BURST_COMMANDS = 30
+"""Number of commands that one client of the bank sends at once after the recovery."""
 PROBE_COMMANDS = 2
 POLL_UNITS = 370
 """Interval at which the recovery is checked. Not a multiple of a tick, when messages are always in flight."""
@@ -79,7 +87,7 @@ class Simulation:
             scenario = scenario.with_latencies(env.rng_for("distances"))
             objects_random = env.rng_for("objects")
             if changes.get("objects", objects_random.random() < OBJECTS_SHARE and not changes.get("users")):
-                scenario = scenario.with_objects(objects_random)
+                scenario = scenario.with_objects(objects_random, changes)
         else:
             scenario = replace(scenario, users=0.0)
             # A user's commands may have any size, but only our own fit into the small entries of some scenarios.
@@ -90,7 +98,8 @@ class Simulation:
         self.events_wanted = events
         self.oracle = Oracle()
         read_leases = ReadLeaseChecks(env, self.scenario) if self.scenario.hold_ticks else None
-        self.workload = workload or self._own_workload()
+        self._bank = self._new_bank() if self.scenario.objects else None
+        self.workload: Workload = workload or self._bank or KvWorkload()
         self.executions = Executions(self.workload)
         if isinstance(self.workload, KvWorkload):
             self.workload.has_users = self.scenario.users > 0
@@ -119,15 +128,13 @@ class Simulation:
         self.targeted_partitions = TargetedPartitions(self.network, self.oracle, self.nemesis)
         self.late_recovery = LateRecovery(self.network, self.oracle, self.nemesis)
 
-    def _own_workload(self) -> KvWorkload:
-        if not self.scenario.objects:
-            return KvWorkload()
-        from paxos_rsm.lab.checks.object_workload import ObjectWorkload  # needs an optional package
+    def _new_bank(self) -> "BankWorkload":
+        from paxos_rsm.lab.checks.bank_workload import BankWorkload  # needs an optional package
 
-        return ObjectWorkload(self.env.seed)
+        return BankWorkload(self.env.seed, self.scenario.features)
 
-    def _client(self, number: int) -> SimClient:
-        return SimClient(number, self.network, self.oracle, self.executions, self.history)
+    def _client(self, number: int, burst: int = 0) -> SimClient:
+        return SimClient(number, self.network, self.oracle, self.executions, self.history, burst)
 
     @property
     def ended(self) -> list[tuple[EndedLease, int]]:
@@ -191,8 +198,18 @@ class Simulation:
             env.step()
             self.nemesis.is_delayed = 1 not in self.oracle.chosen
         enough = max(env.events + self.events_wanted // 2, self.events_wanted - HEALING_EVENTS)
+        if self._bank is not None and Feature.DEPLOYMENT in self.scenario.features:
+            self._deploy(self._bank, enough + DEPLOYMENT_EVENTS)
         while env.events < enough and env.tick < IDLE_TICKS_MAX:
             env.step()
+
+    def _deploy(self, bank: "BankWorkload", events_max: int) -> None:
+        from paxos_rsm.lab.sim.deployment import RollingDeployment  # needs an optional package
+
+        deployment = RollingDeployment(self.network, self.oracle, bank)
+        while not deployment.is_over and self.env.events < events_max and self.env.tick < IDLE_TICKS_MAX:
+            self.env.step()
+        deployment.finish()
 
     def _heal(self) -> None:
         """Ends all faults, and checks that the cluster recovers. A probe is a new client that uses only one server."""
@@ -226,7 +243,10 @@ class Simulation:
         began = env.tick
         self._wait_for_recovery(probes)
         self._healed_in_ticks = max(1, env.tick - began)
-        self._continue_without_faults(probes)
+        if self._bank is None:
+            self._continue_without_faults(probes)
+        else:
+            self._check_costs(self._bank, probes)
         for probe in probes:
             probe.give_up()  # its server may have been removed
         for server in self._members():
@@ -257,13 +277,27 @@ class Simulation:
             while env.now < next_poll:
                 env.step()
 
+    def _check_costs(self, bank: "BankWorkload", probes: list[SimClient]) -> None:
+        """Continues without faults, perhaps with a long queue, and checks the work for the new orders."""
+        oracle = self.oracle
+        # Clients that move to another server would hide a frame that is stuck in the gate.
+        self.network.scenario = replace(self.network.scenario, patience_ticks=IDLE_TICKS_MAX, reads=0.1)
+        self.events_wanted = max(self.events_wanted, self.env.events + FAULT_FREE_EVENTS)
+        costs, first_slot, ballots = bank.begin_costs(), oracle.chosen_through + 1, len(oracle.ballots)
+        if Feature.PIPELINING in self.scenario.features and (members := self._members()):
+            importer = self._client(100, BURST_COMMANDS)
+            importer.home = self.env.rng_for("importer").choice(members).number
+            importer.reads_left = 0
+            importer.start()
+            self.clients.append(importer)
+        self._continue_without_faults(probes)
+        if len(oracle.ballots) == ballots:  # a late message of the faults can still cause an election
+            costs.check(entry for slot, entry in oracle.chosen.items() if slot >= first_slot)
+            self.env.count("costs checked")
+
     def _continue_without_faults(self, probes: list[SimClient]) -> None:
         """Spends the remaining events on commands and reads without faults, and checks the recovery again."""
         env = self.env
-        if self.scenario.objects:
-            # Clients that move to another server would hide a frame that is stuck in the gate.
-            self.network.scenario = replace(self.network.scenario, patience_ticks=IDLE_TICKS_MAX, reads=0.1)
-            self.events_wanted = max(self.events_wanted, env.events + FAULT_FREE_EVENTS)
         if env.events >= self.events_wanted:
             return
         for probe in probes:

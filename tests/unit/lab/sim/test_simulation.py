@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parents[4]
 RUNS = (
     (1, {}),
     (2, {}),
-    (2, {"objects": True}),
+    (2, {"objects": True, "deployment": True}),
     (1, {"servers": 5, "loss": 0.1, "duplicate": 0.2, "late": 0.02, "streams_carry": True}),
     (1, {"servers": 3, "encoded": True, "crash": 0.02, "lazy": 0.4, "sleeps": 0.05}),
 )
@@ -79,6 +79,7 @@ class TestPassing:
 
     def test_runs_with_objects_pass_and_reach_the_rare_cases_of_effects(self):
         missing = {"effects recovered late", "stale effect", "effect in parts", "round cut short"}
+        missing |= {"worker killed", "deployment rolled back", "costs checked"}
         seeds = iter(range(1, 50))
         while missing:
             result = run_seed(next(seeds), events=850, changes={"objects": True})
