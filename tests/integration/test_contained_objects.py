@@ -7,17 +7,13 @@ import random
 import signal
 import sys
 import threading
-import time
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 
 import pytest
 
-from paxos_rsm import AsyncClient, Client, Compare, Op
-from paxos_rsm.checker import Recorder, Verdict, check
-from paxos_rsm.checker.models import Counter
-from paxos_rsm.errors import ClientError, CommandFailed
+from paxos_rsm import AsyncClient, Compare, Op
+from paxos_rsm.errors import CommandFailed
 from paxos_rsm.lab import chaos
 from paxos_rsm.lab.chaos.workload import Rates
 from paxos_rsm.lab.local.cluster import LocalCluster
@@ -26,7 +22,6 @@ from paxos_rsm.objects.methods import RETURNED
 from tests.forms import short_or_long
 from tests.integration.bad_calls import FIELDS, Risky, Unloadable, descendants, is_running
 from tests.integration.clients import DEADLINE_S
-from tests.integration.conftest import ROOT
 from tests.integration.waiting import eventually, same_state, status_now
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs /proc, and limits on memory")
@@ -239,22 +234,6 @@ def test_an_object_that_no_worker_can_load_fails_alone_and_can_be_deleted(new_cl
     assert bad.add("/absent", 0) == 1
 
 
-def count_until(stop, cluster, recorder, number):
-    """Adds to counters and reads them, and records the history."""
-    rnd = random.Random(number)
-    with Client(cluster.endpoints, timeout_s=10) as client:
-        risky = client.object(Risky, "risky")
-        while not stop.wait(0.02):
-            name, key = rnd.choice(["add", "add", "get"]), rnd.choice("abc")
-            operation = recorder.call(number, name, key)
-            try:
-                recorder.ok(operation, getattr(risky, name)(key))
-            except CommandFailed:
-                recorder.fail(operation)
-            except ClientError:
-                recorder.unknown(operation)
-
-
 def kill_until(stop, cluster, seed, killed):
     """Kills a process of an executor now and then."""
     rnd = random.Random(seed)
@@ -269,31 +248,25 @@ def kill_until(stop, cluster, seed, killed):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", short_or_long([83], [83, 6301, 6302, 6303]))
 def test_chaos_with_killed_executors_is_linearizable(monkeypatch, tmp_path, tell, seed):
-    """During a chaos run, four threads call an object, and a fifth kills the processes that execute its commands."""
+    """During a chaos run, a thread kills the processes that execute the bank's commands."""
     plan = chaos.draw_plan(seed, servers=3, minutes=2)
     if seed == 83:  # its faults are short
         plan = chaos.draw_plan(seed, servers=3, only=["leader-deaf", "leader-kill"], times=1)
-    recorder, stop, killed, threads = Recorder(time.monotonic), threading.Event(), [], []
+    stop, killed, threads = threading.Event(), [], []
 
-    class WithObjects(LocalCluster):
+    class WithKiller(LocalCluster):
         def start(self, **options):
             super().start(**options)
             if not threads:
-                work = [partial(count_until, stop, self, recorder, number) for number in range(4)]
-                threads.extend(
-                    threading.Thread(target=each)
-                    for each in (*work, partial(kill_until, stop, self, seed, killed))
-                )
-                for thread in threads:
-                    thread.start()
+                threads.append(threading.Thread(target=kill_until, args=(stop, self, seed, killed)))
+                threads[0].start()
 
     def progress(now):
         if now.phase == "waiting for the last answers":
             stop.set()
 
-    cluster = partial(WithObjects, objects=OBJECTS, environment={"PYTHONPATH": str(ROOT)})
-    monkeypatch.setattr("paxos_rsm.lab.chaos.run.LocalCluster", cluster)
-    rates = Rates(keys=12, transactions=2, counter=1, once=1, probes=5)
+    monkeypatch.setattr("paxos_rsm.lab.chaos.run.LocalCluster", WithKiller)
+    rates = Rates(keys=12, transactions=40, counter=1, once=1, probes=5)
     settings = chaos.ChaosSettings(
         plan, tmp_path, "", rates, allow_missing=True, missing=chaos.missing_needs()
     )
@@ -304,8 +277,6 @@ def test_chaos_with_killed_executors_is_linearizable(monkeypatch, tmp_path, tell
         for thread in threads:
             thread.join()
     assert {each.outcome for each in result.checks} == {"ok"}, result.checks
-    assert check(recorder.operations, Counter()).verdict is Verdict.LINEARIZABLE
-    acknowledged = sum(each.status == "ok" for each in recorder.operations)
-    assert acknowledged
+    assert "bank" in result.checks[-1].name
     assert killed
-    tell(f"chaos, seed {seed}: {acknowledged:,} calls of an object, {len(killed)} killed executors")
+    tell(f"chaos, seed {seed}: {result.checks[-1].summary}; {len(killed)} killed executors")

@@ -96,7 +96,7 @@ def rates_of(rate: float | None, seconds: float) -> Rates:
 @option("--times N", "Inject each fault N times, however long that takes.", WholeRange(1, TIMES_MAX))
 @option(
     "--rate N",
-    "Operations per second, not counting probes. [default: 310, less in runs longer than 15 minutes]",
+    "Operations per second, without probes and calls of objects. [default: 310, less in runs longer than 15 minutes]",
     FiniteRange(10, 20_000),
 )
 @option("--peer-transport", "gRPC library. [default: builtin]", click.Choice(["builtin", "grpcio", "mixed"]))

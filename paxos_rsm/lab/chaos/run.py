@@ -9,9 +9,12 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from random import Random
+from typing import TYPE_CHECKING
 
 from paxos_rsm._version import __version__
 from paxos_rsm.errors import ClientError
+from paxos_rsm.lab.bank.features import HAS_OBJECTS, Feature, draw_features
 from paxos_rsm.lab.chaos.attribution import attribute
 from paxos_rsm.lab.chaos.gaps import Occurrence, calm_gap_ms, figures, longest_gap, percentile
 from paxos_rsm.lab.chaos.nemesis import Nemesis
@@ -19,16 +22,19 @@ from paxos_rsm.lab.chaos.observer import Observer
 from paxos_rsm.lab.chaos.outcome import Check, RunResult
 from paxos_rsm.lab.chaos.plan import FIRST_AT_S, RECOVERY_S, ChaosPlan
 from paxos_rsm.lab.chaos.recorder import RunRecorder
-from paxos_rsm.lab.chaos.verdict import Evidence, Final, judge, read_everything
+from paxos_rsm.lab.chaos.verdict import Evidence, Final, audit, judge, read_everything
 from paxos_rsm.lab.chaos.workload import ChaosLoad, Rates
 from paxos_rsm.lab.local.cluster import LocalCluster
 from paxos_rsm.lab.local.disks import SmallDisk
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from paxos_rsm.lab.local.shim import preload_library
 
+if TYPE_CHECKING:
+    from paxos_rsm.lab.bank.customers import Customers
+
 START_S = 60.0
 DISK_BYTES = 256 << 20
-DISK_BYTES_PER_S = 400_000
+DISK_BYTES_PER_S = 800_000
 """Additional disk space per second of a run, several times what clients write. Only a fault may fill a disk."""
 SEGMENT_BYTES = 64 << 10
 """Size of the segments of the log. Small, so that a full disk affects the log within seconds."""
@@ -77,7 +83,17 @@ def missing_needs() -> tuple[str, ...]:
     return tuple(missing)
 
 
-def new_cluster(settings: ChaosSettings, directory: Path) -> LocalCluster:
+def new_bank(seed: int) -> "Customers | None":
+    """Returns the clients of the bank with the features of a seed, or None without the extra ``objects``."""
+    if not HAS_OBJECTS:
+        return None
+    from paxos_rsm.lab.bank.customers import Customers
+
+    # These two interrupt writes, which the report would blame on the faults.
+    return Customers(draw_features(Random(f"{seed}/bank")) - {Feature.FULL_STORE, Feature.DEPLOYMENT})
+
+
+def new_cluster(settings: ChaosSettings, directory: Path, bank: "Customers | None" = None) -> LocalCluster:
     """Returns the cluster for a plan, with the fault support that this machine has. Does not start it."""
     missing = settings.missing
     disk_bytes = DISK_BYTES + round(settings.plan.seconds * DISK_BYTES_PER_S)
@@ -88,6 +104,7 @@ def new_cluster(settings: ChaosSettings, directory: Path) -> LocalCluster:
         shim="shim" not in missing,
         disk_bytes=None if "disk" in missing else disk_bytes,
         options={"log-segment-bytes": SEGMENT_BYTES},
+        objects=None if bank is None else bank.objects,
     )
     for index, server in enumerate(cluster):
         if settings.peer_transport == "grpcio" or (settings.peer_transport == "mixed" and index % 2 == 0):
@@ -106,10 +123,11 @@ def run_chaos(settings: ChaosSettings, on_progress: Callable[[Progress], None] =
     cluster: LocalCluster | None = None
     try:
         on_progress(Progress("starting the servers", 0, 0))
-        cluster = new_cluster(settings, scratch)
+        bank = new_bank(settings.plan.seed)
+        cluster = new_cluster(settings, scratch, bank)
         cluster.start(timeout_s=START_S)
         with RunRecorder(settings.out) as recorder:
-            run = _ChaosRun(settings, cluster, recorder, executor, on_progress)
+            run = _ChaosRun(settings, cluster, recorder, executor, on_progress, bank)
             evidence = asyncio.run(run.run())
     finally:
         executor.shutdown(wait=True, cancel_futures=True)
@@ -136,7 +154,9 @@ class _ChaosRun:
         recorder: RunRecorder,
         executor: ThreadPoolExecutor,
         on_progress: Callable[[Progress], None],
+        bank: "Customers | None",
     ) -> None:
+        self._bank = bank
         self._settings = settings
         self._cluster = cluster
         self._recorder = recorder
@@ -146,7 +166,7 @@ class _ChaosRun:
         self._began = time.strftime("%Y-%m-%d %H:%M:%S")
         self._endpoints = endpoints = {server.name: server.endpoint for server in cluster}
         self._observer = Observer({server.name: server.direct_endpoint for server in cluster}, recorder)
-        self._load = ChaosLoad(endpoints, recorder, seed=settings.plan.seed, rates=settings.rates)
+        self._load = ChaosLoad(endpoints, recorder, seed=settings.plan.seed, rates=settings.rates, bank=bank)
         self._nemesis = Nemesis(settings.plan, cluster, self._observer, recorder, executor, settings.missing)
 
     async def run(self) -> Evidence:
@@ -174,10 +194,13 @@ class _ChaosRun:
     ) -> Evidence:
         """Reads the final store and the revisions without an acknowledged write. Returns the input of the checks."""
         final: Final | None = None
+        bank: Check | None = None
         try:
             final = await read_everything(self._endpoints, self._recorder)
             endpoints = list(self._endpoints.values())
             await attribute(endpoints, self._load.revisions, final.revision, self._recorder)
+            if self._bank is not None:
+                bank = await audit(self._endpoints, self._bank)
         except ClientError as error:
             # No fault is active any more, so a store that does not answer has failed.
             self._nemesis.problems.append(f"after the end of all faults, a read failed: {error}")
@@ -189,6 +212,7 @@ class _ChaosRun:
             once_acknowledged=self._load.once_acknowledged,
             problems=list(self._nemesis.problems),
             client_failure=failure,
+            bank=bank,
         )
 
     async def _report_progress(self) -> None:

@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from paxos_rsm.checker import Operation, Verdict, check, read_history
 from paxos_rsm.checker.models import CasRegister
@@ -19,6 +19,9 @@ from paxos_rsm.client import AsyncClient
 from paxos_rsm.lab.chaos.attribution import kv_members
 from paxos_rsm.lab.chaos.outcome import Check, Outcome
 from paxos_rsm.lab.chaos.recorder import READS, RunRecorder
+
+if TYPE_CHECKING:
+    from paxos_rsm.lab.bank.customers import Customers
 
 PAGE_KEYS = 1_000
 READ_TIMEOUT_S = 60.0
@@ -50,6 +53,8 @@ class Evidence:
     """The acknowledged revision of each key with a single write."""
     problems: Sequence[str] = ()
     client_failure: BaseException | None = None
+    bank: Check | None = None
+    """The audit of the bank, if the run had one."""
 
 
 async def read_everything(endpoints: Mapping[str, str], recorder: RunRecorder) -> Final:
@@ -74,6 +79,17 @@ async def read_everything(endpoints: Mapping[str, str], recorder: RunRecorder) -
     return final
 
 
+async def audit(endpoints: Mapping[str, str], bank: "Customers") -> Check:
+    """Checks the accounts of the bank. No client may write meanwhile. Raises ClientError."""
+    name, count = "the bank's objects add up", sum(map(bool, bank.books.orders.values()))
+    async with AsyncClient(list(endpoints.values()), timeout_s=READ_TIMEOUT_S) as client:
+        errors = await bank.audit(client)
+    features = ", ".join(sorted(bank.source.features)) or "none"
+    if errors:
+        return Check(name, "violation", f"{len(errors)} errors; features: {features}", _truncated(errors))
+    return Check(name, "ok" if count else "unknown", f"{count:,} orders succeeded; features: {features}")
+
+
 def judge(evidence: Evidence, *, timeout_s: float = 300.0) -> list[Check]:
     """Returns the result of every check. ``timeout_s`` limits each search for an order."""
     history = read_history(evidence.history)
@@ -85,6 +101,7 @@ def judge(evidence: Evidence, *, timeout_s: float = 300.0) -> list[Check]:
         _nothing_twice(history, evidence.final),
         _key_by_key(history, evidence.final, timeout_s),
         _revisions(history, evidence.final, timeout_s),
+        *([] if evidence.bank is None else [evidence.bank]),
     ]
 
 

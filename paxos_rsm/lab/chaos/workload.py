@@ -14,16 +14,28 @@ import asyncio
 import itertools
 import random
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeAlias
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from paxos_rsm.checker.history import Operation, Status
 from paxos_rsm.checker.replayed_store import created_revision
 from paxos_rsm.client import AsyncClient, Compare, Op
 from paxos_rsm.client.types import GetResult
-from paxos_rsm.errors import ClientError, DeadlineExceeded, InvalidArgument, ResourceExhausted, Unavailable
+from paxos_rsm.errors import (
+    ClientError,
+    CommandFailed,
+    DeadlineExceeded,
+    InvalidArgument,
+    ResourceExhausted,
+    Unavailable,
+)
 from paxos_rsm.lab.chaos.attribution import OpenWrite, Revisions, kv_members
 from paxos_rsm.lab.chaos.recorder import READS, RunRecorder
+
+if TYPE_CHECKING:
+    from paxos_rsm.lab.bank.customers import Customers
 
 EPOCH_S = 15.0
 KEYS = 30
@@ -37,7 +49,7 @@ IN_FLIGHT_MAX = 24
 """Maximum number of operations in flight for each client and kind of work. Beyond that, operations are skipped."""
 BURST = 3
 """Operations that a client starts together. They share frames and log entries, which two cores can handle."""
-NOT_EXECUTED = (InvalidArgument, Unavailable, ResourceExhausted, DeadlineExceeded)
+NOT_EXECUTED = (InvalidArgument, Unavailable, ResourceExhausted, DeadlineExceeded, CommandFailed)
 """Errors of the client library which guarantee that nothing was executed."""
 
 Work: TypeAlias = Callable[["_Caller"], Awaitable[None]]
@@ -71,8 +83,13 @@ class ChaosLoad:
         seed: int = 0,
         rates: Rates | None = None,
         client_type: Callable[..., Any] | None = None,
+        bank: "Customers | None" = None,
     ) -> None:
-        """``endpoints`` has the address of each server by name. ``client_type`` replaces AsyncClient."""
+        """``endpoints`` has the address of each server by name. ``client_type`` replaces AsyncClient.
+
+        The ``bank`` gets as many orders as there are other transactions.
+        """
+        self._bank = bank
         self.recorder = recorder
         self.rates = rates or Rates()
         self.once_acknowledged: dict[str, int] = {}
@@ -130,6 +147,9 @@ class ChaosLoad:
             phase = index / len(everyone)
             work.append(self._pace(caller, _Caller.one_key, rates.keys / len(everyone), BURST, phase))
             work.append(self._pace(caller, _Caller.once, rates.once / len(everyone), 1, phase))
+            if (bank := self._bank) is not None:
+                order = partial(_Caller.order, bank=bank)
+                work.append(self._pace(caller, order, rates.transactions / len(everyone), bank.burst, phase))
         for index, caller in enumerate(free):
             work.append(self._pace(caller, _Caller.transaction, rates.transactions / 2, 2, index / 2))
             work.append(self._pace(caller, _Caller.count, rates.counter / 2, 1, index / 2))
@@ -289,7 +309,7 @@ class _Caller:
         """Executes ``success`` if ``key`` has the value ``expected`` (None: is missing), otherwise ``failure``."""
         if expected is None:
             condition = Compare.missing(key)
-            compare = {"key": key, "target": "create", "result": "=", "value": 0}
+            compare = _is_missing(key)
         else:
             condition = Compare.value(key, "==", expected)
             compare = {"key": key, "target": "value", "result": "=", "value": expected}
@@ -343,6 +363,25 @@ class _Caller:
         else:
             await self.write_or_read_both(first, second)
 
+    async def order(self, bank: "Customers") -> None:
+        """Sends an order to the bank, or reads a balance. The history gets what the order does with keys."""
+        order = bank.draw(self._rng)
+        if not order.key:
+            is_read = self._rng.random() < 0.2
+            with suppress(ClientError):
+                await (bank.read(self._client, self._rng) if is_read else bank.send(self._client, order))
+            return
+        success = [_put(order.key, order.tag)]
+        failure = [{"op": "delete", "key": order.key}] if order.is_for_lock else []
+
+        async def call() -> Any:
+            done: Any = await bank.send(self._client, order)
+            responses = [{}] if done.succeeded else [{"deleted": count} for count in done.responses]
+            return {"revision": done.revision, "succeeded": done.succeeded, "responses": responses}
+
+        op_input = {"compare": [_is_missing(order.key)], "success": success, "failure": failure}
+        await self._load.do(self, "txn", order.key, op_input, call)
+
     async def range(self, prefix: str) -> None:
         async def call() -> Any:
             found = await self._client.range(prefix=prefix)
@@ -365,6 +404,10 @@ class _Caller:
 
 def _put(key: str, value: str) -> Request:
     return {"op": "put", "key": key, "input": value}
+
+
+def _is_missing(key: str) -> dict[str, Any]:
+    return {"key": key, "target": "create", "result": "=", "value": 0}
 
 
 def _op(request: Request) -> Op:

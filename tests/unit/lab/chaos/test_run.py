@@ -40,7 +40,7 @@ def test_a_failed_start_closes_the_cluster_and_keeps_only_the_logs(tmp_path, mon
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     clusters = []
 
-    def cluster(_, directory):
+    def cluster(_, directory, bank):
         clusters.append(Failing(directory, error))
         return clusters[0]
 
