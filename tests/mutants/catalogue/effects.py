@@ -1,4 +1,4 @@
-"""Bugs in the gate, and in the conditions under which an effect applies."""
+"""Bugs in the gate, in the executor's copy, and in the way that effects and forms apply."""
 
 from functools import partial
 
@@ -7,6 +7,14 @@ from tests.mutants.mutant import Edit, Mutant
 WithObjects = partial(Mutant, world=(("objects", True),))
 APPLY = "objects.machine.object_machine:ObjectMachine.apply_if_fresh"
 EXACT_STATE = "an effect applies only to the state and the time from which it was computed"
+EQUAL_COPY = "when a round begins, the executor's copy equals the applied state"
+FROM_THE_LOG = "all state comes from the log, and a deployment raises no alarm"
+BOUNDED = "work is bounded, and no session starves another"
+QUARANTINE = "an object cannot stop the store"
+PATCH = "objects.machine.object_machine:ObjectMachine._patch_or_quarantine"
+JOBS_OF = "objects.machine.with_objects:StoreWithObjects._jobs_of"
+GATE_TESTS = "tests/unit/core/replica/test_gate.py"
+QUARANTINE_TESTS = "tests/unit/objects/machine/test_quarantine.py"
 
 EFFECTS = (
     WithObjects(
@@ -57,8 +65,8 @@ EFFECTS = (
     WithObjects(
         name="sessions-repeat-stale-frames",
         at="core.replica.gate:Gate._end_round",
-        old="[held for held in self._round if self._must_repeat(held.frame)] +",
-        new="",
+        old="share.work if session in self._stale else ()",
+        new="()",
         also=(
             Edit(
                 "core.replica.replica:Replica.apply",
@@ -72,7 +80,119 @@ EFFECTS = (
                 """,
             ),
         ),
+        world=(("objects", True), ("servers", 1), ("locks", True), ("leases", True), ("pipelining", True)),
         rule="liveness",
         why="a session at the leader ignores a second gap, and then waits forever",
+    ),
+    WithObjects(
+        name="the-copy-keeps-its-rounds",
+        at="objects.machine.executor:Speculation.run",
+        old="undo=True",
+        new="undo=False",
+        world=(("objects", True), ("embedded", False)),
+        rule=EQUAL_COPY,
+        why="the copy has the changes of calls that the log has not applied",
+    ),
+    WithObjects(
+        name="the-copy-misses-a-second-call",
+        at=APPLY,
+        old="if self.uncopied is not None:",
+        new="if self.uncopied is not None and base != version:",
+        rule=EQUAL_COPY,
+        why="the calls of a transaction share a version, so only the content shows that one of them is lost",
+    ),
+    WithObjects(
+        name="the-copy-gets-a-failed-transaction",
+        at=APPLY,
+        old="self._journal.record(self.uncopied.pop)",
+        new="pass",
+        rule=EQUAL_COPY,
+        why="the copy applies the first calls of a transaction that the servers have undone",
+    ),
+    WithObjects(
+        name="the-copy-outlives-a-form",
+        at="objects.machine.copies:CopyFeed.is_outdated",
+        old="machine.uncopied is None",
+        new="False",
+        rule=EQUAL_COPY,
+        why="a new form changes the state without an effect",
+    ),
+    WithObjects(
+        name="large-initial-values-are-not-logged",
+        at="objects.machine.stored_object:StoredObject._initial_values",
+        old="for name, value in values.items()",
+        new="for name, value in values.items() if sum(map(len, shapes[name].parts(value))) < 1_000",
+        rule=FROM_THE_LOG,
+        why="each server keeps the random value that it has computed itself",
+    ),
+    WithObjects(
+        name="a-retired-dict-changes-the-digest",
+        at=PATCH,
+        old="journal.checksum = checksum",
+        new="pass",
+        rule=FROM_THE_LOG,
+        why="a server that was rolled back does not hash the new keys, and so counts as corrupt",
+    ),
+    Mutant(
+        name="stale-work-follows-transactions-again",
+        at="core.replica.gate:Gate._end_round",
+        old="each.repeats + 1",
+        new="0",
+        tests=(GATE_TESTS,),
+        rule=BOUNDED,
+        why="each transaction that the store refuses makes the calls behind it run again",
+    ),
+    WithObjects(
+        name="a-round-logs-commands-that-it-has-not-reached",
+        at="core.replica.gate:Gate._propose",
+        old="share.work[: len(own_effects)]",
+        new="share.work if session else share.work[: len(own_effects)]",
+        rule=BOUNDED,
+        why="the end of a long queue is logged again in every round",
+    ),
+    Mutant(
+        name="conditions-ignore-the-writes-of-their-round",
+        at=JOBS_OF,
+        old="if not forecast.knows_conditions(txn):",
+        new="if False:",
+        tests=(GATE_TESTS,),
+        rule=BOUNDED,
+        why="a duplicate idempotency key makes the rest of its round stale",
+    ),
+    Mutant(
+        name="sessions-take-no-turns",
+        at="core.replica.gate:Gate._propose",
+        old="self.held_sessions[session] = self.held_sessions.pop(session)",
+        new="pass",
+        tests=(GATE_TESTS,),
+        rule=BOUNDED,
+        why="the calls of other clients wait until an importer has finished",
+    ),
+    Mutant(
+        name="a-bad-effect-stops-the-server",
+        at=PATCH,
+        old="isinstance(error, MemoryError)",
+        new="True",
+        tests=(QUARANTINE_TESTS,),
+        rule=QUARANTINE,
+        why="all servers stop at the same slot, also after each restart",
+    ),
+    Mutant(
+        name="half-of-a-bad-effect-stays",
+        at=PATCH,
+        old="journal.end(mark, undo=True)",
+        new="pass",
+        tests=(QUARANTINE_TESTS,),
+        rule=QUARANTINE,
+        why="the dump shows a state that no command has left",
+    ),
+    Mutant(
+        name="a-snapshot-ends-the-quarantine",
+        at="objects.machine.stored_object:StoredObject.restore",
+        old="self.quarantined = quarantined",
+        new="pass",
+        tests=(QUARANTINE_TESTS,),
+        rule=QUARANTINE,
+        why="a restarted server answers from a state that lacks later calls",
     ),
 )
