@@ -67,7 +67,7 @@ class PermissionDenied(InvalidArgument):
 
 
 class Unauthenticated(InvalidArgument):
-    """The cluster requires a user, and the login or certificate is missing or wrong."""
+    """The login, token or certificate is missing or wrong. As with etcd, ``code`` can be 3 or 9 as well as 16."""
 
 
 class RequestTooLarge(InvalidArgument):

@@ -281,6 +281,7 @@ class WatchStream(ServerStream[pb.WatchResponse]):
                 f"compacted; {RESTART}. Oldest available revision: {answer.compact_revision}",
                 answer.compact_revision,
             )
+            error.code = StatusCode.OUT_OF_RANGE
             if watch.is_single_key:
                 task = asyncio.get_running_loop().create_task(self._skip_compacted(watch, error))
                 self._skip_tasks.add(task)

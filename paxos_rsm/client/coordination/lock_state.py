@@ -209,6 +209,8 @@ class LockState(ContenderState):
         if holds is None:
             if (seen := self.current()) is not None and seen.is_inherited:
                 return None
+            if token is not None:
+                raise InvalidArgument(f"this lock object for {self.claim} has no hold with token={token!r}")
             raise InvalidArgument(
                 f"the lock {self.claim} was not acquired by this caller, or is released. A thread or task cannot "
                 "release another one's block, nor any hold after its own attempt has failed, without a valid token="

@@ -194,7 +194,8 @@ class Runner:
         """Stops waiting for ``work``. Its locks expire, because a release would start the next holder at once."""
         for outcome, lock in self._running.items():
             if not outcome.done():
-                log.warning("the work of %s has not stopped in time, so it loses its lock", self._label)
+                if lock.loss is None:
+                    log.warning("the work of %s has not stopped in time, so it loses its lock", self._label)
                 outcome.set_result(asyncio.CancelledError())
                 if lock.lease is not None:
                     lock.lease.forget()

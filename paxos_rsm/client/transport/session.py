@@ -447,7 +447,7 @@ class SessionStream(ServerStream[pb.ServerMessage]):
         if not failure.first_seq:  # it concerns the session, not a frame
             if may_repeat(self.ring.current, failure.message):
                 raise LostError(reason)
-            if failure.message in NO_SESSION:
+            if failure.message in NO_SESSION or failure.code == StatusCode.UNAUTHENTICATED:
                 self._fail_waiting(partial(error_of, failure.code, failure.message))
             elif failure.code == StatusCode.FAILED_PRECONDITION:
                 self._leave_other_cluster(failure.message)

@@ -258,7 +258,7 @@ async def test_a_run_that_outlasts_its_interval_is_logged_once(fleet, caplog, ca
 
 @each_schedule
 @pytest.mark.parametrize("processes", ["a", "ab"])
-async def test_max_hold_lets_the_schedule_go_on_beside_a_hung_run(fleet, call, processes):
+async def test_max_hold_lets_the_schedule_go_on_beside_a_hung_run(fleet, caplog, call, processes):
     fleet.stop_s = 8
     for name in processes:
         fleet.start(name, *call, max_hold_s=1, grace_s=1)
@@ -267,3 +267,10 @@ async def test_max_hold_lets_the_schedule_go_on_beside_a_hung_run(fleet, call, p
     await until(lambda: fleet.runs[-1].subject > hung.subject)
     assert (hung.ended, hung.lock.held) == (None, False)
     await until(lambda: hung.ended)
+    assert "loses its lock" not in caplog.text, "max_hold_s has already taken the lock"
+
+
+async def test_without_repeat_a_run_that_exceeds_max_hold_starts_once(fleet):
+    fleet.start("a", "run_every", 5, max_hold_s=1, repeat=False)
+    await until(lambda: len(fleet.runs) == 2)
+    assert times(fleet) == [0, 5]

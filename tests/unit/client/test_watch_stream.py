@@ -293,7 +293,7 @@ async def test_a_watch_raises_compacted_if_missed_events_were_compacted(start_se
         one.end_streams("Watch")
         with pytest.raises(Compacted, match="from revision 2 on") as caught:
             await take(watch, 1)
-    assert caught.value.compact_revision == 5
+    assert (caught.value.compact_revision, caught.value.code) == (5, 11)
     async with kv.watch("k", start_revision=6) as again:
         assert await take(again, 1) == [("put", b"k", b"4", 6)]
 

@@ -476,7 +476,7 @@ async def test_a_token_releases_its_own_hold_once(kv, stage):
     lost, live = await lost_and_live(kv, lock := kv.lock("l"))
     await lock.release(token=lost)
     for wrong in (lost, 0, str(live)):
-        with pytest.raises(InvalidArgument, match="token="):
+        with pytest.raises(InvalidArgument, match=f"no hold.*{wrong!r}"):
             await lock.release(token=wrong)
     assert lock.held
     await in_other_task(lock.release(token=live))

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 import pytest_asyncio
 
-from paxos_rsm import AsyncClient, Client, InvalidArgument
+from paxos_rsm import AsyncClient, Client, InvalidArgument, Unauthenticated
 from paxos_rsm._proto import admin_pb2, auth_pb2, cluster_pb2
 from paxos_rsm.client.members import STATUS
 from paxos_rsm.client.transport.calls import ask_one
@@ -17,6 +17,7 @@ from paxos_rsm.client.transport.credentials import (
 )
 from paxos_rsm.client.transport.endpoints import advertised, credentials_of, parse_endpoints
 from paxos_rsm.client.transport.session import WITHOUT_USER, _refusal_results
+from paxos_rsm.client.transport.stream import ServerStream
 from paxos_rsm.config import Tuning
 from paxos_rsm.machines.kv.access import Permission, Right
 from paxos_rsm.machines.kv.types import Put
@@ -153,6 +154,14 @@ async def test_a_wrong_password_fails_every_call_at_once(server, machine):
             assert str(caught.value) == (
                 "cannot log in as 'ann': etcdserver: authentication failed, invalid user ID or password"
             )
+
+
+async def test_a_refused_call_credential_fails_calls_at_once(machine, kv, monkeypatch):
+    admit_ann(machine)
+    monkeypatch.setattr(ServerStream, "METADATA", (("authorization", "Bearer bad"),))
+    for call in (lambda: kv.put("k", "v"), lambda: kv.get("k")):
+        with pytest.raises(Unauthenticated, match="token"):
+            await call()
 
 
 def test_a_login_response_without_a_valid_token_is_an_error(subtests):
