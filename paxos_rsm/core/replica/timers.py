@@ -57,8 +57,8 @@ class _Queue:
 
     now: int = 0
     """The time at the last tick."""
-    heap: list[tuple[int, int]] = field(default_factory=list)
-    """(time, timer): when to check which timer."""
+    heap: list[tuple[int, int, int]] = field(default_factory=list)
+    """(time, abs(timer), timer): when to check which timer. Those of objects count down, and older ones come first."""
 
 
 @mutable
@@ -132,7 +132,7 @@ class Timers:
             for _ in range(CHECKS_MAX):
                 if not heap or heap[0][0] > now or len(expired) == TIMEOUTS_MAX:
                     break
-                check_at, number = heappop(heap)
+                check_at, _, number = heappop(heap)
                 watched = self._watched.get(number)
                 if watched is None or watched.check_at != check_at:
                     continue
@@ -156,7 +156,7 @@ class Timers:
                         # restarts.
                         due = max(due, ticks_now + watched.ticks)
                 watched.check_at = due
-                heappush(next_queue.heap, (due, number))
+                heappush(next_queue.heap, (due, abs(number), number))
         if not expired:
             return []
         clock_frames = [] if self._read_day_ms is None else [timeouts_frame([Timeout(CLOCK, day_ms)])]
@@ -174,7 +174,9 @@ class Timers:
         del unswept[-count:]
         for queue in (self._by_ticks, self._by_day):
             if len(queue.heap) > 2 * len(watched):
-                queue.heap = [(at, n) for at, n in queue.heap if n in watched and watched[n].check_at == at]
+                queue.heap = [
+                    (at, age, n) for at, age, n in queue.heap if n in watched and watched[n].check_at == at
+                ]
                 heapify(queue.heap)
 
     def _timeouts(self, number: int, armed: int, machine: SessionMachine) -> list[Timeout]:
@@ -240,4 +242,4 @@ class Timers:
         # Schedule the first check, or an earlier one if the timer is armed again with a shorter duration.
         if not watched.check_at or due < watched.check_at:
             watched.check_at = due
-            heappush(queue.heap, (due, timer.timer))
+            heappush(queue.heap, (due, abs(timer.timer), timer.timer))

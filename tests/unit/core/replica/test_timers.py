@@ -356,3 +356,10 @@ def test_timers_that_end_early_are_forgotten_and_the_others_still_run_out(timers
         assert len(timers._watched) + len(timers._by_ticks.heap) < 1_000
     assert expiries(timers, machine, 105) == [(103, Timeout(1, 1))]
     assert len(timers._by_ticks.heap) <= 2 * SWEEP_MIN
+
+
+@pytest.mark.parametrize("numbers", [[1, 2, 3], [-11, -12, -13]], ids=["--machine", "--object"])
+def test_timers_that_are_due_together_expire_in_the_order_in_which_they_were_set(timers, machine, numbers):
+    for number in numbers:
+        machine.arm_once(number, 0, 500)
+    assert [timeout.timer for _, timeout in expiries(timers, machine, 10)] == numbers
