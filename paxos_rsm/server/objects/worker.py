@@ -161,7 +161,7 @@ def _work(
     control.close()
     os.setpgid(0, 0)
     progress.write(STARTING._replace(group=os.getpid()))
-    _restore_defaults()
+    _use_python_defaults()
     os.register_at_fork(after_in_child=partial(_detach_from_worker, descriptor, alive))
     os.set_inheritable(descriptor, False)
     connection, sending = socket.socket(fileno=descriptor), Lock()
@@ -218,7 +218,7 @@ def _has_children() -> bool:
     return True
 
 
-def _restore_defaults() -> None:
+def _use_python_defaults() -> None:
     """Gives users' code the signal handlers and the garbage collection of an ordinary Python program."""
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGUSR1, signal.SIGALRM):
         signal.signal(number, signal.SIG_DFL)

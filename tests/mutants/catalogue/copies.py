@@ -54,7 +54,7 @@ COPIES = (
     Mutant(
         name="refusal-not-recorded",
         at="core.datadir.directory:DataDirectory.mark_refused",
-        old="write_identity(self.files, self.path, self.identity)",
+        old="self.change_identity(refusal=why)",
         new="pass",
         rule="rule 9",
         why="a refused copy starts again, and forms a quorum with a member that cannot recognise it",
