@@ -7,7 +7,7 @@ These tricks remain too, but no test finds new ones of their kind:
 - ``objects/state/stdlib_adapters.py`` rebinds ``json`` and ``heapq`` in the user's modules, so that they accept state.
 - ``objects/state/lookalikes.py`` makes collections claim to be ``list`` and ``dict``, so that ``isinstance`` works.
 - ``objects/state/value_caches.py`` and ``objects/machine/caches.py`` keep caches out of the replicated state.
-- ``objects/state`` evaluates annotations in ``__init__``, and reads internals of attrs, msgspec and pydantic, which
+- ``objects/codec`` evaluates annotations in ``__init__``, and reads internals of attrs, msgspec and pydantic, which
   have no public way to support their classes as state.
 - ``util/structs.py`` compiles constructors on first use, which saves a fourth of a server's start.
 - ``util/forks.py`` pauses the client's loop around a fork, so that a child cannot corrupt a connection.

@@ -418,16 +418,25 @@ class AsyncClient:
         failure: Sequence[Op],
         timeout_s: float | None,
     ) -> TxnResult:
-        from paxos_rsm.client.txn import txn_command, txn_result
+        from paxos_rsm.client.txn import for_old_servers, txn_command, txn_result
 
         command, reads_only = txn_command(compares, success, failure, self._namespace)
-        success, failure = tuple(success), tuple(failure)  # the caller may change its lists meanwhile
+        compares, success, failure = (
+            tuple(compares),
+            tuple(success),
+            tuple(failure),
+        )  # the caller may change them
         timeout = self._timeout(timeout_s)
         if reads_only:
             raw = (await self._session.query(command, False, timeout)).result
         else:
             raw = await self._session.submit(command, timeout)
-        return txn_result(raw, success, failure, self._strip)
+        try:
+            return txn_result(raw, success, failure, self._strip)
+        except InvalidArgument as error:
+            if not (success := for_old_servers(success, error)):
+                raise
+        return await self._txn(compares, success, failure, timeout_s)
 
     async def compact(self, revision: int, *, timeout_s: float | None = None) -> None:
         """Discards the history before ``revision``.

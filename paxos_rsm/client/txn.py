@@ -411,6 +411,16 @@ def txn_result(raw: bytes, success: Sequence[Op], failure: Sequence[Op], strip: 
     return replace(txn, responses=merged)
 
 
+def for_old_servers(success: Sequence[Op], error: InvalidArgument) -> list[Op]:
+    """Returns the operations with the earlier encoding of calls, if an error asks for that. Nothing was executed."""
+    if not any(op.called for op in success):
+        return []
+    from paxos_rsm.objects.methods import OldServers
+
+    ops = success if isinstance(error, OldServers) else ()
+    return [replace(op, called=op.called[0].downgraded(op.called[1])) if op.called else op for op in ops]
+
+
 def _txn_of(txn: pb.TxnResponse, success: Sequence[Op], failure: Sequence[Op], strip: int) -> TxnResult:
     """Converts a response, pairing each result with its operation in the branch that was executed."""
     branch = success if txn.succeeded else failure

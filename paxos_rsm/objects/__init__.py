@@ -14,7 +14,8 @@
     await counter.call(Counter.add, 5)
 
 Read ``replicated`` first: it has the public names. ``methods`` and ``definition`` read a class, and ``remote`` calls an
-object. ``state`` stores the attributes, ``machine`` runs a class on a server, and ``replay`` runs older logs.
+object. ``codec`` encodes values, ``state`` stores the attributes, and ``machine`` runs a class on a server. ``replay``
+serves the logs, clients and servers of earlier releases.
 """
 
 try:

@@ -5,19 +5,22 @@ import typing
 from collections.abc import Iterable
 from typing import Any
 
+from paxos_rsm.objects.codec.annotations import attributes_of, signature_of
+from paxos_rsm.objects.codec.node import NotAgreed, TypeNode
+from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.leasing import END, RENEW
 from paxos_rsm.objects.methods import METHOD, Marked, Method
 from paxos_rsm.objects.packing import Packing
+from paxos_rsm.objects.parameters import CallArguments
 from paxos_rsm.objects.pitfalls import (
     constants_in_state,
     lost_methods,
     unsupported_declarations,
-    wrong_defaults,
     wrong_wrapper,
 )
 from paxos_rsm.objects.retired import Retired
-from paxos_rsm.objects.state.annotations import attributes_of
 from paxos_rsm.objects.state.events import Events
+from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.loans import lend_attributes
 from paxos_rsm.objects.state.shapes import EventsShape, Shape, shape_of
 from paxos_rsm.objects.watching import EventQuery
@@ -39,39 +42,34 @@ class Definition:
         declared = {name: getattr(cls, name) for name in dir(cls)}
         without_type = {name: None for name, value in declared.items() if isinstance(value, Events)}
         self.annotations = {
-            name: annotation
+            name: _stored_type(f"{self.name}.{name}", annotation, declared.get(name))
             for name, annotation in sorted((without_type | attributes_of(cls)).items())
             if annotation not in (Packing, Retired)
         }
+        """The declared type of each attribute, or of its events."""
         if "_journal" in self.annotations:
             raise TypeError(f"{self.name}._journal: Replicated uses this name; choose another one")
-        self.shapes: dict[str, Shape] = {
-            name: _shape(f"{self.name}.{name}", annotation, declared.get(name))
-            for name, annotation in self.annotations.items()
-        }
-        """The types of the state, by attribute."""
-        self.has_records = any(shape.has_records for shape in self.shapes.values())
-        """Whether the state contains mutable records."""
-        if any(shape.has_records and not shape.is_collection for shape in self.shapes.values()):
-            lend_attributes(cls)
+        reader = TypeReader(cls)
+        self.nodes = {name: reader.read(each) for name, each in self.annotations.items()}
+        self._use_shapes({name: self.shape_for(name, node) for name, node in self.nodes.items()})
         self.properties = {name: value for name, value in declared.items() if isinstance(value, property)}
-        self.unused_setters: set[str] = set()
-        """The properties that commands of ``Edition.PLAIN_PYTHON`` cannot set or delete (``replay/determinism.py``)."""
         self.methods: dict[str, Method] = {}
         self.calls: dict[bytes, Method] = {}
         """The methods by the names in calls."""
-        for name, value in declared.items():
-            marked = getattr(value, METHOD, None)
-            if marked is None:
-                continue
-            method = self.methods[name] = Method(cls, name, marked)
+        marks = {name: marked for name, value in declared.items() if (marked := getattr(value, METHOD, None))}
+        for parameters, returned in (signature_of(each.function, cls) for each in marks.values()):
+            for annotation in (returned, *(each.annotation for each in parameters)):
+                reader.read(annotation)
+        reader.widen_any()  # in calls, `Any` has all classes that this class declares
+        for name, marked in marks.items():
+            method = self.methods[name] = Method(cls, name, marked, reader)
             other = self.calls.setdefault(method.sent_as.encode(), method)
             if other is not method:
                 raise TypeError(
                     f"{self.name}.{other.name} and {self.name}.{name} both execute the calls of {method.sent_as}"
                 )
         self.events = {
-            name: EventQuery(cls, name, shape.event)
+            name: EventQuery(cls, name, self.annotations[name], reader)
             for name, shape in self.shapes.items()
             if isinstance(shape, EventsShape)
         }
@@ -93,13 +91,43 @@ class Definition:
         """The commands, attributes and fields that will be removed. The class may lack them already."""
         self._check_pitfalls()
 
+    def shape_for(self, attribute: str, node: TypeNode) -> Shape:
+        return shape_of(node, f"{self.name}.{attribute}", getattr(self.cls, attribute, None))
+
+    def _use_shapes(self, shapes: dict[str, Shape]) -> None:
+        self.shapes = shapes
+        """How the state is stored, by attribute."""
+        self.has_records = any(shape.has_records for shape in shapes.values())
+        """Whether the state contains mutable records."""
+        if any(shape.has_records and not shape.is_collection for shape in shapes.values()):
+            lend_attributes(self.cls)
+
+    def for_all_servers(self, method: Method) -> Method:
+        """Returns a method with an encoding that all servers know."""
+        return method
+
+    def timer_method(self, function: Any) -> Method:
+        """Returns the command for a bound method. Raises KeyError if it is none."""
+        return self.method_of(function) or self.methods[function.__name__]
+
+    def timer_call(self, method: Method, arguments: CallArguments, _journal: Journal) -> bytes:
+        """Encodes the call of a timer."""
+        return method.call(*arguments, for_timer=True)
+
+    def method_for_timer(self, call: bytes) -> Method:
+        """Returns the method that runs the call of a timer. Raises NotAgreed if this class cannot run it."""
+        name, _, arguments = call.partition(b"\0")
+        if name not in self.calls:
+            raise NotAgreed(f"the class of this server has no command {self.name}.{name.decode()}")
+        self.calls[name].check_timer(arguments, self.retired)
+        return self.calls[name]
+
     def _check_pitfalls(self) -> None:
         """Reports declarations that work in plain Python but not on servers."""
         self.object_to(*lost_methods(self.cls))
-        self.object_to(*unsupported_declarations(self.cls, self.shapes, self.methods.values()))
+        self.object_to(*unsupported_declarations(self.cls, self.nodes, self.methods.values()))
         self.object_to(*getattr(self.cls, "_wrong_constants", tuple)())  # of a ready-made object
         for method in self.methods.values():
-            self.object_to(*wrong_defaults(method))
             if problem := wrong_wrapper(method):
                 self.object_to(problem)
                 method.decorated = None
@@ -137,10 +165,14 @@ def _packing_of(cls: type, declared: dict[str, Any], attributes: Iterable[str]) 
     return packing
 
 
-def _shape(title: str, annotation: Any, value: Any) -> Shape:
-    if isinstance(value, Events) or Events in (annotation, typing.get_origin(annotation)):
-        return EventsShape(title, annotation, value)
-    return shape_of(annotation, title)
+def _stored_type(title: str, annotation: Any, value: Any) -> Any:
+    """Returns the type of an attribute's value, or of its events."""
+    if not isinstance(value, Events) and Events not in (annotation, typing.get_origin(annotation)):
+        return annotation
+    if not typing.get_args(annotation) or not isinstance(value, Events):
+        attribute = title.rpartition(".")[2]
+        raise TypeError(f"{title}: declare events in the class, as `{attribute}: Events[TYPE] = Events()`")
+    return typing.get_args(annotation)[0]
 
 
 _DEFINITIONS: dict[type, Definition] = {}

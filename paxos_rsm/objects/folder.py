@@ -6,7 +6,6 @@ from itertools import islice
 from typing import Annotated, Any
 
 from msgspec import Meta
-from msgspec.structs import astuple
 from sortedcontainers import SortedList
 
 from paxos_rsm.errors import InvalidArgument
@@ -73,11 +72,13 @@ def folder_within(methods: Mapping[str, Method], prefix: str) -> dict[str, Metho
 
         def call(arguments: tuple[Any, ...], named: dict[str, Any]) -> bytes:
             method.call(arguments, named)  # checks the types
-            name, *others = astuple(method.arguments(*arguments, **named))
-            return method.call((prefix + name, *others), {})
+            values = method.binding.by_name(arguments, named)
+            first = method.parameters[0].name
+            return method.call(*method.binding.spread(values | {first: prefix + values.get(first, "")}))
 
         wrapped: Any = copy(method)
         wrapped.call = call
+        wrapped.downgraded = lambda request: (wrapped, method.downgraded(request)[1])  # the results are alike
         return wrapped
 
     within = {name: prefixed(method) for name, method in methods.items()}

@@ -8,12 +8,13 @@ The server only converts, because it has the types. Both requests are queries: E
 """
 
 import json
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
 
+from paxos_rsm.objects.codec.json_places import JsonPlace
 from paxos_rsm.objects.definition import Definition
-from paxos_rsm.objects.json_values import JsonReader, to_json
 from paxos_rsm.objects.methods import RETURNED, Method, refusal
 from paxos_rsm.objects.state.stack import retry_on_overflow
 
@@ -22,7 +23,9 @@ ENCODE_CALL = b"="
 DECODE = msgspec.msgpack.Decoder(tuple[str, list[str] | bytes, dict[str, str]]).decode
 
 
-def encoded_call(definition: Definition, request: bytes) -> bytes:
+def encoded_call(
+    definition: Definition, for_all_servers: Callable[[Method], Method], request: bytes
+) -> bytes:
     """Answers the conversion query: JSON arguments become an encoded call, and an encoded result becomes JSON."""
     try:
         name, payload, named = DECODE(request)
@@ -33,9 +36,10 @@ def encoded_call(definition: Definition, request: bytes) -> bytes:
         return refusal(f"{definition.name} has no method {name[:100]!r}; it has {', '.join(public)}")
     method = public[name]
     try:
+        method = for_all_servers(method)
         if isinstance(payload, bytes):
             result = method.result(RETURNED + payload)
-            converted: Any = json.dumps(retry_on_overflow(to_json, result, method.returned))
+            converted: Any = json.dumps(retry_on_overflow(method.result_node.to_json, result, JsonPlace()))
         else:
             converted = method.is_command, retry_on_overflow(_call, method, payload, named)
     except Exception as error:  # also of a validator
@@ -45,11 +49,11 @@ def encoded_call(definition: Definition, request: bytes) -> bytes:
 
 def _call(method: Method, texts: list[str], named: dict[str, str]) -> bytes:
     """Encodes a call from the JSON texts of its positional and named arguments. Raises ValueError."""
-    types = {each.name: each.annotation for each in method.parameters}
+    types = method.binding.nodes
     bound = dict(zip(types, texts, strict=False))
     if len(texts) > len(types) or not named.keys() <= types.keys() - bound.keys():
         has_unknown_names = named.keys() - types.keys()
         hint = ". A string that begins with NAME= needs the quotes of JSON" if has_unknown_names else ""
         raise ValueError(f"it takes {', '.join(types) or 'no arguments'}{hint}")
-    read = JsonReader().read_text
-    return method.call_by_name({key: read(text, types[key], key) for key, text in (bound | named).items()})
+    values = {key: types[key].from_text(text, JsonPlace(key)) for key, text in (bound | named).items()}
+    return method.call(*method.binding.spread(values))

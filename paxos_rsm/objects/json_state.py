@@ -1,25 +1,33 @@
 """The whole state of an object as plain JSON (``paxos-rsm object dump`` and ``load``)."""
 
+import logging
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from functools import cache, partial
+from functools import cache
 from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta
 
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.objects.codec.elements import DictNode
+from paxos_rsm.objects.codec.json_places import DumpNotes, Hidden, JsonPlace, Unread, WrongJson
+from paxos_rsm.objects.codec.node import NotAgreed, TypeNode
+from paxos_rsm.objects.codec.reader import TypeReader
+from paxos_rsm.objects.codec.scalars import ScalarNode
 from paxos_rsm.objects.definition import Definition
-from paxos_rsm.objects.json_values import Hidden, JsonReader, Unread, WrongJson, to_json
+from paxos_rsm.objects.methods import MARK
 from paxos_rsm.objects.replicated import Scheduled, Seconds
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import EventsShape
 from paxos_rsm.objects.state.stack import retry_on_overflow
 
 TIMERS, LEASES, TIMERS_MADE = BOOKKEEPING = "_timers", "_Replicated__leases", "_timers_made"
-DICT: Any = dict
+
+log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -44,32 +52,44 @@ class Dump:
     hidden: dict[str, Hidden] = field(default_factory=dict)
 
 
+def document_as(cls: type, document: Any) -> Any:
+    """Reads JSON as a dataclass that describes a dump. Raises WrongJson."""
+    return _node_of(cls).from_json(document, JsonPlace("$"))
+
+
+_node_of = cache(TypeReader().read)
+
+
 def state_to_json(definition: Definition, replicated: Any) -> dict[str, Any]:
     """Returns the attributes, events and timers of an object as plain JSON. The object does not change."""
     state = vars(replicated)
-    hidden: dict[str, Hidden] = {}
+    notes = DumpNotes()
     sections: dict[str, Any] = {"state": {}, "events": {}}
     loans = state["_journal"].loans
     lent_before = dict(loans)
     try:
         for name in _declared(definition):
-            section, annotation = _section_and_type(definition, name)
+            section, node = _section_and_type(definition, name)
             value = getattr(replicated, name)
             value = value.elements if section == "events" else value
             path, like = f"{section}.{name}", getattr(_initial(definition.cls), name, None)
-            sections[section][name] = retry_on_overflow(to_json, value, annotation, path, hidden, like)
+            sections[section][name] = retry_on_overflow(node.to_json, value, JsonPlace(path, notes, like))
     finally:
         loans.clear()
         loans.update(lent_before)
     timers = [_timer_to_json(definition, timer, each, state[LEASES]) for timer, each in state[TIMERS].items()]
-    sections |= {"timers": timers, "timers_made": state[TIMERS_MADE], "hidden": msgspec.to_builtins(hidden)}
+    sections |= {
+        "timers": timers,
+        "timers_made": state[TIMERS_MADE],
+        "hidden": msgspec.to_builtins(notes.hidden),
+    }
     return sections
 
 
 def state_from_json(definition: Definition, document: Any) -> dict[str, Any]:
     """Returns a plain value for each attribute; absent ones get their initial value. Raises WrongJson."""
-    dump = JsonReader().read(document, Dump, "$")
-    reader, values = JsonReader(dump.hidden), _timers_from_json(definition, dump)
+    dump = document_as(Dump, document)
+    notes, values = DumpNotes(dump.hidden), _timers_from_json(definition, dump)
     names = _declared(definition)
     for section in ("state", "events"):
         valid = [name for name in names if _section_and_type(definition, name)[0] == section]
@@ -77,13 +97,18 @@ def state_from_json(definition: Definition, document: Any) -> dict[str, Any]:
             path = f"{section}.{name[:100]}"
             if name not in valid:
                 raise WrongJson(f"{path}: {definition.name} has no such attribute; it has {', '.join(valid)}")
-            read = partial(reader.read, like=getattr(_initial(definition.cls), name, None), is_tracked=True)
-            values[name] = retry_on_overflow(read, content, _section_and_type(definition, name)[1], path)
+            place = JsonPlace(path, notes, getattr(_initial(definition.cls), name, None), section == "state")
+            values[name] = retry_on_overflow(_section_and_type(definition, name)[1].from_json, content, place)
             positions = list(values[name]) if section == "events" else []
             if positions and positions != list(range(first := max(positions[0], 1), first + len(positions))):
                 raise WrongJson(f"{path}: the positions of events must be positive and consecutive")
-    if reader.unused:
-        raise WrongJson(f"hidden: there is no value {min(reader.unused)}; rename or remove that entry, too")
+    if notes.warnings:  # without the path and the message, which may contain user data
+        attributes = sorted({re.split(r"[.[:]", each)[1] for each in notes.warnings})
+        log.warning(
+            "a dump of %s has values that violate a constraint, in %s", definition.name, ", ".join(attributes)
+        )
+    if unused := {path for path, each in notes.hidden.items() if each.unset is None} - notes.used:
+        raise WrongJson(f"hidden: there is no value {min(unused)}; rename or remove that entry, too")
     if definition.shapes.keys() - values.keys():  # take absent attributes from a new object
         return state_from_json(definition, state_to_json(definition, definition.cls())) | values
     return values
@@ -113,12 +138,10 @@ def _declared(definition: Definition) -> list[str]:
     return [name for name in definition.shapes if name not in BOOKKEEPING]
 
 
-def _section_and_type(definition: Definition, name: str) -> tuple[str, Any]:
+def _section_and_type(definition: Definition, name: str) -> tuple[str, TypeNode]:
     """Returns the section of a dump that holds an attribute, and the attribute's type there."""
-    shape = definition.shapes[name]
-    if isinstance(shape, EventsShape):
-        return "events", DICT[int, shape.event]
-    return "state", definition.annotations[name]
+    node = definition.nodes[name]
+    return ("events", DictNode(dict, ScalarNode(int), node)) if name in definition.events else ("state", node)
 
 
 def _timer_to_json(
@@ -126,15 +149,19 @@ def _timer_to_json(
 ) -> Any:
     """Returns a timer as a DumpedTimer. Its arguments stay encoded unless their JSON reproduces the same call."""
     name, _, data = scheduled.call.partition(b"\0")
-    arguments = to_json(data)
-    with suppress(Exception):  # an unknown method, or a hook that fails
-        method = definition.calls[name]
-        pairs = zip(method.parameters, method.values_in(data), strict=True)
-        plain = {each.name: to_json(value, each.annotation) for each, value in pairs}
-        if _call_of(definition, name.decode(), plain, "") == scheduled.call:
+    arguments = msgspec.to_builtins(data)
+    with suppress(Exception, NotAgreed):  # an unknown method, or a hook that fails
+        method = definition.method_for_timer(scheduled.call)
+        binding = method.binding
+        given = method.arguments_in(data)
+        values = binding.by_name(*given)
+        plain = {key: binding.nodes[key].to_json(each, JsonPlace()) for key, each in values.items()}
+        is_whole = data.startswith(MARK) or method.old.call(*given, for_timer=True) == scheduled.call
+        call = definition.timer_call(method, binding.spread(values), Journal())
+        if is_whole and _call_of(definition, name.decode(), plain, "") == call:
             arguments = plain
     due = scheduled.due
-    when = {"after_s": due / 1000} if isinstance(due, int) else {"at": to_json(due)}
+    when = {"after_s": due / 1000} if isinstance(due, int) else {"at": msgspec.to_builtins(due)}
     lease = {"lease": leases[timer]} if timer in leases else {}
     return {"id": timer, "method": name.decode(), "arguments": arguments} | when | lease
 
@@ -160,12 +187,12 @@ def _call_of(definition: Definition, name: str, arguments: Mapping[str, Any] | b
     method = definition.calls.get(name.encode())
     if method is None or not method.is_command:
         raise WrongJson(f"{path}.method: {definition.name} has no command {name[:100]!r}")
-    types = {each.name: each.annotation for each in method.parameters}
+    types = method.binding.nodes
     if unknown := arguments.keys() - types.keys():
         raise WrongJson(f"{path}.arguments.{min(unknown)[:100]}: {method.title} has no such parameter")
-    read = JsonReader({}).read
-    values = {key: read(each, types[key], f"{path}.arguments.{key}") for key, each in arguments.items()}
+    place = JsonPlace(f"{path}.arguments.", DumpNotes())
+    values = {key: types[key].from_json(each, place.at(key)) for key, each in arguments.items()}
     try:
-        return method.call_by_name(values, for_timer=True)
+        return definition.timer_call(method, method.binding.spread(values), Journal())
     except (TypeError, InvalidArgument) as error:
         raise WrongJson(f"{path}.arguments: {error}") from None

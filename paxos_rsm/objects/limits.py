@@ -2,13 +2,14 @@
 
 import logging
 import typing
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from inspect import Parameter
 from typing import Any
 
-from paxos_rsm.objects.json_values import explained
-from paxos_rsm.objects.state.annotations import unaliased
-from paxos_rsm.objects.state.models import ANNOTATED
+from paxos_rsm.objects.codec.annotations import unaliased
+from paxos_rsm.objects.codec.json_places import explained
+from paxos_rsm.objects.codec.models import ANNOTATED
+from paxos_rsm.objects.codec.reader import PYDANTIC_MARKERS
 
 log = logging.getLogger(__name__)
 
@@ -18,41 +19,39 @@ def is_field(value: Any) -> bool:
     return type(value).__name__ == "FieldInfo"
 
 
-def limits_of(parameters: Sequence[Parameter], title: str) -> Callable[[Sequence[Any]], list[Any]] | None:
-    """Returns a function that validates a call's arguments or raises ValueError. None: no parameter is constrained."""
-    checks = []
-    for at, each in enumerate(parameters):
-        annotation, default = each.annotation, each.default
-        if is_field(default):
-            annotation = ANNOTATED[annotation, *default.metadata] if default.metadata else annotation
-            default = default.default
-        if _has_limits(annotation):
-            try:
-                from pydantic import ConfigDict, TypeAdapter
+def limit_of(parameter: Parameter, title: str) -> Callable[[Any], Any] | None:
+    """Returns a function that validates an argument or raises ValueError. None: the parameter is not constrained."""
+    annotation, default = parameter.annotation, parameter.default
+    if is_field(default):
+        annotation = ANNOTATED[annotation, *default.metadata] if default.metadata else annotation
+        default = default.default
+    if not _has_limits(annotation):
+        return None
+    try:
+        from pydantic import ConfigDict, TypeAdapter
 
-                adapter = TypeAdapter(annotation, config=ConfigDict(arbitrary_types_allowed=True))
-                checks.append((at, each.name, default, adapter.validate_python))
-            except Exception as error:  # earlier releases accepted the class
-                log.warning("%s: pydantic cannot check the constraints of `%s`: %s", title, each.name, error)
+        validate = TypeAdapter(annotation, config=ConfigDict(arbitrary_types_allowed=True)).validate_python
+    except Exception as error:  # earlier releases accepted the class
+        log.warning("%s: pydantic cannot check the constraints of `%s`: %s", title, parameter.name, error)
+        return None
 
-    def validated(arguments: Sequence[Any]) -> list[Any]:
-        values = list(arguments)
-        for at, name, default, validate in checks:
-            try:
-                if values[at] != default:  # as in pydantic, a default may be outside the limits
-                    values[at] = validate(values[at])
-            except ValueError as error:
-                raise ValueError(explained(error, name)) from None
-        return values
+    def validated(value: Any) -> Any:
+        try:
+            return validate(value) if value != default else value  # as in pydantic, a default is not checked
+        except ValueError as error:
+            raise ValueError(explained(error, parameter.name)) from None
 
-    return validated if checks else None
+    return validated
 
 
-def _has_limits(annotation: Any) -> bool:
+def _has_limits(annotation: Any, outer: tuple[Any, ...] = ()) -> bool:
     """Whether a type has a constraint of pydantic or ``annotated_types``, at any depth."""
-    annotation = unaliased(annotation)
+    if (annotation := unaliased(annotation)) in outer:
+        return False
+    if isinstance(annotation, type) and annotation.__module__.startswith("pydantic."):
+        return annotation.__name__ in PYDANTIC_MARKERS
     for each in getattr(annotation, "__metadata__", ()):
         packages = {cls.__module__.partition(".")[0] for cls in type(each).__mro__}
         if each.metadata if is_field(each) else packages & {"pydantic", "annotated_types"}:
             return True
-    return any(map(_has_limits, typing.get_args(annotation)))
+    return any(_has_limits(each, (*outer, annotation)) for each in typing.get_args(annotation))

@@ -9,6 +9,7 @@ from traceback import extract_tb
 from typing import Any
 
 from paxos_rsm.errors import MachineFailed
+from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import Shape
 from paxos_rsm.objects.state.stack import retry_on_overflow
@@ -99,14 +100,14 @@ class Packing:
         state = vars(replicated)
         journal: Journal = state["_journal"]
         names = sorted(self.computed if names is None else names)
-        hashes = {name: _hash(shapes[name].parts(state[name], journal.field_filter)) for name in names}
+        hashes = {name: _hash(shapes[name].parts(state[name])) for name in names}
         if hashes:
             # Runs the functions on a new object, as a restore does: without cached values, and with the same random
             # numbers.
             others = type(replicated)()
             vars(others).update({name: state[name] for name in shapes if name not in hashes})
             others_journal: Journal = vars(others)["_journal"]
-            others_journal.time_ms, others_journal.field_filter = journal.time_ms, journal.field_filter
+            others_journal.time_ms = journal.time_ms
             others_journal.edition = journal.edition
             others_journal.lock()
             for name, expected in hashes.items():
@@ -120,7 +121,7 @@ class Packing:
         journal, scratch = vars(others)["_journal"], Journal()
         scratch.edition = journal.edition
         value = self._run(self.computed[name], others, lambda value: shape.store(value, scratch))
-        parts = shape.parts(value, journal.field_filter)
+        parts = shape.parts(value)
         if _hash(parts) != expected:
             raise PackingFailed(
                 f"{self.title}: {_name(self.computed[name])} does not return the {name} that the commands have made, "
@@ -137,7 +138,7 @@ class Packing:
             return retry_on_overflow(without_filling, lambda: then(function(argument)))
         except MemoryError:
             raise
-        except Exception as caught:
+        except (Exception, NotAgreed) as caught:
             error = caught
         where = extract_tb(error.__traceback__, limit=-1)[-1]
         detail = f": {error}" if isinstance(error, TypeError) else ""  # others may contain values

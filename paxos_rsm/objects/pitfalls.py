@@ -7,13 +7,10 @@ from functools import cached_property, partialmethod
 from types import FunctionType
 from typing import Any, ClassVar, Final, get_origin
 
-from msgspec.inspect import CustomType
-
+from paxos_rsm.objects.codec.annotations import hints_as_far_as_known
+from paxos_rsm.objects.codec.models import unsupported_in
+from paxos_rsm.objects.codec.node import TypeNode
 from paxos_rsm.objects.methods import METHOD, Method
-from paxos_rsm.objects.state.annotations import hints_as_far_as_known
-from paxos_rsm.objects.state.encodings import Encoding, kinds_in
-from paxos_rsm.objects.state.models import unsupported_in
-from paxos_rsm.objects.state.shapes import Shape
 from paxos_rsm.objects.state.variants import is_constant
 
 RESERVED = frozenset(["_has_edition", "_is_lease", "_own_journal", "_timers", "_timers_made"])
@@ -62,7 +59,7 @@ def wrong_wrapper(method: Method) -> str:
     where = source_line_of(wrapper)
     if wrapper.__code__.co_flags & (inspect.CO_COROUTINE | inspect.CO_GENERATOR | inspect.CO_ASYNC_GENERATOR):
         return f"a decorator of {method.title} uses async or yield; write a plain function ({where})"
-    arguments, named = method.spread([()] * len(method.arguments.__struct_fields__))
+    arguments, named = method.binding.spread(dict.fromkeys(method.binding.nodes, ()))
     try:
         inspect.signature(wrapper, follow_wrapped=False).bind(None, *arguments, **named)
     except TypeError:
@@ -70,47 +67,29 @@ def wrong_wrapper(method: Method) -> str:
     return ""
 
 
-def wrong_defaults(method: Method) -> Iterator[str]:
-    """Yields a message for each default that a caller could not send."""
-    for each in method.parameters:
-        if each.default is not each.empty and not method.accepts(each.default, each.annotation):
-            yield (
-                f"{method.title}: the default of `{each.name}` does not have its type; "
-                f"write `{each.name}: TYPE | None = None` ({source_line_of(method.function)})"
-            )
-
-
-def _classes_in(annotations: Iterable[Any]) -> list[Any]:
-    classes = [kind.cls for each in annotations for kind in kinds_in(each) if hasattr(kind, "cls")]
-    return [cls.cls if isinstance(cls, type) and issubclass(cls, Encoding) else cls for cls in classes]
-
-
 def unsupported_declarations(
-    owner: type, shapes: Mapping[str, Shape], methods: Iterable[Method]
+    owner: type, attributes: Mapping[str, TypeNode], methods: Iterable[Method]
 ) -> Iterator[str]:
     """Yields a message for each name or type of a class that would lose data, or fail at the call."""
     for cls in [each for each in owner.__mro__ if hasattr(each, "_own_journal")][:-1]:  # all but Replicated
         for name in sorted(RESERVED & {*vars(cls), *inspect.get_annotations(cls)}):
             yield f"{cls.__name__}.{name}: Replicated uses this name; choose another one"
-    for name, shape in shapes.items():
+    for name, node in attributes.items():
         factory = getattr(getattr(owner, name, None), "default_factory", None)
         if factory and not is_constant(factory):
             yield f"{owner.__name__}.{name}: {FACTORY}"
-        for cls in _classes_in(shape.frozen_types):
-            yield from unsupported_in(cls, is_stored=True)
+        yield from _problems_in(node, f"{owner.__name__}.{name}")
     for method in methods:
         where = source_line_of(method.function)
         if any(BaseExceptionGroup in getattr(each, "__mro__", ()) for each in method.raises):
             yield f"{method.title}: an ExceptionGroup cannot be sent; raise one exception with a list ({where})"
-        for annotation in (method.returned, *(each.annotation for each in method.parameters)):
-            for kind in kinds_in(annotation):
-                if isinstance(kind, CustomType) and issubclass(kind.cls, Encoding):
-                    yield from unsupported_in(kind.cls.cls, is_stored=False)
-                elif isinstance(kind, CustomType) and kind.cls is not object:
-                    yield (
-                        f"{method.title}: type {kind.cls.__name__} cannot be sent; declare a dataclass, "
-                        f"a pydantic model, or a built-in type such as str or list[int] ({where})"
-                    )
+        for name, node in [*method.binding.nodes.items(), ("the result", method.result_node)]:
+            yield from (f"{each} ({where})" for each in _problems_in(node, f"{method.title}: {name}"))
+
+
+def _problems_in(root: TypeNode, where: str) -> Iterator[str]:
+    yield from root.problems(where)
+    yield from (each for node, _ in root.walk() for each in unsupported_in(node.cls))
 
 
 def constants_in_state(cls: type, attributes: dict[str, Any]) -> Iterator[str]:

@@ -11,7 +11,7 @@ from paxos_rsm.errors import DeadlineExceeded, EventsLost, InvalidArgument
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.folder import folder_within
 from paxos_rsm.objects.leasing import END, AsyncObjectLease, Leased, V
-from paxos_rsm.objects.methods import Method
+from paxos_rsm.objects.methods import Method, OldServers
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.watching import AsyncEventWatch
 from paxos_rsm.util.arguments import checked_flag, checked_wait
@@ -83,6 +83,8 @@ class AsyncObject(Generic[T]):
         if not isinstance(cls, type):
             raise InvalidArgument(f"give the class of the object, not {cls!r}")
         self._calls = calls
+        self._old_servers: Any = None
+        """An OldServerCommands, once servers of an earlier release have refused a command."""
         self._definition = definition_of(cls)
         self._methods = self._definition.methods
         if namespace:  # with "a/": "shop" becomes "a/shop", and "rooms/1" becomes "rooms/a/1"
@@ -113,14 +115,33 @@ class AsyncObject(Generic[T]):
         """
         called = self._methods.get(getattr(method, "__name__", "")) or self._renamed(method)
         request = self._prefix + called.call(arguments, named)
-        if called.is_command:
-            answer = await self._calls.submit(request, timeout_s=self._timeout_s)
-        else:
-            answer = await self._calls.query(
-                request, serializable=self._serializable, timeout_s=self._timeout_s
-            )
-        result: R = called.result(answer)
+        result: R
+        if not called.is_command:
+            result = await self._ask(called, request, self._serializable)
+            return result
+        try:
+            if self._old_servers is not None and self._old_servers.is_needed:
+                result = await self._old_servers.call(called, request)
+            else:
+                result = called.result(await self._calls.submit(request, timeout_s=self._timeout_s))
+            return result
+        except OldServers:
+            from paxos_rsm.objects.replay.old_call_encoding import OldServerCommands
+        submit = partial(self._calls.submit, timeout_s=self._timeout_s)
+        self._old_servers = self._old_servers or OldServerCommands(submit)
+        self._old_servers.are_old = True
+        called, request = called.downgraded(request)
+        result = called.result(await submit(request))
         return result
+
+    async def _ask(self, query: Method, request: bytes, serializable: bool) -> Any:
+        while True:
+            try:
+                return query.result(
+                    await self._calls.query(request, serializable=serializable, timeout_s=self._timeout_s)
+                )
+            except OldServers:
+                query, request = query.downgraded(request)
 
     async def read(
         self, method: Callable[Concatenate[T, P], R], /, *arguments: P.args, **named: P.kwargs
@@ -133,10 +154,14 @@ class AsyncObject(Generic[T]):
             print(found.value, found.leader_age_ms)
         """
         query, request = self._query(method, *arguments, **named)
-        answer, leader_age_ms = await self._calls.read(
-            request, serializable=self._serializable, timeout_s=self._timeout_s
-        )
-        return ReadResult(query.result(answer), leader_age_ms)
+        while True:
+            answer, leader_age_ms = await self._calls.read(
+                request, serializable=self._serializable, timeout_s=self._timeout_s
+            )
+            try:
+                return ReadResult(query.result(answer), leader_age_ms)
+            except OldServers:
+                query, request = query.downgraded(request)
 
     async def wait_for(
         self, method: Callable[Concatenate[T, P], R], /, *arguments: P.args, **named: P.kwargs
@@ -166,13 +191,16 @@ class AsyncObject(Generic[T]):
         """Returns this client's newest lease with the same arguments, if the query cannot become true without it."""
         if query.name not in getattr(self._definition.cls, "_NEEDING_LEASE", ()):
             return None
-        subject, leases = self._subject_of(request), getattr(self._calls, "leases", ())
+        subject, leases = self._subject_of(query, request), getattr(self._calls, "leases", ())
         held = [each for each in leases if each.subject == subject and each.id and not each._over]  # noqa: SLF001
         return max(held, key=lambda each: each.id, default=None)
 
-    def _subject_of(self, request: bytes) -> tuple[bytes, bytes]:
+    def _subject_of(self, method: Method, request: bytes) -> tuple[bytes, bytes]:
         """Returns the object and the encoded arguments of a request. They link a query to its lease."""
-        return self._prefix, request.removeprefix(self._prefix).partition(b"\0")[2]
+        values = method.binding.by_name(
+            *method.arguments_in(request.removeprefix(self._prefix).partition(b"\0")[2])
+        )
+        return self._prefix, method.call(*method.binding.spread(values)).partition(b"\0")[2]
 
     def _query(
         self, method: Callable[Concatenate[T, P], R], /, *arguments: P.args, **named: P.kwargs
@@ -201,7 +229,10 @@ class AsyncObject(Generic[T]):
             if check is not None:
                 await check()
             if answer:
-                return query.result(answer)
+                try:
+                    return query.result(answer)
+                except OldServers:
+                    query, waiting = query.downgraded(waiting)
             answer = await self._calls.query(waiting, wait_s=wait_s, timeout_s=math.inf)
 
     def watch(self, events: Events[E], *, after: int | None = None) -> AsyncEventWatch[E]:
@@ -226,7 +257,7 @@ class AsyncObject(Generic[T]):
 
         async def present() -> tuple[int, list[E]]:
             request = self._prefix + query.call((None,), {})
-            return query.result(await self._calls.query(request, timeout_s=self._timeout_s))  # type: ignore[no-any-return]
+            return await self._ask(query, request, serializable=False)  # type: ignore[no-any-return]
 
         async def check_cluster() -> None:
             if restores() != restores_at_start:
@@ -268,11 +299,11 @@ class AsyncObject(Generic[T]):
         commands = self._definition.lease_commands
 
         def send(name: str, lease: int, timeout_s: float | None = None) -> Awaitable[bytes]:
-            request = self._prefix + commands[name].call((lease,), {})
+            request = self._prefix + commands[name].call_with_number(lease)
             return self._calls.submit(request, timeout_s=timeout_s or self._timeout_s)
 
         clean_up = getattr(self._calls, "clean_up", None) or CleanUp()
-        grant, subject = partial(self.call, method, *arguments, **named), self._subject_of(granting)
+        grant, subject = partial(self.call, method, *arguments, **named), self._subject_of(called, granting)
         lease = AsyncObjectLease(grant, send, commands[END].result, clean_up, subject, self._timeout_s)
         getattr(self._calls, "leases", set[object]()).add(lease)  # a client notifies them of a restore
         return lease

@@ -23,14 +23,16 @@ from typing import (
 from msgspec import Meta
 
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import Leased, V
-from paxos_rsm.objects.methods import METHOD, Marked, Method, has_deep_arguments
+from paxos_rsm.objects.methods import METHOD, CallRefused, Marked, has_deep_arguments
 from paxos_rsm.objects.state.containers import Tracked, TrackedSet
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.state.journal import READ_ONLY, Journal, Mutation
 from paxos_rsm.objects.state.loans import save_records, store_loans
+from paxos_rsm.objects.state.moves import check_copies
 from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 from paxos_rsm.objects.state.stdlib_adapters import adapt_modules
@@ -96,7 +98,8 @@ class Replicated:
         instance = super().__new__(cls)
         state = vars(instance)
         journal = state["_journal"] = Journal()
-        for name, shape in definition_of(cls).shapes.items():
+        journal.definition = definition_of(cls)
+        for name, shape in journal.definition.shapes.items():
             # A function is not a default value, but a method of this base class with the name of the attribute.
             if hasattr(cls, name) and not isinstance(getattr(cls, name), FunctionType | Events):
                 default = getattr(cls, name)
@@ -107,16 +110,16 @@ class Replicated:
 
     def __setattr__(self, name: str, value: Any) -> None:
         """Stores a validated copy of a value, and records how to undo that. Refuses undeclared attributes."""
-        state, shape = vars(self), definition_of(type(self)).shapes.get(name)
-        if shape is None:
-            if self.__is_property(name):
+        state = vars(self)
+        journal: Journal = state["_journal"]
+        if (shape := journal.definition.shapes.get(name)) is None:
+            if name in self._own_journal().definition.properties:
                 object.__setattr__(self, name, value)
                 return
             remedy = f"write `self.{name}: TYPE = ...` in __init__"
             raise safe_to_log(AttributeError(f"{type(self).__name__}.{name} has no declared type; {remedy}"))
         if isinstance(value, Tracked | TrackedSet) and state.get(name) is value:
             return  # the end of `self.items += [item]`
-        journal: Journal = state["_journal"]
         value = shape.store(value, journal)
         if name in state:
             journal.record(state.__setitem__, name, state[name])
@@ -126,14 +129,8 @@ class Replicated:
             journal.note(state, Mutation.SET, name, value)
         state[name] = value
 
-    def __is_property(self, name: str) -> bool:
-        """Whether a name is a property that commands may set and delete. The rules of older logs forbid some."""
-        definition = definition_of(type(self))
-        since = Edition.EFFECTS if name in definition.unused_setters else Edition.PLAIN_PYTHON
-        return name in definition.properties and self._has_edition(since)
-
     def __delattr__(self, name: str) -> None:
-        if self.__is_property(name):
+        if name in self._own_journal().definition.properties:
             object.__delattr__(self, name)
             return
         where = f"{type(self).__name__}.{name}"
@@ -193,21 +190,15 @@ class Replicated:
     ) -> int:
         """Stores a timer with its encoded call. ``due`` is a delay in milliseconds or a time. Returns its ID."""
         journal = self._own_journal()
-        if (field_filter := journal.field_filter) is not None:
-            arguments, named = field_filter(arguments), field_filter(named)
-        call = self.__called(method).in_edition(journal.edition).call(arguments, named, for_timer=True)
+        call = journal.definition.timer_call(
+            journal.definition.timer_method(method), (arguments, named), journal
+        )
         if len(call) > NESTING_MAX and has_deep_arguments(self, call.partition(b"\0")[2]):
             raise safe_to_log(InvalidArgument(f"{method.__name__}: {TOO_DEEP}"))
         self._timers_made += 1
         self._timers[self._timers_made] = Scheduled(call, due)
         journal.armed.append(self._timers_made)
         return self._timers_made
-
-    def __called(self, function: Callable[..., object]) -> Method:
-        """Returns the command for a bound method. The oldest logs look it up only by its name."""
-        definition = definition_of(type(self))
-        method = definition.method_of(function) if self._has_edition(Edition.PLAIN_PYTHON) else None
-        return method or definition.methods[function.__name__]
 
     def __require_newest(self, what: str) -> None:
         if not self._own_journal().all_are_newest:
@@ -248,7 +239,10 @@ class Replicated:
         the argument goes to that method instead.
         """
         value = None
-        if "value" in named and not self.__called(method).has("value"):
+        if (
+            "value" in named
+            and "value" not in self._own_journal().definition.timer_method(method).binding.nodes
+        ):
             self.__require_newest("self.lease(value=...)")
             value = named.pop("value")
         timer = Replicated.after(self, seconds, method, *arguments, **named)
@@ -281,9 +275,13 @@ class Replicated:
         """Calls the command of a lease now. Returns False if it has ended before."""
         if lease not in self.__leases:
             return False
-        name, _, arguments = self._timers[lease].call.partition(b"\0")
+        call = self._timers[lease].call
+        try:
+            method = self._own_journal().definition.method_for_timer(call)
+        except NotAgreed as error:
+            raise CallRefused(str(error)) from None
         Replicated.cancel(self, lease)
-        definition_of(type(self)).calls[name].in_edition(self._own_journal().edition).run(self, arguments)
+        method.run(self, call.partition(b"\0")[2])
         return True
 
     def _has_edition(self, edition: Edition) -> bool:
@@ -319,7 +317,7 @@ def _marked(function: Any, is_command: bool, raises: Raises = (), since: int = 1
     @wraps(function)
     def run(self: Replicated, /, *arguments: Any, **named: Any) -> Any:
         journal: Journal = vars(self)["_journal"]
-        definition = definition_of(type(self))
+        definition = journal.definition
         mark = journal.begin()
         saved, journal.saved = journal.saved, {}
         journal.nested += 1
@@ -330,6 +328,7 @@ def _marked(function: Any, is_command: bool, raises: Raises = (), since: int = 1
             result = function(self, *arguments, **named)
             if journal.nested == 1 and not journal.is_locked:  # the outermost command, outside of a server
                 journal.stored_collections.check()
+                check_copies(vars(self), definition.shapes)
                 if definition.has_records:
                     store_loans(vars(self), definition.shapes)
                     for cached in vars(self).keys() - {"_journal", *definition.shapes}:
@@ -359,8 +358,9 @@ def command(function: Any = None, /, *, raises: Raises = (), since: int = 1, nam
     An exception leaves the state as it was. Exceptions listed in ``raises`` reach the caller unchanged, and all others
     become CommandFailed.
 
-    The method can use any Python. Its code may run more than once, for example after a leader change, but only one run
-    takes effect. So it must not send mail or charge a card. Send an event, and let a client do that work.
+    The method can use any Python, but the state must stay a tree, without shared references or cycles. Its code may run
+    more than once, for example after a leader change, but only one run takes effect. So it must not send mail or charge
+    a card. Send an event, and let a client do that work.
 
     :param since: unnecessary in new classes. It is part of the command's name in calls, so keep an existing one.
     :param name: the command's name in calls and timers. Use it to rename a method that older programs still call.

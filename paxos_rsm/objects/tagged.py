@@ -16,8 +16,10 @@ from uuid import UUID
 
 import msgspec
 
-from paxos_rsm.objects.state.encodings import fields_of
-from paxos_rsm.objects.state.models import is_model, pydantic_fields
+from paxos_rsm.objects.codec.instances import fields_of
+from paxos_rsm.objects.codec.models import pydantic_fields
+from paxos_rsm.objects.codec.reader import TypeReader
+from paxos_rsm.objects.codec.records import RecordNode
 
 COLLECTIONS = {cls.__name__: cls for cls in (tuple, frozenset, deque, set, list)}
 SCALARS = {cls.__name__: cls for cls in (datetime, date, time, timedelta, Decimal, UUID)}
@@ -63,10 +65,8 @@ def untagged(content: Any, near: Iterable[type]) -> Any:
     value = {key: untagged(each, near) for key, each in inner.items()} if is_record else untagged(inner, near)
     for cls in named(name, near):
         with suppress(TypeError, ValueError):
-            if is_record and is_model(cls):
-                return cls.model_construct(**value)
-            if is_record and fields_of(cls):
-                return cls(**value)
+            if is_record and isinstance(node := TypeReader().read(cls), RecordNode):
+                return node.restored({key: value[key] for key in node.parts if key in value}, (), True)
             if issubclass(cls, Enum):
                 return cls(value)
     return value

@@ -12,6 +12,7 @@ from typing import Annotated, Any, Generic, Self, TypeVar
 from msgspec import Meta
 
 from paxos_rsm.errors import DeadlineExceeded, EventsLost, InvalidArgument
+from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.methods import Marked, Method
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.util.arguments import checked_wait
@@ -24,7 +25,7 @@ LIST: Any = list
 class EventQuery(Method):
     """The query for events, which calls :meth:`Events.after`."""
 
-    def __init__(self, owner: type, name: str, event: Any) -> None:
+    def __init__(self, owner: type, name: str, event: Any, reader: TypeReader) -> None:
         def read(self: Any, after: int | None) -> Any:
             events: Events[Any] = getattr(self, name)
             if after is not None and after > events.position and vars(self)["_journal"].deletes is not None:
@@ -34,7 +35,7 @@ class EventQuery(Method):
         read.__qualname__ = f"{owner.__name__}.{name}"
         position = Annotated[int, Meta(ge=0)]
         read.__annotations__ = {"after": position | None, "return": tuple[int, LIST[event]] | None}
-        super().__init__(owner, name, Marked(read, is_command=False))
+        super().__init__(owner, name, Marked(read, is_command=False), reader)
 
 
 class AsyncEventWatch(Generic[E]):

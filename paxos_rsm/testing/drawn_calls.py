@@ -2,22 +2,22 @@
 
 import datetime
 import decimal
-import typing
+import operator
 import uuid
-from collections.abc import Callable, Mapping
-from functools import cache
+from collections.abc import Callable, Mapping, Sequence
 from random import Random
 from typing import Any
 
-from msgspec import inspect
-from msgspec.structs import replace
-
 from paxos_rsm.objects import Replicated
+from paxos_rsm.objects.codec.elements import DictNode, ElementsNode, TupleNode
+from paxos_rsm.objects.codec.models import constraints_of, pydantic_fields
+from paxos_rsm.objects.codec.node import TypeNode
+from paxos_rsm.objects.codec.records import RecordNode
+from paxos_rsm.objects.codec.scalars import EnumNode, LiteralNode
+from paxos_rsm.objects.codec.unions import AnyNode, UnionNode
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.methods import Method, Outcome
 from paxos_rsm.objects.replicated import NotInFolder
-from paxos_rsm.objects.state.encodings import ELEMENTS, MAPPINGS, Encoding, known
-from paxos_rsm.objects.state.models import constraints_of, is_model
 
 EXPECTED = NotInFolder.__name__.encode()
 """An error of correct classes, because a simulation has only one object."""
@@ -62,106 +62,75 @@ class DrawnCalls:
 
 def _call(rnd: Random, method: Method) -> bytes:
     """Returns an encoded call of a method with random arguments."""
-    kind = _type_info(method.arguments)
-    fields = kind.fields if isinstance(kind, inspect.StructType) else ()
-    arguments, named = method.spread([_draw(rnd, field.type, 0) for field in fields])
-    return method.call(tuple(arguments), named)
+    values = {name: _draw(rnd, node, 0) for name, node in method.binding.nodes.items()}
+    return method.call(*method.binding.spread(values))
 
 
-_type_info = cache(inspect.type_info)
+def _draw(rnd: Random, node: TypeNode, depth: int, constraints: Sequence[Any] = ()) -> Any:
+    """Draws a value of a type. ``depth`` limits recursive types, and ``constraints`` are those of a model's field."""
+    parts = list(node.parts.values())
 
-
-def _draw(rnd: Random, kind: Any, depth: int) -> Any:
-    """Draws a value of a type as msgspec describes it. ``depth`` limits recursive types."""
-    draw = SIMPLE.get(type(kind))
-    if draw is not None:
-        return draw(rnd)
-
-    def some(item: Any) -> list[Any]:
+    def some(item: TypeNode) -> list[Any]:
         count = rnd.randint(0, ITEMS_MAX) if depth < DEPTH_MAX else 0
         return [_draw(rnd, item, depth + 1) for _ in range(count)]
 
-    match kind:
-        case inspect.IntType():  # without declared bounds, from -5 to 5
-            low = kind.ge if kind.ge is not None else -5 if kind.gt is None else kind.gt + 1
-            high = kind.le if kind.le is not None else low + 10 if kind.lt is None else kind.lt - 1
-            return rnd.randint(low, max(low, high))
-        case inspect.FloatType():
-            bounds = (kind.ge, kind.gt, kind.le, kind.lt)
-            candidates = [each for each in (0.0, 1.0, -2.5, 60.0, 1e300, *bounds) if each is not None]
-            return float(rnd.choice([each for each in candidates if _is_within(kind, each)]))
-        case inspect.LiteralType(values=values):
-            return rnd.choice(values)
-        case inspect.EnumType(cls=cls):
-            return rnd.choice(list(cls))
-        case inspect.UnionType(types=types):
-            if depth >= DEPTH_MAX and any(isinstance(each, inspect.NoneType) for each in types):
+    match node:
+        case AnyNode():
+            return rnd.choice(NAMES)
+        case LiteralNode():
+            return rnd.choice(list(node.values or ()))
+        case EnumNode():
+            return rnd.choice(list(node.cls))
+        case UnionNode():
+            if depth >= DEPTH_MAX and "NoneType" in node.parts:
                 return None
-            return _draw(rnd, rnd.choice(types), depth + 1)
-        case inspect.ListType(item_type=item):
-            return some(item)
-        case inspect.VarTupleType(item_type=item):
-            return tuple(some(item))
-        case inspect.SetType(item_type=item) | inspect.FrozenSetType(item_type=item):
-            return tuple(some(item))  # encoding a set would depend on the order of this process
-        case inspect.TupleType(item_types=items):
-            return tuple(_draw(rnd, item, depth + 1) for item in items)
-        case inspect.CustomType(cls=cls) if issubclass(cls, Encoding):
-            drawn = _draw(rnd, _describe(cls), depth)
-            return cls.cls(drawn) if cls.cls in ELEMENTS else drawn  # a union goes by the class of its value
-        case inspect.DictType(key_type=key, value_type=value):
-            return {each: _draw(rnd, value, depth + 1) for each in some(key)}
-        case inspect.DataclassType() | inspect.StructType() | inspect.NamedTupleType():
-            return kind.cls(**{field.name: _draw(rnd, field.type, depth + 1) for field in kind.fields})
-    raise TypeError(
-        f"no values can be drawn for {type(kind).__name__.removesuffix('Type').lower()}; give simulate a workload"
-    )
+            return _draw(rnd, rnd.choice(parts), depth + 1, constraints)
+        case ElementsNode():
+            return node.classes[0](some(parts[0]))
+        case TupleNode():
+            return tuple(_draw(rnd, item, depth + 1) for item in parts)
+        case DictNode():
+            return {each: _draw(rnd, parts[1], depth + 1) for each in some(parts[0])}
+        case RecordNode():
+            limits = {name: constraints_of(field) for name, field in pydantic_fields(node.cls).items()}
+            fields = node.parts.items()
+            return node.constructed(
+                {name: _draw(rnd, each, depth + 1, limits.get(name, ())) for name, each in fields}
+            )
+    if issubclass(node.cls, int | float) and node.cls is not bool:
+        return _number(rnd, node.cls, [*node.limits, *constraints])
+    for cls in node.cls.__mro__:
+        if cls.__name__ in SIMPLE:
+            return node.converted(SIMPLE[cls.__name__](rnd))
+    raise TypeError(f"no values can be drawn for {node.name}; give simulate a workload")
 
 
-def _describe(encoding: type[Encoding]) -> inspect.Type:
-    """Describes a type that msgspec does not know, such as a pydantic model, by an equivalent that it knows."""
-    cls, names = encoding.cls, [name for name, _ in encoding.parts()]
-    parts: Any = tuple(_type_info(known(part)) for _, part in encoding.parts())
-    if any(names):
-        if is_model(cls):
-            names = [field.alias or name for name, field in cls.model_fields.items()]
-            parts = map(_within_limits, parts, map(constraints_of, cls.model_fields.values()))
-        fields = zip(names, names, parts, strict=True)
-        return inspect.DataclassType(cls, tuple(inspect.Field(*field) for field in fields))
-    if cls in MAPPINGS:
-        return inspect.DictType(*parts)
-    if cls is tuple and typing.get_args(encoding.annotation)[-1] is not ...:
-        return inspect.TupleType(parts)
-    if cls in ELEMENTS:
-        return inspect.ListType(*parts)
-    return inspect.UnionType(parts) if parts else inspect.EnumType(cls)
+def _number(rnd: Random, cls: Any, constraints: Sequence[Any]) -> Any:
+    """Draws a number within its bounds. An integer without any is from -5 to 5."""
+    pairs = [(name, getattr(each, name, None)) for each in constraints for name in LIMITS]
+    bounds: dict[str, Any] = {name: bound for name, bound in pairs if bound is not None}
+    if issubclass(cls, int):
+        low = bounds.get("ge", bounds.get("gt", -6) + 1)
+        return cls(rnd.randint(low, max(low, bounds.get("le", bounds.get("lt", low + 11) - 1))))
+    candidates = [0.0, 1.0, -2.5, 60.0, 1e300, *bounds.values()]
+    for name, bound in bounds.items():
+        candidates = [each for each in candidates if getattr(operator, name)(each, bound)]
+    return cls(rnd.choice(candidates))
 
 
-def _within_limits(kind: Any, constraints: list[Any]) -> Any:
-    """Adds the limits of a number in a pydantic model to its type."""
-    limits = {name: getattr(each, name) for each in constraints for name in LIMITS if hasattr(each, name)}
-    return replace(kind, **limits) if isinstance(kind, inspect.IntType | inspect.FloatType) else kind
-
-
-def _is_within(kind: inspect.FloatType, value: float) -> bool:
-    return (
-        (kind.ge is None or value >= kind.ge)
-        and (kind.gt is None or value > kind.gt)
-        and (kind.le is None or value <= kind.le)
-        and (kind.lt is None or value < kind.lt)
-    )
-
-
-SIMPLE: Mapping[type, Callable[[Random], Any]] = {
-    inspect.NoneType: lambda rnd: None,
-    inspect.AnyType: lambda rnd: rnd.choice(NAMES),
-    inspect.BoolType: lambda rnd: rnd.random() < 0.5,
-    inspect.StrType: lambda rnd: rnd.choice(NAMES),
-    inspect.BytesType: lambda rnd: rnd.choice(NAMES).encode(),
-    inspect.UUIDType: lambda rnd: uuid.UUID(int=rnd.randint(0, 3)),
-    inspect.DecimalType: lambda rnd: decimal.Decimal(rnd.randint(-500, 500)) / 100,
-    inspect.DateTimeType: lambda rnd: datetime.datetime(2026, 1, rnd.randint(1, 3), tzinfo=datetime.UTC),
-    inspect.DateType: lambda rnd: datetime.date(2026, 1, rnd.randint(1, 3)),
-    inspect.TimeType: lambda rnd: datetime.time(rnd.randint(0, 23)),
-    inspect.TimeDeltaType: lambda rnd: datetime.timedelta(seconds=rnd.randint(0, 60)),
+SIMPLE: Mapping[str, Callable[[Random], Any]] = {
+    "NoneType": lambda rnd: None,
+    "bool": lambda rnd: rnd.random() < 0.5,
+    **dict.fromkeys(["str", "PurePath", "SecretStr"], lambda rnd: rnd.choice(NAMES)),
+    **dict.fromkeys(["bytes", "bytearray", "SecretBytes"], lambda rnd: rnd.choice(NAMES).encode()),
+    **dict.fromkeys(["IPv4Address", "IPv4Network"], lambda rnd: f"127.0.0.{rnd.randint(1, 3)}"),
+    **dict.fromkeys(["IPv6Address", "IPv6Network"], lambda rnd: f"::{rnd.randint(1, 3)}"),
+    "AnyUrl": lambda rnd: f"http://localhost/{rnd.randint(1, 3)}",
+    "UUID": lambda rnd: uuid.UUID(int=rnd.randint(0, 3)),
+    "Decimal": lambda rnd: decimal.Decimal(rnd.randint(-500, 500)) / 100,
+    "datetime": lambda rnd: datetime.datetime(2026, 1, rnd.randint(1, 3), tzinfo=datetime.UTC),
+    "date": lambda rnd: datetime.date(2026, 1, rnd.randint(1, 3)),
+    "time": lambda rnd: datetime.time(rnd.randint(0, 23)),
+    "timedelta": lambda rnd: datetime.timedelta(seconds=rnd.randint(0, 60)),
 }
+"""By the name of a class or of one of its bases."""

@@ -164,7 +164,7 @@ SAFE = {
 """Changes that need nothing else."""
 
 REFUSED_TYPES = {
-    "Jobs.last has another type": {"last": "dict[int, Job | None]"},
+    "Jobs.last has another type": {"last": "dict[float, Job]"},
     "Job.number": {"number": "float"},
     "Place has other fields": {"column": "column: int = 0"},
 }

@@ -14,9 +14,9 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.kv.store_snapshot import split_objects
 from paxos_rsm.objects import Replicated, command
+from paxos_rsm.objects.codec.json_places import json_in
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.json_state import state_from_json, state_to_json, stored
-from paxos_rsm.objects.json_values import json_in
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.with_objects import StoreWithObjects

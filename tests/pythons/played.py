@@ -45,7 +45,7 @@ def played(snapshot):
     first = machine.announcements({VERSION: 1}, lambda: {VERSION: {machine.forms[VERSION]}})
     machine.time_out([*first, Timeout(CLOCK, 1_700_000_000_123)], Position(1, 0))
     methods = definition_of(Shop).methods
-    calls = [methods[name].call(tuple(arguments), {}) for name, *arguments in CALLS]
+    calls = [methods[name].old.call(tuple(arguments), {}) for name, *arguments in CALLS]
     return {
         "answers": [repr(each) for each in machine.apply_batch(calls, Position(2, 0))],
         "running digest": machine.running_digest().hex(),

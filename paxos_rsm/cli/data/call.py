@@ -59,7 +59,6 @@ async def _call(
     import msgspec
 
     from paxos_rsm.objects.json_calls import ENCODE_CALL
-    from paxos_rsm.objects.json_values import to_json
     from paxos_rsm.objects.methods import RETURNED, Outcome
 
     def result_of(answer: bytes) -> Any:
@@ -86,12 +85,11 @@ async def _call(
             return json.loads(result_of(await convert(answer[1:], {})))
         except (Failure, ClientError) as error:  # the call has succeeded, so this is no reason to fail
             warn(f"the server did not convert the result to plain JSON ({error})")
-    return to_json(result)
+    return _as_json(result)
 
 
 def _exception(declared: str, *details: Any) -> str:
     """Returns the class of a declared exception, and its arguments and fields as JSON."""
-    from paxos_rsm.objects.json_values import to_json
     from paxos_rsm.objects.tagged import untagged
 
     shown: Any = details[-1]
@@ -99,4 +97,11 @@ def _exception(declared: str, *details: Any) -> str:
         subclass, arguments, fields = details
         shown = {key: untagged(each, ()) for key, each in {"args": arguments, **fields}.items()}
         declared = subclass or declared
-    return f"{declared}: {json.dumps(to_json(shown))}"
+    return f"{declared}: {json.dumps(_as_json(shown))}"
+
+
+def _as_json(value: Any) -> Any:
+    from paxos_rsm.objects.codec.json_places import JsonPlace
+    from paxos_rsm.objects.codec.reader import TypeReader
+
+    return TypeReader().read(Any).to_json(value, JsonPlace())

@@ -6,24 +6,21 @@ Queries run on a *shadow*: a second instance with the same state and separate ca
 In old logs without the strict rules (``replay/``), the caches that commands fill stay, as they did then.
 """
 
-import decimal
 import sys
 from collections.abc import Callable, Iterator, MutableMapping, MutableSequence, MutableSet
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
 from inspect import getattr_static, signature
+from itertools import chain
 from types import FunctionType, GetSetDescriptorType, MemberDescriptorType, ModuleType
 from typing import Any, TypeAlias
 
-from msgspec.inspect import DecimalType
-
+from paxos_rsm.objects.codec.records import RecordNode
+from paxos_rsm.objects.codec.scalars import EnumNode
 from paxos_rsm.objects.definition import Definition, definition_of
-from paxos_rsm.objects.state.annotations import signature_of
 from paxos_rsm.objects.state.constants import static_attribute
-from paxos_rsm.objects.state.encodings import Encoding, fields_in, known
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.shapes import EventsShape
 from paxos_rsm.objects.state.source_code import functions_in
 from paxos_rsm.objects.state.value_caches import FILLED, empty, note_fillings, without_filling
 
@@ -181,17 +178,10 @@ def _may_receive_state(memoized: Any) -> bool:
 
 
 def classes_in(definition: Definition) -> Iterator[type]:
-    """Yields the classes in the types of the state, of arguments and of results, with their bases."""
-    annotations = [
-        shape.event if isinstance(shape, EventsShape) else definition.annotations[name]
-        for name, shape in definition.shapes.items()
-    ]
+    """Yields the classes of records and enums in the types of the state, arguments and results, with their bases."""
+    roots = list(definition.nodes.values())
     for method in definition.methods.values():
-        parameters, returned = signature_of(method.function, definition.cls)
-        annotations += [returned, *(each.annotation for each in parameters)]
-    for annotation in annotations:
-        for kind, _ in fields_in(known(annotation)):
-            cls: Any = decimal.Decimal if isinstance(kind, DecimalType) else getattr(kind, "cls", None)
-            if isinstance(cls, type) and issubclass(cls, Encoding):
-                cls = cls.cls
-            yield from getattr(getattr(cls, "__origin__", cls), "__mro__", ())
+        roots += [method.result_node, *method.binding.nodes.values()]
+    for node, _ in chain.from_iterable(root.walk() for root in roots):
+        if isinstance(node, RecordNode | EnumNode):
+            yield from node.cls.__mro__

@@ -9,16 +9,17 @@ from traceback import walk_tb
 from typing import Any, TypeAlias
 from zlib import crc32
 
+from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.json_calls import ENCODE_CALL, encoded_call
 from paxos_rsm.objects.machine.caches import Caches
 from paxos_rsm.objects.machine.decimals import with_context
-from paxos_rsm.objects.methods import WANTS_DETAILS, CallRefused, Method, Outcome, refusal
+from paxos_rsm.objects.methods import MARK, WANTS_DETAILS, CallRefused, Method, Outcome, refusal
 from paxos_rsm.objects.state.constants import with_constants
-from paxos_rsm.objects.state.editions import Edition
-from paxos_rsm.objects.state.field_filter import NotAgreed
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.loans import with_loans
+from paxos_rsm.objects.state.lookalikes import hint_about_lookalikes
+from paxos_rsm.objects.state.moves import check_copies
 from paxos_rsm.objects.state.safe_messages import safe_message
 from paxos_rsm.objects.state.stack import LARGE_STACK
 
@@ -95,7 +96,7 @@ class MethodCalls:
             if method is None:
                 answers.append(self.not_callable(name))
                 continue
-            outcome = _outcome_with_retry(partial(_attempt, journal, method, replicated, arguments))
+            outcome = _outcome_with_retry(partial(self._attempt, journal, method, replicated, arguments))
             if isinstance(outcome, bytes):
                 answer = outcome
             else:
@@ -112,6 +113,35 @@ class MethodCalls:
             answers.append(answer)
         return answers
 
+    def _attempt(self, journal: Journal, method: Method, replicated: Any, arguments: bytes) -> bytes:
+        """Runs a command once. If it raises, undoes its changes, its checksum and its use of random numbers."""
+        mark, checksum = journal.begin_from_log(), journal.checksum
+        journal.copies.clear()
+        try:
+            answer = method.run(replicated, arguments)
+            if journal.unsettled:
+                journal.stored_collections.check()
+            if journal.copies and (shared := check_copies(vars(replicated), self._definition.shapes)):
+                self._warn_of_copy(method, shared)
+        except BaseException:
+            journal.end(mark, undo=True)
+            journal.checksum = checksum
+            journal.rewind_random()
+            raise
+        journal.end(mark)
+        return answer
+
+    def _warn_of_copy(self, method: Method, attribute: str) -> None:
+        if (method.title, "") not in self._reported:
+            self._reported.add((method.title, ""))
+            log.warning(
+                "%s stores one collection in two places. %s has a copy, which does not get later changes of the other. "
+                "Store a key instead, or an explicit copy",
+                method.title,
+                attribute,
+                extra=self.log_fields,
+            )
+
     def query(self, replicated: Any, request: bytes, limit: QueryLimit) -> bytes:
         """Runs a query within ``limit``. If the request begins with ``?``, a false result gives an empty answer."""
         waits = request.startswith(b"?")
@@ -119,7 +149,8 @@ class MethodCalls:
         method = self._queries.get(name)
         if method is None:
             if request.startswith(ENCODE_CALL):
-                return encoded_call(self._definition, request[1:])
+                rules = vars(replicated)["_journal"].definition
+                return encoded_call(self._definition, rules.for_all_servers, request[1:])
             return self._unknown(name, "this server does not have the query")
         try:
             outcome = _outcome_with_retry(partial(limit, method.run, replicated, arguments, waits))
@@ -157,13 +188,15 @@ class MethodCalls:
             line, kind = self._source_line_of(error), type(error).__name__
             if (line, kind) not in self._reported:
                 self._reported.add((line, kind))
-                hint = f". {safe_message(error)}" if safe_message(error) else ""
+                hint = (
+                    f". {remedy}" if (remedy := safe_message(error) or hint_about_lookalikes(error)) else ""
+                )
                 log.error(  # The line is also in the text, because tests and simulations show no fields.
                     f"a method {self._cause(error)} without declaring it; its changes were undone{hint}",
                     extra={"method": f"{self._definition.name}.{method.name}", "error": kind, "at": line}
                     | self.log_fields,
                 )
-        in_detail = journal.edition >= Edition.PLAIN_PYTHON and arguments.startswith(WANTS_DETAILS)
+        in_detail = arguments.startswith((MARK, WANTS_DETAILS))
         return method.raised(error, journal.is_strict, in_detail)
 
     def _cause(self, error: BaseException) -> str:
@@ -187,22 +220,6 @@ def _drop_frames(error: BaseException | None) -> None:
     """Removes the tracebacks from a chain of exceptions. They form cycles that keep the call's arguments alive."""
     while error is not None and error.__traceback__ is not None:
         error = error.with_traceback(None).__context__
-
-
-def _attempt(journal: Journal, method: Method, replicated: Any, arguments: bytes) -> bytes:
-    """Runs a command once. If it raises, undoes its changes, its checksum and its use of random numbers."""
-    mark, checksum = journal.begin_from_log(), journal.checksum
-    try:
-        answer = method.run(replicated, arguments)
-        if journal.unsettled:
-            journal.stored_collections.check()
-    except BaseException:
-        journal.end(mark, undo=True)
-        journal.checksum = checksum
-        journal.rewind_random()
-        raise
-    journal.end(mark)
-    return answer
 
 
 def _outcome_with_retry(call: Callable[[], bytes]) -> bytes | BaseException:

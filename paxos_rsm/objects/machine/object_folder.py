@@ -4,7 +4,7 @@ The objects share a journal, and with it the time, the running hash and the list
 of the log does not depend on their number.
 """
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from decimal import getcontext
 from functools import partial
 from hashlib import blake2b
@@ -19,17 +19,16 @@ from paxos_rsm.machines.base import Position, Timeout
 from paxos_rsm.machines.slices import cut
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.folder import Folder, FolderEntry
-from paxos_rsm.objects.json_state import TIMERS, TIMERS_MADE, state_to_json
-from paxos_rsm.objects.json_values import JsonReader
+from paxos_rsm.objects.json_state import TIMERS, TIMERS_MADE, document_as, state_to_json
 from paxos_rsm.objects.machine.caches import Caches
 from paxos_rsm.objects.machine.calls import MethodCalls
 from paxos_rsm.objects.machine.object_machine import MISSING, ObjectMachine
 from paxos_rsm.objects.machine.operations import DUMP, OPERATION, FolderDump, replace_state
+from paxos_rsm.objects.machine.rules import Conversions
 from paxos_rsm.objects.machine.stored_object import framed, unframed
-from paxos_rsm.objects.methods import RETURNED, refusal
+from paxos_rsm.objects.methods import RETURNED, Method, refusal
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.containers import ANYTHING, NodeLocation, TrackedDict
-from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.effects import Effect, PatchWriter
 from paxos_rsm.objects.state.journal import Journal, Mutation, View
 from paxos_rsm.objects.state.shapes import Shape, encodable, encoder_of, pieces
@@ -55,8 +54,6 @@ class ObjectFolder(ObjectMachine):
     """
 
     def __init__(self, replicated: Replicated) -> None:
-        self._all_shapes = definition_of(type(replicated)).shapes
-        """Also those of attributes that some servers do not have yet."""
         self._folder = Folder()
         self._folder_calls = _FolderCalls(definition_of(Folder), Caches(self._folder), getcontext(), {})
         super().__init__(replicated)
@@ -75,11 +72,11 @@ class ObjectFolder(ObjectMachine):
         self._in_order = SortedList()
         """The names of the objects."""
         vars(self._folder).update(_journal=journal, objects=self._objects, in_order=self._in_order)
-        self._initial = self._initial_contents(self._all_shapes)
+        self._initial = self._initial_contents(self._rules.shapes)
 
     def _initial_contents(self, attributes: Iterable[str]) -> dict[str, Any]:
         """Returns the template's attributes as content for ``Shape.load``, which makes a copy for each new object."""
-        state, shapes = vars(self.object), self._all_shapes
+        state, shapes = vars(self.object), self._rules.shapes
         return {name: shapes[name].decoded(shapes[name].parts(state[name])) for name in attributes}
 
     def _new_entry(self, name: str, attributes: dict[str, Any]) -> FolderEntry:
@@ -88,7 +85,7 @@ class ObjectFolder(ObjectMachine):
         state = vars(instance)
         state["_journal"] = self._journal
         for each, content in (self._initial | attributes).items():
-            state[each] = self._all_shapes[each].load(content, self._journal)
+            state[each] = self._rules.shapes[each].load(content, self._journal)
         state[TIMERS] = _Timers(self._journal, state[TIMERS], self._timers, name)
         return FolderEntry(instance, self._journal.view_count)
 
@@ -191,7 +188,7 @@ class ObjectFolder(ObjectMachine):
         journal = self._journal
         name = next((note.key for note in journal.notes or () if note.target is self._objects), "")
         entry: FolderEntry | None = self._objects.get(name)
-        patches = [] if entry is None else PatchWriter(entry.content, self._all_shapes).patches()
+        patches = [] if entry is None else PatchWriter(entry.content, self._rules.shapes).patches()
         timer_count, deletes = vars(self.object)[TIMERS_MADE], entry is None
         return Effect(answer, patches, journal.armed.copy(), name, deletes, timer_count)
 
@@ -205,7 +202,7 @@ class ObjectFolder(ObjectMachine):
             self._journal.assign(self._journal, "deletes", effect.deletes)  # also keeps a new object
 
         if effect.name:
-            if self._edition >= Edition.EXACT:  # earlier, an undone transaction still counted its timers
+            if not self._rules.is_old:  # earlier, an undone transaction still counted its timers
                 self._note_object(effect.name)
             self._run_on(effect.name, patch_object)
         elif effect.timers_made > vars(self.object)[TIMERS_MADE]:
@@ -219,12 +216,12 @@ class ObjectFolder(ObjectMachine):
             objects = {each: self._document(each) for each in self._in_order}
             return {"objects": objects, "timers_made": vars(self.object)[TIMERS_MADE]}
         entry: FolderEntry | None = self._objects.get(name)
-        return None if entry is None else state_to_json(self._definition, entry.object)
+        return None if entry is None else state_to_json(self._rules, entry.object)
 
     def _load(self, name: str, document: Any) -> Effect:
         """Replaces an object by a dump, and returns the effect. An empty name loads the whole folder."""
         if not name:
-            return self._load_all(JsonReader().read(document, FolderDump, "$"))
+            return self._load_all(document_as(FolderDump, document))
         self._journal.begin_notes()
         self._run_on(name, lambda: replace_state(self.object, document, self._shapes))
         return msgspec.structs.replace(self._effect(RETURNED), replaces=True)
@@ -261,15 +258,17 @@ class ObjectFolder(ObjectMachine):
 
     # ---- timers and forms ----------------------------------------------------------------------------------
 
-    def _convert(self, attributes: Collection[str], convert: Callable[[str, Any], Any]) -> None:
+    def _convert(self, conversions: Conversions) -> None:
         """Converts attributes in the template and in every object."""
-        super()._convert(attributes, convert)
-        names = [name for name in attributes if name not in (TIMERS, TIMERS_MADE)]
-        self._initial |= self._initial_contents(names)
-        for entry in self._objects.values() if names else ():
+        super()._convert(conversions)
+        conversions = {name: each for name, each in conversions.items() if name != TIMERS_MADE}
+        self._initial |= self._initial_contents(conversions)
+        for owner, entry in self._objects.items() if conversions else ():
             if entry.last_view < self._journal.view_count:
                 self._journal.copy_for_views(entry)
-            entry.content |= {name: convert(name, entry.content[name]) for name in names}
+            entry.content |= {name: convert(entry.content[name]) for name, convert in conversions.items()}
+            if type(timers := entry.content[TIMERS]) is not _Timers:
+                entry.content[TIMERS] = _Timers(self._journal, timers, self._timers, owner)
 
     def time_out(self, timeouts: Sequence[Timeout], at: Position) -> None:
         """Handles notices. In old logs without effects, it also fires each timer on the object that has set it."""
@@ -308,7 +307,7 @@ class ObjectFolder(ObjectMachine):
                 yield framed(name.encode())
                 for attribute, shape in shapes.items():
                     # Commands may run between two parts, so each time the view says what the object was.
-                    value = encodable(view.content(entry)[attribute], shape, view.field_filter)
+                    value = encodable(view.content(entry)[attribute], shape)
                     for piece in pieces(value, view):
                         yield framed(encode(piece))
                     yield framed(b"")
@@ -351,6 +350,11 @@ class ObjectFolder(ObjectMachine):
 
 
 class _FolderCalls(MethodCalls):
+    def _attempt(self, journal: Journal, method: Method, replicated: Any, arguments: bytes) -> bytes:
+        if journal.definition.replays_commands:  # then all servers must accept the same calls
+            method = journal.definition.for_all_servers(method)
+        return super()._attempt(journal, method, replicated, arguments)
+
     def _unknown(self, name: bytes, _what: str) -> bytes:
         shown = name[:100].decode(errors="replace")
         return refusal(

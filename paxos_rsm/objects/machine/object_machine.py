@@ -1,7 +1,6 @@
 """The state machine of a replicated object. The leader *computes* the effect of a call, and all servers *apply* it.
 
 A *form* is the types and constants of a class, on which all servers must agree.
-An *edition* is a version of the rules by which commands run; old logs keep their edition.
 """
 
 import json
@@ -26,6 +25,8 @@ from paxos_rsm.machines.base import (
     Timer,
 )
 from paxos_rsm.machines.effects import StateVersion, Work
+from paxos_rsm.objects.codec.node import NotAgreed
+from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.json_state import LEASES, TIMERS, state_to_json
 from paxos_rsm.objects.machine.calls import failure
 from paxos_rsm.objects.machine.executor import SHARED, Job, JobKind
@@ -44,9 +45,7 @@ from paxos_rsm.objects.machine.stored_object import StoredObject, name_in
 from paxos_rsm.objects.methods import RETURNED, Outcome, refusal
 from paxos_rsm.objects.replicated import Replicated, Scheduled
 from paxos_rsm.objects.state.containers import ENCODE
-from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.effects import DECODE_EFFECT, Effect, Patch, PatchWriter, apply_patches
-from paxos_rsm.objects.state.field_filter import NotAgreed
 
 EPOCH = datetime.fromtimestamp(0, UTC)
 MISSING = "that object does not exist"
@@ -120,7 +119,7 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def needs_effect(self, work: bytes | Timeout) -> bool:
         """Whether work must go to the executor. All commands must, because effects may be switched on meanwhile."""
-        return isinstance(work, bytes) or (work.timer > 0 and self._edition >= Edition.EFFECTS)
+        return isinstance(work, bytes) or (work.timer > 0 and not self._rules.replays_commands)
 
     def _jobs_of(self, work: Sequence[Work]) -> Iterator[Job | None]:
         for each in work:
@@ -145,7 +144,7 @@ class ObjectMachine(StoredObject, RunsRounds):
         self, _caller: Caller | None, commands: Sequence[bytes], effects: Sequence[bytes], at: Position
     ) -> list[bytes]:
         """Returns the answers to commands, up to the first stale effect. An old log runs the commands instead."""
-        if self._edition < Edition.EFFECTS:
+        if self._rules.replays_commands:
             return self.apply_batch(commands, at)
         answers = []
         for index, effect in enumerate(effects[: len(commands)], at.index):
@@ -193,8 +192,6 @@ class ObjectMachine(StoredObject, RunsRounds):
         """
         journal, base = self._journal, self.state_version
         journal.assign(journal, "time_ms", time_ms)
-        if self._field_filter is not None:
-            journal.assign(journal, "field_filter", self._field_filter.refusing)
         if not isinstance(call, bytes) and not self._is_due(call):
             return b"", Outcome.RETURNED
         name = self._name_of(call)
@@ -227,7 +224,7 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def can_batch(self, call: bytes | Timeout) -> bool:
         """Whether :meth:`compute_batch` can run a call. During a deployment, calls run one at a time."""
-        is_agreed = self._field_filter is None and not self._not_in_form and not self.quarantined
+        is_agreed = not self._rules.is_narrowed and not self._not_in_form and not self.quarantined
         return is_agreed and isinstance(call, bytes) and not call.startswith(OPERATION)
 
     def compute_batch(
@@ -288,14 +285,14 @@ class ObjectMachine(StoredObject, RunsRounds):
         return "", call
 
     def _effect(self, answer: bytes) -> Effect:
-        patches = PatchWriter(vars(self.object), self._definition.shapes).patches()
+        patches = PatchWriter(vars(self.object), self._rules.shapes).patches()
         return Effect(answer, patches, self._journal.armed.copy())
 
     def apply_effect(self, data: bytes, at: Position) -> bytes:
         """Applies an encoded effect to the state in which it was recorded, and returns its answer. Runs no command."""
         journal, effect = self._journal, DECODE_EFFECT(data)
         if effect.clears:
-            self.mark_deleted(in_snapshots=self._edition >= Edition.EXACT)
+            self.mark_deleted(in_snapshots=not self._rules.is_old)
             self.changed_form_at = at.slot
             return RETURNED + b"%d" % at.slot
         journal.at, journal.checksum = (at.slot, at.index), crc32(data, journal.checksum)
@@ -321,7 +318,10 @@ class ObjectMachine(StoredObject, RunsRounds):
         try:
             self._patch(effect)
         except Exception as error:
-            if isinstance(error, MemoryError) or (self._form and self._own.lacking_members(self._form)):
+            may_be_class = self._rules.lacking_members or not (
+                self._rules.is_own or isinstance(error, LookupError)
+            )
+            if may_be_class or isinstance(error, MemoryError | MissingZone):
                 raise  # The cause is this server or its class, and the state must survive that.
             journal.end(mark, undo=True)
             journal.assign(self, "quarantined", {name: slot} | self.quarantined)
@@ -330,7 +330,7 @@ class ObjectMachine(StoredObject, RunsRounds):
             log.error("a logged change does not fit an object, which is now quarantined", extra=fields)
             self._patch(msgspec.structs.replace(effect, patches=[]))  # a folder still counts its timers
         else:
-            if self._edition >= Edition.EXACT:  # A dict adds its new keys, unless this server has retired it.
+            if not self._rules.is_old:  # A dict adds its new keys, unless this server has retired it.
                 journal.checksum = checksum
 
     def _quarantine_failure(self, name: str) -> bytes:
@@ -340,7 +340,7 @@ class ObjectMachine(StoredObject, RunsRounds):
         )
 
     def _patch(self, effect: Effect) -> None:
-        apply_patches(vars(self.object), self._definition.shapes, effect.patches)
+        apply_patches(vars(self.object), self._rules.shapes, effect.patches)
         self._caches.clear(self.object)
 
     # ---- dump, load and delete (operations.py) -------------------------------------------------------------
@@ -354,7 +354,7 @@ class ObjectMachine(StoredObject, RunsRounds):
             return failure(f"the dump raised {type(error).__name__}: {error}")
 
     def _document(self, _name: str) -> dict[str, Any] | None:
-        return state_to_json(self._definition, self.object)
+        return state_to_json(self._rules, self.object)
 
     def _run_operation(self, name: str, call: bytes) -> Effect:
         """Runs a load or a delete, and returns its effect. An error undoes it and becomes a refusal."""
@@ -440,11 +440,11 @@ class ObjectMachine(StoredObject, RunsRounds):
                 self._begin_strict()
             elif timer == VERSION:
                 if self._form is None:
-                    is_new = not self.exists
+                    old, is_new = self._rules, not self.exists
                     self._activate(max(self._log_version, armed, FIRST_VERSION))
                     self._configure_journal()
                     if is_new:
-                        self._downgrade(self._shapes)
+                        self._convert(self._rules.conversions(old, {}, self._journal))
             elif not self.has_effects and self._is_due(timeout):
                 self._fire(timer, at)
 
@@ -455,9 +455,8 @@ class ObjectMachine(StoredObject, RunsRounds):
 
     def _fire(self, timer: int, at: Position, stopped: str = "") -> bytes:
         """Removes a timer and executes its call. Returns the Outcome."""
-        name = name_in(self._scheduled(timer).call)
-        if self.has_effects and name not in self._calls.commands:
-            raise NotAgreed(f"the class of this server has no command {self._name}.{name.decode()}")
+        if self.has_effects and not stopped:
+            self._rules.method_for_timer(self._scheduled(timer).call)  # or the timer stays pending
         call = self._end_timer(timer)
         if stopped:
             return bytes([Outcome.FAILED])

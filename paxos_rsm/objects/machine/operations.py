@@ -1,6 +1,6 @@
 """The calls of ``paxos-rsm object``. DUMP is a query. The others run in the executor and have ordinary effects.
 
-Their names begin with an underscore, so servers refuse them before ``Edition.EFFECTS``. A document is compressed and
+Their names begin with an underscore, so they are refused in a log without effects. A document is compressed and
 sent in parts: a PART for each one but the last, and then LOAD. Only the leader collects them, outside the state. If the
 leader changes meanwhile, the checksum of the compressed document is wrong, and the load fails.
 """
@@ -10,9 +10,8 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.codec.json_places import Unread, json_in
 from paxos_rsm.objects.json_state import LEASES, TIMERS, TIMERS_MADE, state_from_json, stored
-from paxos_rsm.objects.json_values import Unread, json_in
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.events import Events
 from paxos_rsm.objects.state.journal import Journal, Mutation
@@ -61,8 +60,10 @@ def replace_state(replicated: Replicated, document: Any, agreed: Collection[str]
     An attribute that is not ``agreed`` by all servers is set only if it differs. Timer IDs and the positions of events
     never go back, because programs may still hold them.
     """
-    definition, state = definition_of(type(replicated)), vars(replicated)
+    state = vars(replicated)
     journal: Journal = state["_journal"]
+    definition = journal.definition
+    journal.assign(journal, "checks_constraints", False)  # reading the dump has warned
     journal.loans.clear()  # the application may have read the object
     values = state_from_json(definition, document)
     values[TIMERS_MADE] = max(values[TIMERS_MADE], state[TIMERS_MADE])
@@ -80,3 +81,4 @@ def replace_state(replicated: Replicated, document: Any, agreed: Collection[str]
             state[name] = value
     journal.armed += values[TIMERS]
     store_loans(state, definition.shapes)
+    journal.checks_constraints = True

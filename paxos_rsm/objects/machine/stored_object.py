@@ -1,7 +1,6 @@
 """The state of a replicated object: its form and its snapshots.
 
 A *form* is the types and constants of a class, on which all servers must agree. The log says which form counts.
-An *edition* is a version of the rules by which commands run; old logs keep their edition.
 """
 
 import logging
@@ -18,25 +17,24 @@ from paxos_rsm.errors import MachineFailed
 from paxos_rsm.machines.base import NO_FORM, NO_VERSION, VERSION, NewForm, Timeout
 from paxos_rsm.machines.effects import StateVersion
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.json_state import BOOKKEEPING, TIMERS
+from paxos_rsm.objects.json_state import TIMERS
 from paxos_rsm.objects.machine.caches import Caches
-from paxos_rsm.objects.machine.calls import MethodCalls
 from paxos_rsm.objects.machine.forms import ClassForm, Form, class_form
 from paxos_rsm.objects.machine.rounds import DECODE_PART, OF_FORM, PART, EffectPart, join, split
+from paxos_rsm.objects.machine.rules import MANUAL, Conversions, ObjectRules
 from paxos_rsm.objects.packing import LEFT_OUT, PackingFailed
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.constants import with_constants
 from paxos_rsm.objects.state.containers import ENCODE
-from paxos_rsm.objects.state.editions import NEWEST, Edition
-from paxos_rsm.objects.state.field_filter import FieldFilter
+from paxos_rsm.objects.state.editions import NEWEST
 from paxos_rsm.objects.state.journal import Journal, View
 from paxos_rsm.objects.state.loans import store_loans
 from paxos_rsm.objects.state.shapes import encodable, encoded, with_variant
 from paxos_rsm.objects.state.sizes import estimated_bytes
+from paxos_rsm.objects.state.stack import retry_on_overflow
 from paxos_rsm.objects.state.value_caches import without_filling
 
 LENGTH_BYTES = 4
-MANUAL = "(docs/build/changing-a-class.md)"
 FORMED = 1 << 31
 """Added to the version in log and snapshots that have a form. Servers that know no forms refuse such a version."""
 WHOLE_FORM_BYTES_MAX = 1 << 20
@@ -52,7 +50,7 @@ log = logging.getLogger(__name__)
 class StoredObject:
     """The base of ObjectMachine. The state has only the attributes and fields of the logged form.
 
-    The form also names an edition. Before ``Edition.EFFECTS``, every server runs every command (``replay/``).
+    The form also decides the rules by which values are stored and commands run (``rules.py``).
 
     A snapshot is a sequence of parts, each after its length: the header, then for each attribute its elements
     in lists, and an empty part. The header is a map, so that later versions can add to it.
@@ -92,7 +90,7 @@ class StoredObject:
         self.forms = {VERSION: self._own.number}
 
     def _with_constants(self, function: Callable[..., T]) -> Callable[..., T]:
-        return with_constants(self._definition.cls, self._constants, function)
+        return with_constants(self._definition.cls, self._rules.constants, function)
 
     def _adopt(self, replicated: Replicated) -> None:
         """Takes over an object. From now on, only the log can change it."""
@@ -114,12 +112,8 @@ class StoredObject:
 
     def _configure_journal(self) -> None:
         """Copies the rules of the current form to the journal, so that commands do only what all servers can do."""
-        self._journal.field_filter = self._field_filter
-        # Servers of the first release have no forms.
-        self._journal.all_are_newest = self._form is not None or not self.exists
-        self._journal.is_strict = self._has_strict_notice or self._edition >= Edition.EFFECTS
-        self._journal.edition = self._edition
-        self._journal.sizes = {} if self._form is None else self._form.sizes()
+        self._rules.configure(self._journal)
+        self._journal.is_strict |= self._has_strict_notice
 
     @property
     def has_form(self) -> bool:
@@ -132,11 +126,9 @@ class StoredObject:
 
     def _earlier_forms(self) -> list[ClassForm]:
         """Returns the forms that earlier releases compute for this class, oldest first."""
-        from paxos_rsm.objects.replay.old_calls import earlier_form
+        from paxos_rsm.objects.replay.old_rules import earlier_forms
 
-        editions = () if self._definition.has_records else (Edition.FIRST, Edition.PLAIN_PYTHON)
-        replayed = [earlier_form(self._definition, each) for each in editions]
-        return [*replayed, class_form(self._definition, Edition.EFFECTS)]
+        return earlier_forms(self._definition)
 
     @property
     def exists(self) -> bool:
@@ -165,22 +157,14 @@ class StoredObject:
         self._adopt(self.object)
 
     def _check_timers(self, calls: Iterable[bytes]) -> None:
-        """In an old log, checks that the class has the commands that timers call. Logs or raises MachineFailed."""
-        names = set() if self.has_effects else set(map(name_in, calls))
-        for name in sorted(names - self._calls.commands.keys()):
-            problem = f"a timer calls {self._name}.{name.decode()}, which this class does not have"
-            if not self.accepts_changes and (self._form is None or name.decode() in self._form.commands):
-                raise MachineFailed(
-                    f"{problem}. Keep the command until the timer has run out. If it has another name now, declare it "
-                    f"with @command(name={name.decode()!r})"
-                )
-            log.error("%s. Nothing is executed", problem)
+        self._rules.check_timers(calls, self._calls.commands)
 
     # ---- forms ----------------------------------------------------------------------------------------------
 
-    def _activate(self, version: int, form: Form | None = None, forms_begun: int = 0) -> None:
-        """Switches to a form, or in the oldest logs to a version. Raises MachineFailed if this class does not fit."""
-        definition, own = self._definition, self._own
+    def _rules_for(self, version: int, form: Form | None) -> ObjectRules:
+        """Chooses the rules for a form, or in the oldest logs for a version. Raises MachineFailed."""
+        if form.edition == NEWEST if form else version == NO_VERSION:
+            return ObjectRules(self._definition, form)
         if form is not None and form.edition > NEWEST:
             raise MachineFailed(f"the cluster runs {self._name} with a newer paxos_rsm; upgrade this server")
         if form is None and version > self.version:
@@ -190,54 +174,40 @@ class StoredObject:
             )
         if form is None and version != NO_VERSION and (changed := self.changed()):
             raise MachineFailed(changed)
-        # Without a form, the object is either new or from the oldest logs, which have only versions.
-        edition = Edition(form.edition) if form else NEWEST if version == NO_VERSION else Edition.FIRST
-        if edition < Edition.EFFECTS:
-            from paxos_rsm.objects.replay.old_calls import OldCalls, checked_form
+        from paxos_rsm.objects.replay.old_rules import OldRules
 
-            own = checked_form(definition, form, accepts_changes=self.accepts_changes)
-        elif form is not None and (wrong := "; ".join(own.changed_types(form))):
-            raise MachineFailed(
-                f"this class does not fit the stored data: {wrong}. To change a type, start the earlier class, dump "
-                f"the object, and load it again {MANUAL}"
-            )
-        self._lacking = self._check_lacking(own.lacking(form) if form else ())
+        return OldRules(self._definition, form, version, self.withheld, self.accepts_changes)
+
+    def _activate(self, version: int, form: Form | None = None, forms_begun: int = 0) -> None:
+        """Switches to the rules of a form or version. Raises MachineFailed if this class does not fit."""
+        rules = self._rules_for(version, form)
+        self._lacking = self._check_lacking(rules.lacking)
         """The attributes and fields of the form that the class lacks. This server drops them."""
         self._form = form
-        self._edition = edition
+        self._rules = rules
         self.is_deleted = False
         """Whether this server has applied a delete, and has had no command since. Not part of the state."""
         self.has_tombstone = False
         """Whether snapshots record that the object was deleted. A server without the object ignores that."""
         self.uncopied: list[bytes] | None = None
         """The applied effects that the executor's copy lacks (``copies.py``). None: no copy follows this state."""
-        self._next_forms: dict[int, NewForm] = {}
+        self._next_forms: dict[int, NewForm | None] = {}
         """By edition: the notice of the next form. It may be large, and is needed until that form begins."""
-        self.has_effects = form is not None and edition >= Edition.EFFECTS
+        self.has_effects = form is not None and not rules.replays_commands
         """Whether the log has the effects of this object's commands."""
         self.state_version = 0, 0, 0
         self.parts: list[EffectPart] = []
         """The first parts of a large effect or form."""
-        self._field_filter = None if form is None else own.field_filter(form)
-        self._constants = {} if form is None else own.other_constants(form)
-        """The logged values of the constants that differ in this server's class."""
         self._forms_begun = forms_begun
         """Number of forms that the log has begun. A NewForm counts only if it has the next number."""
         self._is_current = form == self._own.content
         self.accepts_changes &= not self._is_current
         self._log_version = version
         """The version that all servers had when the last command was sent. NO_VERSION before the first notice."""
-        self._shapes = {
-            name: shape for name, shape in definition.shapes.items() if not form or name in form.attributes
-        }
+        self._shapes = rules.agreed
         """The attributes that all servers have."""
-        self._not_in_form = {name.encode() for name in definition.shapes.keys() - self._shapes.keys()}
-        arguments = definition, self._caches, self._decimal_context, self._constants
-        if edition < Edition.EFFECTS:
-            self._calls: MethodCalls = OldCalls(*arguments, form, version, self.withheld)
-        else:
-            self._caches.watch_near_class(has_other_constants=bool(self._constants))
-            self._calls = MethodCalls(*arguments)
+        self._not_in_form = {name.encode() for name in rules.shapes.keys() - self._shapes.keys()}
+        self._calls = rules.method_calls(self._caches, self._decimal_context)
 
     def _check_lacking(self, names: Collection[str]) -> set[bytes]:
         """Raises MachineFailed unless the class may drop these stored names, which it lacks. Returns them encoded."""
@@ -253,20 +223,25 @@ class StoredObject:
 
     def _check_members(self) -> None:
         """Raises MachineFailed if a mutable record has a retired enum member. Only decoding the record shows that."""
-        members = self._own.lacking_members(self._form) if self._form and self.has_effects else []
-
-        def decoded(name: str, value: Any) -> Any:
-            self._shapes[name].parts(value, FieldFilter({}, {}))  # a filter decodes every record
-            return value
-
-        try:
-            if members:
-                self._convert(self._shapes, decoded)
-        except (TypeError, ValueError):
+        if (members := self._rules.lacking_members) and self._unreadable(self._shapes):
             raise MachineFailed(
                 f"the stored {self._name} still uses a retired enum member ({', '.join(members)}). Start the class "
                 f"that has it, and change those values first {MANUAL}"
-            ) from None
+            )
+
+    def _unreadable(self, attributes: Iterable[str]) -> str:
+        """Returns an attribute with a value that cannot be converted to the class's own type, or an empty string."""
+
+        def tried(name: str, value: Any) -> Any:
+            retry_on_overflow(self._definition.shapes[name].adopt, value, self._shapes[name], Journal())
+            return value
+
+        for name in attributes:
+            try:
+                self._convert({name: partial(tried, name)})
+            except (TypeError, ValueError, LookupError, AttributeError, OverflowError):
+                return name
+        return ""
 
     def _begin_form(self, data: bytes, slot: int) -> None:
         """Applies a NewForm notice, and converts the state. Ignores it if another server's notice came first."""
@@ -275,69 +250,56 @@ class StoredObject:
         number, form, first = DECODE_NEW_FORM(data)
         if number != self._forms_begun + 1:
             return
-        old_shapes = self._shapes if self.exists else {}
-        old_edition, old_constants = self._edition, self._constants
-        old_variants, old_types = ({}, {}) if self._form is None else (self._form.variants, self._form.types)
-        if self.exists and form.edition >= Edition.EFFECTS:
-            self.changed_form_at = slot
+        old, existed = self._rules, self.exists
+        old_variants = {} if self._form is None else self._form.variants
         self._activate(form.version, form, number)
+        rules, journal = self._rules, self._journal
+        if existed and self.has_effects:
+            self.changed_form_at = slot
         self.state_version = 0, slot, number  # no ballot has the round 0
         self._configure_journal()
-        shapes, journal = self._definition.shapes, self._journal
-        new = self._shapes.keys() - old_shapes.keys()
-        # 1. The values change to the edition of the form.
-        if self._edition == Edition.FIRST:
-            self._downgrade(new)
-        elif old_edition == Edition.FIRST:
-            self._convert(shapes, lambda name, value: shapes[name].upgrade(value, journal))
-        # 2. New attributes get the logged initial values, because this server may have newer code. Retired ones get
-        # those of the class, as on a server that restores a later snapshot.
-        own = self._initial_values(new & first.keys(), NEWEST)
-        parts = {name: first[name] for name in own if own[name] != first[name]}
-        if ended := old_shapes.keys() - self._shapes.keys():
-            declared = vars(type(self.object)())
-            parts |= {name: shapes[name].parts(declared[name]) for name in ended}
-        self._convert(parts, lambda name, _: shapes[name].read(parts[name], journal))
-        if TIMERS in parts:
+        # 1. The values change to the types of the form.
+        first = {name: parts for name, parts in first.items() if not existed or name not in old.agreed}
+        self._convert(rules.conversions(old, first, journal))
+        if TIMERS in first:
             journal.armed = list(vars(self.object)[TIMERS])
+        # 2. Retired attributes get the initial values of the class, as on a server that restores a later snapshot.
+        if existed and (ended := old.agreed.keys() - rules.agreed.keys()):
+            declared = vars(type(self.object)())
+
+            def initial(name: str, _value: Any) -> Any:
+                return rules.shapes[name].read(rules.shapes[name].parts(declared[name]), journal)
+
+            self._convert({name: partial(initial, name) for name in ended})
         # 3. Collections get the `maxlen` or the default that the class now declares.
-        self._convert(
-            [name for name in self._shapes if form.variants.get(name) != old_variants.get(name)],
-            lambda name, value: with_variant(form.variants.get(name), shapes[name], value, journal),
-        )
-        # 4. Values lose retired fields, which a later class could declare again. They also get the defaults of new
-        # fields, which a later class could change.
-        has_other_fields = any(form.types.get(name, each) != each for name, each in old_types.items())
-        if self.has_effects and old_edition >= Edition.EFFECTS and has_other_fields:
-            field_filter = (self._field_filter or FieldFilter({}, {})).completing()
-            self._convert(
-                self._shapes.keys() - BOOKKEEPING,
-                lambda name, value: shapes[name].read(shapes[name].parts(value, field_filter), journal),
-            )
-        # 5. Earlier editions did not log large initial values, so the servers compare their whole states once.
-        if old_edition < Edition.EXACT <= self._edition:
+        for name, shape in self._shapes.items():
+            if shape.is_collection and form.variants.get(name) != old_variants.get(name):
+                self._convert({name: partial(with_variant, form.variants.get(name), shape, journal=journal)})
+        # 4. Earlier releases did not log large initial values, so the servers compare their whole states once.
+        if old.is_old and not rules.is_old:
             journal.checksum = crc32(self.digest(), journal.checksum)
+        journal.loans.clear()
         self._caches.end_queries()
-        if (old_edition, old_constants, old_variants) != (self._edition, self._constants, form.variants):
+        if (old.shapes, old.edition, old.constants, old_variants) != (
+            rules.shapes,
+            rules.edition,
+            rules.constants,
+            form.variants,
+        ):
             self._seen, self._queries_changed = None, number
         log.info("the servers agree on a class", extra={"class": self._name, "number": number})
 
-    def _convert(self, attributes: Collection[str], convert: Callable[[str, Any], Any]) -> None:
-        """Replaces the values of attributes. ``convert`` gets the name and the value."""
+    def _convert(self, conversions: Conversions) -> None:
         state = vars(self.object)
-        state |= {name: convert(name, state[name]) for name in attributes}
+        state |= {name: convert(state[name]) for name, convert in conversions.items()}
 
-    def _downgrade(self, attributes: Collection[str]) -> None:
-        self._convert(attributes, lambda name, value: self._shapes[name].downgrade(value, self._journal))
-
-    def _initial_values(self, attributes: Iterable[str], edition: int) -> dict[str, list[bytes]]:
-        """Returns the snapshot parts of attributes that no command has changed yet, as an edition encodes them."""
-        state, shapes = vars(self.object), self._definition.shapes
+    def _initial_values(self, attributes: Iterable[str], rules: ObjectRules) -> dict[str, list[bytes]]:
+        """Returns the snapshot parts of attributes that no command has changed yet, as other rules encode them."""
+        rules.configure(scratch := Journal())
         values = {
-            name: state[name] if edition else shapes[name].downgrade(state[name], self._journal)
-            for name in attributes
+            name: rules.adopted(name, self._rules, scratch, vars(self.object)[name]) for name in attributes
         }
-        return {name: shapes[name].parts(value, self._field_filter) for name, value in values.items()}
+        return {name: rules.shapes[name].parts(value) for name, value in values.items()}
 
     def announcements(
         self, versions: Mapping[int, int], others: Callable[[], Mapping[int, Collection[int | None]]]
@@ -374,21 +336,39 @@ class StoredObject:
         if hashes <= agreeing or (is_first and is_alone):
             self._check_members()  # otherwise this form would stop every server, also in each replay
             form = self._new_form(timer, offered.content)
-            if form.split or len(form.form) <= WHOLE_FORM_BYTES_MAX:
+            if form is not None and (form.split or len(form.form) <= WHOLE_FORM_BYTES_MAX):
                 return form
         return Timeout(timer, NO_VERSION if is_first else version)
 
-    def _new_form(self, timer: int, form: Form) -> NewForm:
-        """Returns the notice that begins a form, with the initial values of the attributes that it adds."""
-        if form.edition not in self._next_forms:
-            added = form.attributes.keys() - (self._shapes.keys() if self.exists else ())
-            data = ENCODE((self._forms_begun + 1, form, self._initial_values(added, form.edition)))
-            in_parts = partial(split, data, self.name, (OF_FORM, len(data), crc32(data)))
-            can_split = form.edition >= Edition.EXACT
-            self._next_forms[form.edition] = NewForm(
-                timer, FORMED + form.version, data, in_parts if can_split else None
+    def _new_form(self, timer: int, form: Form) -> NewForm | None:
+        """Returns the notice that begins a form, with the initial values of the attributes that it adds.
+
+        Returns None if a stored value cannot be converted, because the notice would then stop every server.
+        """
+        if form.edition in self._next_forms:
+            return self._next_forms[form.edition]
+        rules, stored, notice = self._rules_for(form.version, form), self._shapes if self.exists else {}, None
+        changed = [name for name, shape in stored.items() if rules.agreed.get(name, shape) is not shape]
+        if name := self._unreadable(changed):
+            remedy = "Replace or remove that value, and restart the servers"
+            log.error(
+                "%s.%s has a value that does not fit its type, so the servers keep the earlier class. %s",
+                self._name,
+                name,
+                remedy,
             )
-        return self._next_forms[form.edition]
+        else:
+            data = ENCODE(
+                (
+                    self._forms_begun + 1,
+                    form,
+                    self._initial_values(sorted(form.attributes.keys() - stored.keys()), rules),
+                )
+            )
+            in_parts = partial(split, data, self.name, (OF_FORM, len(data), crc32(data)))
+            notice = NewForm(timer, FORMED + form.version, data, None if rules.is_old else in_parts)
+        self._next_forms[form.edition] = notice
+        return notice
 
     # ---- snapshots -----------------------------------------------------------------------------------------
 
@@ -437,8 +417,8 @@ class StoredObject:
             return default
 
     def _view(self) -> View:
-        state, field_filter = vars(self.object), self._field_filter
-        fields = {name: encodable(state[name], shape, field_filter) for name, shape in self._shapes.items()}
+        state = vars(self.object)
+        fields = {name: encodable(state[name], shape) for name, shape in self._shapes.items()}
         return self._journal.view(fields)
 
     def _parts(
@@ -500,10 +480,11 @@ class StoredObject:
                     f"the snapshot is of a server that has retired {min(dropped).decode()} of {self._name} and dropped "
                     f"its data. Finish that deployment, or replace this member {MANUAL}"
                 )
-        journal.field_filter, journal.edition, shapes = self._field_filter, self._edition, self._shapes
+        self._rules.configure(journal)
+        shapes = self._shapes
         left_out: dict[str, bytes] = dict(header.get("left_out", {}))
-        for name in shapes.keys() - header["attributes"] if self._edition == Edition.FIRST else ():
-            state[name] = shapes[name].downgrade(state[name], journal)
+        for name in shapes.keys() - header["attributes"]:
+            state[name] = self._rules.adopted(name, self._definition, journal, state[name])
         for name in header["attributes"]:
             content = iter(partial(next, parts, b""), b"")  # the parts up to the next empty one
             if name in shapes and name not in left_out:

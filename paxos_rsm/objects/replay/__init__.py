@@ -1,5 +1,6 @@
-"""The rules by which releases up to 0.2.0 ran every command on every server. This package is frozen.
+"""The rules and encodings of earlier releases. This package is frozen: it must give the bytes and results they gave.
 
-A server imports it only for a log or snapshot of such a release, or during a rolling upgrade from one. Those commands
-must give the results that they gave then.
+It has two entrances. A server imports ``old_rules`` for a log or snapshot of such a release, or during a rolling
+upgrade. A client or server imports ``old_call_encoding`` for a call in the earlier encoding. Up to 0.2.0, every server
+ran every command (``old_calls``).
 """

@@ -22,11 +22,12 @@ from importlib import import_module
 from types import BuiltinFunctionType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, TypeAlias
 
+from paxos_rsm.objects.codec.models import is_model, pydantic_fields
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.replay.function_text import FunctionTexts, wrappers_in
+from paxos_rsm.objects.replay.old_call_encoding import old_method
 from paxos_rsm.objects.replay.syntax import is_ignored, node_of
 from paxos_rsm.objects.state.editions import Edition
-from paxos_rsm.objects.state.models import is_model, pydantic_fields
 from paxos_rsm.util.structs import record
 
 SOURCES: tuple[tuple[Any, Iterable[str], bool], ...] = (
@@ -100,10 +101,11 @@ Names: TypeAlias = dict[str, Value]
 
 
 @cache
-def leave_out_differences(definition: Definition) -> None:
+def leave_out_differences(definition: Definition) -> set[str]:
     """Keeps ``Edition.PLAIN_PYTHON`` from running code that surely differs between servers, as 0.2.0 did.
 
-    That is code in decorators above ``@command``, in setters, and in the constructors of exceptions.
+    That is code in decorators above ``@command``, in setters, and in the constructors of exceptions. Returns the
+    properties that commands cannot set or delete.
     """
     is_written = FunctionTexts(definition.cls, (), repr).is_written
 
@@ -115,11 +117,9 @@ def leave_out_differences(definition: Definition) -> None:
                 reader.store(reader.read(function, (THIS,)))
         return any(each.is_certain for each in reader.stored)
 
-    definition.unused_setters = {
-        name for name, each in definition.properties.items() if differs([each.fset, each.fdel])
-    }
+    unused_setters = {name for name, each in definition.properties.items() if differs([each.fset, each.fdel])}
     for newest in [each for each in definition.methods.values() if each.is_command]:
-        method = newest.in_edition(Edition.PLAIN_PYTHON)
+        method = old_method(newest, Edition.PLAIN_PYTHON)
         if newest.decorated is None or differs(wrappers_in(method.decorated)):
             method.decorated = None
         inside = _CommandReader(definition.cls)
@@ -129,6 +129,7 @@ def leave_out_differences(definition: Definition) -> None:
         made = [base for cls in inside.exceptions if issubclass(cls, method.raises) for base in cls.__mro__]
         constructors = [vars(cls).get(name) for cls in made for name in ("__init__", "__post_init__")]
         method.sends_details = not (method.raises and differs(constructors, inside.raised))
+    return unused_setters
 
 
 class _CommandReader:

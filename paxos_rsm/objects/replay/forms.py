@@ -10,15 +10,17 @@ from typing import Annotated, Any
 
 import msgspec
 
+from paxos_rsm.objects.codec.annotations import hints_as_far_as_known, signature_of
+from paxos_rsm.objects.codec.models import constraints_of, pydantic_fields
 from paxos_rsm.objects.definition import Definition
-from paxos_rsm.objects.machine.forms import NEWER_RELEASE, SIZE, ClassForm, Form, TypeForm
+from paxos_rsm.objects.machine.forms import NEWER_RELEASE, SIZE, Form, TypeForm
 from paxos_rsm.objects.replay.dialects import EARLIER, STANDARD, Dialect
 from paxos_rsm.objects.replay.function_text import FunctionTexts, hashed
+from paxos_rsm.objects.replay.old_call_encoding import old_method
 from paxos_rsm.objects.replay.syntax import ANNOTATING
-from paxos_rsm.objects.state.annotations import hints_as_far_as_known, signature_of
+from paxos_rsm.objects.replay.text_forms import TextForm
 from paxos_rsm.objects.state.constants import with_constants
 from paxos_rsm.objects.state.editions import Edition
-from paxos_rsm.objects.state.models import constraints_of, pydantic_fields
 from paxos_rsm.objects.state.shapes import EventsShape
 
 GENERATED = frozenset(
@@ -47,7 +49,7 @@ ALL = "the list of all fields and members"
 """What a command uses if it calls ``asdict`` or loops over an enum. Messages show this name."""
 
 
-class OwnForm(ClassForm):
+class OwnForm(TextForm):
     """The form of a class of this process, in an earlier edition."""
 
     def __init__(
@@ -71,7 +73,7 @@ class OwnForm(ClassForm):
                 continue
             parameters, _ = signature_of(method.function, cls)
             declared = [f"{each.kind} {self._described(each.annotation)}" for each in parameters]
-            executed = method.in_edition(edition)
+            executed = old_method(method, edition)
             raised = [self._described(each) for each in executed.raises]
             described = f"{dialect.text_of(declared)} {raised} {method.grants_lease} {executed.has_order}"
             commands[method.sent_as] = texts.hash_of(method.function, described, executed.decorated)
@@ -81,7 +83,7 @@ class OwnForm(ClassForm):
             if name in retired:
                 only_timers.append(method.sent_as)
         self._attributes = {
-            name: f"Events[{self._described(shape.event)}] {getattr(cls, name).keep}"
+            name: f"Events[{self._described(definition.annotations[name])}] {getattr(cls, name).keep}"
             if isinstance(shape, EventsShape)
             else self._described(definition.annotations[name])
             for name, shape in definition.shapes.items()

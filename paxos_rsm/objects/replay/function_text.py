@@ -24,13 +24,13 @@ from types import CodeType, FunctionType, ModuleType
 from typing import Any, TypeAlias
 from uuid import UUID
 
+from paxos_rsm.objects.codec.annotations import parameters_of
+from paxos_rsm.objects.codec.instances import fields_of
 from paxos_rsm.objects.methods import METHOD
 from paxos_rsm.objects.replay.dialects import STANDARD, Dialect
 from paxos_rsm.objects.replay.syntax import ANNOTATING, node_of
-from paxos_rsm.objects.state.annotations import parameters_of
 from paxos_rsm.objects.state.constants import static_attribute
 from paxos_rsm.objects.state.editions import Edition
-from paxos_rsm.objects.state.encodings import fields_of
 from paxos_rsm.objects.state.source_code import with_inner
 
 Syntax: TypeAlias = list[ast.AST]

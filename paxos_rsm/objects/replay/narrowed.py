@@ -2,16 +2,17 @@
 
 from typing import Any
 
-from paxos_rsm.objects.methods import Method, plain_collection, refusal
+from paxos_rsm.objects.methods import plain_collection, refusal
+from paxos_rsm.objects.replay.field_filter import FieldFilter, NotYet
+from paxos_rsm.objects.replay.old_call_encoding import OldMethod
 from paxos_rsm.objects.state.containers import TrackedDict, TrackedSequence, TrackedSet
-from paxos_rsm.objects.state.field_filter import FieldFilter, NotYet
 from paxos_rsm.objects.state.stack import is_on_dedicated_stack
 
 
-class NarrowedMethod(Method):
+class NarrowedMethod(OldMethod):
     """The copy of a method that removes new fields from its arguments, results and exceptions."""
 
-    def __init__(self, method: Method, narrowing: FieldFilter) -> None:
+    def __init__(self, method: OldMethod, narrowing: FieldFilter) -> None:
         vars(self).update(vars(method))
         self._narrowing = narrowing
         self._run = self._runner(self._prepared)

@@ -20,7 +20,10 @@ CONCERNS_SERVER = (MemoryError, KeyboardInterrupt)
 ACCIDENTS = (*CONCERNS_SERVER, RecursionError, SystemExit, TimeoutError)
 """Exceptions that come from the stack, the memory, or the usual signal handlers."""
 OURS = frozenset(
-    ["paxos_rsm.machines", *(f"paxos_rsm.objects{part}" for part in ("", ".replay", ".machine", ".state"))]
+    [
+        "paxos_rsm.machines",
+        *(f"paxos_rsm.objects{part}" for part in ("", ".codec", ".replay", ".machine", ".state")),
+    ]
 )
 """Packages without signal handlers."""
 

@@ -13,7 +13,7 @@ from sys import getrecursionlimit
 from typing import Any
 from zlib import crc32
 
-from paxos_rsm.errors import MachineFailed
+from paxos_rsm.errors import InvalidArgument, MachineFailed
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.machine.caches import Caches
 from paxos_rsm.objects.machine.calls import WITHOUT_VALUES, MethodCalls
@@ -30,6 +30,7 @@ from paxos_rsm.objects.replay.nondeterministic_exceptions import (
     may_be_accident,
     noticing,
 )
+from paxos_rsm.objects.replay.old_call_encoding import old_method
 from paxos_rsm.objects.replay.used_code import memoized_in, sets_attributes, used_code
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.journal import READ_ONLY, Journal
@@ -49,7 +50,10 @@ def earlier_form(definition: Definition, edition: Edition) -> OwnForm:
 
 def checked_form(definition: Definition, form: Form | None, *, accepts_changes: bool) -> OwnForm:
     """Returns the form of a class in the edition of ``form``. Raises MachineFailed if the class cannot replay it."""
-    own = earlier_form(definition, Edition(form.edition) if form else Edition.FIRST)
+    try:
+        own = earlier_form(definition, Edition(form.edition) if form else Edition.FIRST)
+    except InvalidArgument as error:
+        raise MachineFailed(f"{error}. {REMEDY}") from None
     wrong = f"{definition.name} has mutable records" if definition.has_records else ""
     if form is not None and not accepts_changes:
         wrong = own.problems(form) or wrong
@@ -92,7 +96,7 @@ class OldCalls(MethodCalls):
         commands = {}
         for name, each in self._definition.calls.items():
             if each.is_command and each.sent_as in self._names:
-                method = each.in_edition(self._edition)
+                method = old_method(each, self._edition)
                 made = NarrowedMethod(method, narrowing) if narrowing else copy(method)
                 if method.name in self._code.catching:
                     made.run = noticing(made.run, has_caches=self._caches.exist)

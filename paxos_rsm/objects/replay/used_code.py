@@ -7,20 +7,25 @@ unknown object stands for all members with this name.
 import decimal
 import inspect
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cache, partial, partialmethod, singledispatchmethod
 from inspect import signature
 from types import FunctionType, MethodType, ModuleType
 from typing import Any, TypeGuard
 
+from msgspec.inspect import DecimalType
+
+from paxos_rsm.objects.codec.annotations import signature_of
 from paxos_rsm.objects.definition import Definition
 from paxos_rsm.objects.leasing import END
-from paxos_rsm.objects.machine.caches import EXACT, classes_in, is_memoized
+from paxos_rsm.objects.machine.caches import EXACT, is_memoized
 from paxos_rsm.objects.methods import Method
+from paxos_rsm.objects.replay.encodings import Encoding, fields_in, known
 from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.replay.function_text import PLAIN
 from paxos_rsm.objects.replay.nondeterministic_exceptions import catches_accidents, sets_recursion_limit
+from paxos_rsm.objects.replay.old_call_encoding import old_method
 from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.source_code import with_inner
@@ -135,7 +140,7 @@ def used_code(definition: Definition) -> UsedCode:
 
 
 def _decorated(method: Method) -> Any:
-    return (method.in_edition(Edition.PLAIN_PYTHON) if method.is_command else method).decorated
+    return (old_method(method, Edition.PLAIN_PYTHON) if method.is_command else method).decorated
 
 
 def _members(cls: type) -> list[tuple[str, Any]]:
@@ -174,3 +179,17 @@ def _is_pure(memoized: Any, used: UsedCode) -> bool:
         return False
     is_recursive = any(function.__name__ in each.co_names for each in with_inner(function.__code__))
     return not is_recursive and all(each.annotation in EXACT for each in parameters)
+
+
+def classes_in(definition: Definition) -> Iterator[type]:
+    """Yields the classes in the types of the state, of arguments and of results, with their bases."""
+    annotations = list(definition.annotations.values())
+    for method in definition.methods.values():
+        parameters, returned = signature_of(method.function, definition.cls)
+        annotations += [returned, *(each.annotation for each in parameters)]
+    for annotation in annotations:
+        for kind, _ in fields_in(known(annotation)):
+            cls: Any = decimal.Decimal if isinstance(kind, DecimalType) else getattr(kind, "cls", None)
+            if isinstance(cls, type) and issubclass(cls, Encoding):
+                cls = cls.cls
+            yield from getattr(getattr(cls, "__origin__", cls), "__mro__", ())

@@ -1,5 +1,5 @@
-"""The state of a replicated object: its types and encodings, and the undoing of a failed command.
+"""The state of a replicated object: how it is stored, and the undoing of a failed command.
 
-Read ``shapes`` first: it stores values by their annotations. ``containers`` has the collections, and ``journal`` undoes
+Read ``shapes`` first: it stores values by their types. ``containers`` has the collections, and ``journal`` undoes
 their changes. ``effects`` records them. ``stack`` and ``nesting`` limit the depth of calls and values.
 """

@@ -46,6 +46,9 @@ class ValueShape(Protocol):
     def store(self, value: Any, journal: Journal) -> Any:
         """Returns a value as the state keeps it. Raises TypeError if it has another type."""
 
+    def apply_key(self, key: Any, journal: Journal) -> Any:
+        """Returns a new key from an effect as the state keeps it."""
+
 
 class NodeLocation:
     """Where a container is in the state (``locations.py``). An index in a list may be outdated."""
@@ -78,6 +81,9 @@ class Tracked(StateNode):
         self.last_view = journal.view_count
         self.variant: Any = None
         """See ``variants.py``."""
+
+    def belongs_to(self, journal: Journal) -> bool:
+        return self._journal is journal
 
     def _record(self, undo: Callable[..., object], *arguments: Any) -> None:
         """Prepares a change: copies the content for running snapshots, and records the call that undoes the change."""
@@ -145,7 +151,8 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
     def __setitem__(self, key: Any, value: Any) -> None:
         """Stores a validated copy of a value, and records the change for an undo and for the effect."""
         shape, journal = self.value_shape, self._journal
-        if shape.is_collection and self.get(key) is value:
+        # Logs without effects ignore None for a new key, instead of refusing it.
+        if shape.is_collection and self.get(key, None if journal.notes is None else MISSING) is value:
             return  # the end of `self.lists[key] += [item]`
         value = shape.store(value, journal)
         content = self.content  # after reading the elements, because a generator may have cleared this dict
@@ -167,12 +174,12 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
             if key in self:
                 del self[key]
         elif old is MISSING or old is GONE:
-            self._add(key, value, old)
+            self._add(key, value, old, is_applied=True)
         else:
             self._record(dict.__setitem__, self.content, key, old)
             self.content[key] = value
 
-    def _add(self, key: Any, value: Any, old: Any) -> None:
+    def _add(self, key: Any, value: Any, old: Any, is_applied: bool = False) -> None:
         """Adds a key at the end. ``old`` is its entry in ``content``: MISSING, or GONE if this command deleted it."""
         if self._journal.notes is not None:
             # Storing may convert the key into an existing one. Effects need that undone exactly; old logs do not.
@@ -183,7 +190,7 @@ class TrackedDict(Tracked, MutableMapping[Any, Any]):
                 self.apply_step(Mutation.SET, key, value)
                 return
         if old is MISSING:
-            key = self.key_shape.store(key, self._journal)
+            key = (self.key_shape.apply_key if is_applied else self.key_shape.store)(key, self._journal)
             if not self._pending:
                 self._record(self._undo_set, "content", key, old)
                 self.content[key] = value
@@ -323,6 +330,9 @@ class _Anything:
 
     def store(self, value: Any, _journal: Journal) -> Any:
         return value
+
+    def apply_key(self, key: Any, _journal: Journal) -> Any:
+        return key
 
 
 ANYTHING = _Anything()
@@ -501,7 +511,12 @@ class Keys(KeysView[Any]):
 
 def in_order(elements: Iterable[Any]) -> Iterable[Any]:
     """Sorts a built-in set, whose order depends on the process. Returns any other iterable unchanged."""
-    return sorted(elements, key=as_bytes) if issubclass(type(elements), set | frozenset) else elements
+    if not issubclass(type(elements), set | frozenset):
+        return elements
+    try:
+        return sorted(elements, key=as_bytes)
+    except TypeError:  # msgspec lacks their class, such as that of a path
+        return sorted(elements, key=repr)
 
 
 class TrackedSequence(Tracked, MutableSequence[Any]):

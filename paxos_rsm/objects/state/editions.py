@@ -1,7 +1,7 @@
 """An edition is a version of the rules by which commands run. It lets a release change them, and still replay old logs.
 
 The form of a class, which all servers agree on through the log, names an edition (``machine/forms.py``). So an edition
-begins at one log position, once all members support it. Code that differs between editions reads ``Journal.edition``.
+begins at one log position, once all members support it. A machine then chooses its rules (``machine/rules.py``).
 """
 
 from enum import IntEnum
@@ -17,7 +17,7 @@ class Edition(IntEnum):
     EFFECTS = 2
     """The log has the effects of commands, and the state may contain mutable records."""
     EXACT = 3
-    """The log has initial values of any size, and the running digest covers only the logged effects."""
+    """Values have the encoding of ``codec/``. The log has all initial values, and digests cover only its effects."""
 
 
 NEWEST = Edition.EXACT

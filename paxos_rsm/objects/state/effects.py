@@ -6,15 +6,13 @@ has left the state, or if the patch of a parent contains all of it.
 """
 
 import operator
-from collections.abc import Callable, Iterable, Mapping
-from functools import lru_cache
+from collections.abc import Iterable, Mapping
 from itertools import islice
 from typing import Any, TypeAlias
 
 import msgspec
 
 from paxos_rsm.objects.state.containers import ANYTHING, ENCODE, TrackedDict
-from paxos_rsm.objects.state.field_filter import FieldFilter
 from paxos_rsm.objects.state.journal import Journal, Mutation, Note, View
 from paxos_rsm.objects.state.loans import Cell
 from paxos_rsm.objects.state.locations import Locator, NodePath, assign_locations, is_dict, node_in, values_in
@@ -72,9 +70,7 @@ class _RunningView(View):
         return container.settled_content() if is_dict(container) else container.content
 
 
-@lru_cache(maxsize=16)
-def _encoder(field_filter: FieldFilter | None) -> Callable[[Any], bytes]:
-    return encoder_of(_RunningView(0, {}, field_filter))
+_ENCODE_RUNNING = encoder_of(_RunningView(0, {}))
 
 
 class PatchWriter:
@@ -117,9 +113,9 @@ class PatchWriter:
     def _changes(self, target: Any, notes: list[Note]) -> list[PatchStep] | None:
         """Returns the steps for the notes of one container, or None if the patch needs its whole content."""
         if type(target) is Cell:
-            field_filter = self._journal.field_filter
-            content = target.in_view(View(0, {}, field_filter)) if field_filter else target.content
-            return [(SET, 0, bytes(content))]  # a step is (mutation, key, data), and a cell has no keys
+            return [
+                (SET, 0, bytes(target.content))
+            ]  # a step is (mutation, key, data), and a cell has no keys
         for note in notes:
             if note.mutation is REPLACE:
                 return None
@@ -148,11 +144,10 @@ class PatchWriter:
             return b""
         if type(value) in SCALARS and shape.to_encode is None:
             return ENCODE([value])
-        field_filter = self._journal.field_filter
         if shape.is_collection or shape.has_records:
             self._written.add(id(node_in(value)))
-        value = encodable(value, shape, field_filter)
-        return _encoder(field_filter)(value if shape.is_collection else [value])
+        value = encodable(value, shape)
+        return _ENCODE_RUNNING(value if shape.is_collection else [value])
 
     def _encode_key(self, target: Any, key: Any) -> bytes | None:
         """Encodes a dict key. Returns None if the decoded key would not find its entry, such as NaN, or 1.0 for 1."""

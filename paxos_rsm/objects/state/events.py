@@ -6,7 +6,6 @@ from typing import Any, Generic, TypeVar
 
 from paxos_rsm.objects.state.containers import ANYTHING, TrackedDict, ValueShape
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.portable import as_bytes
 
 E = TypeVar("E")
 
@@ -91,8 +90,9 @@ class Events(Generic[E]):
             return None
         start = max(position, last - len(self.elements))
         events: list[Any] = []
+        shape: Any = self.elements.value_shape
         size = 0
         while start + len(events) < last and len(events) < BATCH_MAX and size < BATCH_BYTES:
             events.append(self.elements[start + len(events) + 1])
-            size += len(as_bytes(events[-1]))
+            size += len(shape.parts(self.elements.content[start + len(events)])[0])
         return start, events

@@ -15,7 +15,6 @@ from weakref import WeakSet
 import msgspec
 
 from paxos_rsm.objects.state.editions import NEWEST
-from paxos_rsm.objects.state.field_filter import FieldFilter
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 from paxos_rsm.objects.state.stack import LARGE_STACK, is_on_dedicated_stack
 from paxos_rsm.objects.state.stored_collections import PLAIN, StoredCollections
@@ -72,11 +71,9 @@ class Journaled(Protocol):
 class View:
     """The state of an object at one moment."""
 
-    def __init__(self, number: int, fields: dict[str, Any], field_filter: FieldFilter | None = None) -> None:
+    def __init__(self, number: int, fields: dict[str, Any]) -> None:
         self.number = number
         self.fields = fields
-        self.field_filter = field_filter
-        """What to leave out of the values, because some servers do not know it yet."""
         self._replaced: dict[int, Any] = {}
 
     def keep(self, container: Journaled, content: Any) -> None:
@@ -92,7 +89,8 @@ class Journal:
 
     __slots__ = (  # every command reads them, and slots are faster
         *("changes", "unsettled", "notes", "nested", "loans", "saved", "stored_collections", "armed"),
-        *("is_locked", "is_strict", "edition", "all_are_newest", "field_filter", "sizes", "deletes"),
+        *("is_locked", "is_strict", "edition", "all_are_newest", "sizes", "deletes"),
+        *("definition", "copies", "lent_fields", "checks_constraints"),
         *("at", "time_ms", "has_read_time", "checksum", "_random", "_random_before", "_views", "view_count"),
     )
 
@@ -125,6 +123,8 @@ class Journal:
         self.stored_collections = StoredCollections()
         self.loans: dict[Any, Any] = {}
         """The records that the running call has borrowed, by their cells (``loans.py``)."""
+        self.lent_fields: dict[Any, dict[str, Any]] | None = None
+        """During a query: the fields of the flat records among them, as they were lent."""
         self.saved: dict[int, Any] = {}
         """The parts of lent records that the innermost command can restore, by id."""
         self.notes: list[Note] | None = None
@@ -133,8 +133,12 @@ class Journal:
         """How many commands are running that were called by the program or another command."""
         self.deletes: bool | None = None
         """Whether the running command deletes its object. None: the object is not in a folder."""
-        self.field_filter: FieldFilter | None = None
-        """See :class:`View`."""
+        self.definition: Any = None
+        """The Definition of the object's class, with the types and the rules of the logged form."""
+        self.copies: list[Any] = []
+        """The collections that the running command has copied into the state (``moves.py``)."""
+        self.checks_constraints = True
+        """False while values are stored that were in a state before."""
         self._random: tuple[tuple[int, ...], Random] | None = None
         self._random_before: tuple[Any, ...] | None = None
         """The state of ``_random`` before the running command, if an earlier one of its transaction has used it."""
@@ -244,6 +248,6 @@ class Journal:
     def view(self, fields: dict[str, Any]) -> View:
         """Returns a view of the present state. Only call it between commands."""
         self.view_count += 1
-        view = View(self.view_count, fields, self.field_filter)
+        view = View(self.view_count, fields)
         self._views.add(view)
         return view

@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from paxos_rsm.objects.state.containers import MISSING, TrackedDict, TrackedSequence
-from paxos_rsm.objects.state.loans import lent
+from paxos_rsm.objects.state.loans import Cell, lent
 from paxos_rsm.objects.state.lookalikes import LikeDefaultDict, LikeDeque, LikeDict, LikeList, LikeOrderedDict
 
 
@@ -58,7 +58,7 @@ class _LendingSequence(TrackedSequence):
         return list(map(lent, selected)) if isinstance(index, slice) else selected.lend()
 
     def __iter__(self) -> Iterator[Any]:
-        return map(lent, self.content)
+        return map(Cell.lend, self.content)
 
     def __reversed__(self) -> Iterator[Any]:
         return map(lent, reversed(self.content))

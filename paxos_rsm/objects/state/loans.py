@@ -8,22 +8,48 @@ fails if it has changed a record.
 
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any
+from contextlib import suppress
+from functools import cache
+from itertools import islice
+from typing import Any, Protocol
 
 import msgspec
 
+from paxos_rsm.objects.codec.annotations import plain_fields
+from paxos_rsm.objects.codec.instances import field_setter, fields_of
+from paxos_rsm.objects.codec.models import is_model
+from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.state.containers import ENCODE, StateNode
-from paxos_rsm.objects.state.encodings import field_setter, fields_of
 from paxos_rsm.objects.state.journal import ONLY_COMMANDS, Journal, Mutation, View
-from paxos_rsm.objects.state.locations import Locator
-from paxos_rsm.objects.state.models import is_model
+from paxos_rsm.objects.state.locations import Locator, node_in
+from paxos_rsm.objects.state.moves import note_copy
 from paxos_rsm.objects.state.nesting import NESTING_MAX, check_nesting
 from paxos_rsm.objects.state.portable import SCALARS
-from paxos_rsm.objects.state.record_codecs import RecordCodec, Seen, SkippingDefaults
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 
 UNWRITTEN = msgspec.Raw(ENCODE(None))
 """The content of a new cell until the end of its command."""
+
+
+class CellCodec(Protocol):
+    """The declared type of a cell."""
+
+    record_in: Callable[[msgspec.Raw], Any]
+    """Reverses :meth:`encode`."""
+    is_flat: bool
+    """Whether every change of a record shows in its ``__dict__``."""
+
+    def encode(self, record: Any, seen: dict[int, Any]) -> bytes:
+        """Raises TypeError if a record cannot be stored, or has a mutable part whose id is in ``seen``."""
+
+    def compared(self, record: Any) -> bytes:
+        """Encodes a record without the entries that reading a defaultdict adds."""
+
+    def accepted(self, content: msgspec.Raw, before: msgspec.Raw, journal: Journal) -> msgspec.Raw:
+        """Returns changed content as the state keeps it. Raises TypeError if it violates a constraint."""
+
+    def shown(self, content: msgspec.Raw) -> msgspec.Raw:
+        """Returns content as snapshots and effects have it."""
 
 
 class Cell(StateNode):
@@ -31,7 +57,7 @@ class Cell(StateNode):
 
     __slots__ = ("_codec", "_journal", "content", "last_view")
 
-    def __init__(self, journal: Journal, codec: RecordCodec, content: msgspec.Raw) -> None:
+    def __init__(self, journal: Journal, codec: CellCodec, content: msgspec.Raw) -> None:
         self._journal = journal
         self._codec = codec
         self.content = content
@@ -41,46 +67,55 @@ class Cell(StateNode):
     def lend(self) -> Any:
         """Returns the decoded record for the running call, the same object each time."""
         journal = self._journal
-        if self not in journal.loans:
-            journal.loans[self] = self.decoded()
+        if self in (loans := journal.loans):
+            record = loans[self]
+        else:
+            record = loans[self] = self._codec.record_in(self.content)
+            if journal.lent_fields is not None and self._codec.is_flat:
+                journal.lent_fields[self] = record.__dict__.copy()
         if journal.nested:
-            save_records(journal, [journal.loans[self]])
-        return journal.loans[self]
+            save_records(journal, [record])
+        return record
 
     def decoded(self, _memo: object = None) -> Any:
         """Returns a new copy of the stored record."""
-        return self._codec.build(msgspec.msgpack.decode(self.content))
+        return self._codec.record_in(self.content)
 
     __deepcopy__ = decoded  # for `LikeDefaultDict.default_factory`
 
-    def encoded(self, seen: Seen) -> msgspec.Raw:
+    def encoded(self, seen: dict[int, Any]) -> msgspec.Raw:
         """Encodes the lent record. Raises TypeError if it cannot be stored, or shares a mutable part with ``seen``."""
         record = self._journal.loans[self]
         try:
-            data = ENCODE(self._codec.dump(record, seen))
+            data = self._codec.encode(record, seen)
             if len(data) > NESTING_MAX:
                 check_nesting(data)
         except (AttributeError, ValueError, OverflowError) as error:
             problem = f"this {type(record).__name__} cannot be stored"
             raise safe_to_log(TypeError(f"{problem}: {error}"), problem) from None
-        return msgspec.Raw(data)
+        content = msgspec.Raw(data)
+        return (
+            content if content == self.content else self._codec.accepted(content, self.content, self._journal)
+        )
 
     def has_changed(self) -> bool:
         """Whether a query has changed the lent record. Entries that reading a defaultdict has added do not count."""
-        if self.encoded({}) == self.content:
-            return False
-        now, before = (self._codec.dump(each, SkippingDefaults()) for each in (self.lend(), self.decoded()))
-        return ENCODE(now) != ENCODE(before)
+        record = self._journal.loans[self]
+        try:
+            if msgspec.Raw(self._codec.encode(record, {})) == self.content:
+                return False
+        except NotAgreed:  # the record may only lack a retired field
+            pass
+        with suppress(NotAgreed):
+            return self._codec.compared(record) != self._codec.compared(self.decoded())
+        return True
 
     def in_view(self, view: View) -> Any:
-        """Returns the encoded record at the time of a view, without the fields that the view filters out."""
+        """Returns the encoded record at the time of a view."""
         content = view.content(self)
         if content is UNWRITTEN and self in self._journal.loans:
             content = self.encoded({})
-        if view.field_filter is None:
-            return content
-        record = view.field_filter(self._codec.build(msgspec.msgpack.decode(content)))
-        return msgspec.Raw(ENCODE(self._codec.dump(record, {})))
+        return self._codec.shown(content)
 
     def write(self, content: msgspec.Raw) -> None:
         if self.last_view < self._journal.view_count:
@@ -98,6 +133,7 @@ def lent(value: Any) -> Any:
     return value.lend() if type(value) is Cell else value
 
 
+@cache
 def lend_attributes(cls: Any) -> None:
     """Makes attribute reads return the record instead of its cell. A descriptor would hide the class's defaults."""
     read = cls.__getattribute__
@@ -127,7 +163,14 @@ def store_loans(state: dict[str, Any], attributes: Iterable[str]) -> None:
 
 def _encoded(cells: Iterable[Cell], journal: Journal) -> list[tuple[Cell, msgspec.Raw]]:
     seen = journal.stored_collections.by_id()  # The state has copies, so no record may share them.
-    return [(cell, cell.encoded(seen)) for cell in cells]
+    contents = []
+    for cell in cells:
+        count = len(seen)
+        contents.append((cell, cell.encoded(seen)))
+        for part in islice(reversed(seen.values()), len(seen) - count):
+            if type(part) is not part.__class__:  # a collection of the state
+                note_copy("A record", part, cell, journal)
+    return contents
 
 
 def with_loans(
@@ -136,19 +179,33 @@ def with_loans(
     """Wraps ``Method.run``: after a command it stores the changed records, and after a query it refuses changes."""
 
     def run_with_loans(replicated: Any, data: bytes, **options: bool) -> bytes:
-        loans = vars(replicated)["_journal"].loans
+        journal: Journal = vars(replicated)["_journal"]
+        loans = journal.loans
+        journal.lent_fields = None if is_command else {}
         loans.clear()  # the application may have read the object
         try:
             answer = run(replicated, data, **options)
             if is_command:
                 store_loans(vars(replicated), attributes)
-            elif any(cell.has_changed() for cell in list(loans)):
+            elif _has_changed_any(journal):
                 raise safe_to_log(TypeError(ONLY_COMMANDS))
             return answer
         finally:
             loans.clear()
+            journal.lent_fields = None
 
     return run_with_loans
+
+
+def _has_changed_any(journal: Journal) -> bool:
+    """Whether a query has changed a record. It encodes only those whose fields do not show that they are unchanged."""
+    fields = journal.lent_fields or {}
+    unsure = [
+        cell
+        for cell, record in journal.loans.items()
+        if cell not in fields or fields[cell] != record.__dict__
+    ]
+    return any(map(Cell.has_changed, unsure))
 
 
 def save_records(journal: Journal, stack: list[Any]) -> None:
@@ -158,20 +215,31 @@ def save_records(journal: Journal, stack: list[Any]) -> None:
     """
     while stack:
         value = stack.pop()
-        cls = type(value)
-        if cls in SCALARS or id(value) in journal.saved:
+        cls: Any = type(value)
+        if cls in SCALARS or node_in(value) is not None or id(value) in journal.saved:
             continue
         journal.saved[id(value)] = value
-        if issubclass(cls, dict | list | deque | set):
+        if issubclass(cls, dict | list | deque | set | bytearray):
             parts = _parts(value)
             stack += parts
             journal.record(_restore, value, value.copy(), parts)
         elif issubclass(cls, tuple):
             stack += value
         else:
-            for name in (*cls.model_fields, "__pydantic_fields_set__") if is_model(cls) else fields_of(cls):
+            for name in _attributes_of(cls):
                 stack.append(getattr(value, name, None))
                 journal.record(field_setter(cls), value, name, stack[-1])
+
+
+@cache
+def _attributes_of(cls: Any) -> Iterable[str]:
+    with suppress(Exception):  # a nested command may get any argument
+        return (
+            (*cls.model_fields, "__pydantic_fields_set__")
+            if is_model(cls)
+            else fields_of(cls) or plain_fields(cls)
+        )
+    return ()
 
 
 def _parts(collection: Any) -> list[Any]:

@@ -1,4 +1,4 @@
-"""The collections of the state, which pass for the built-in ones (from ``Edition.PLAIN_PYTHON`` on).
+"""The collections of the state, which pass for the built-in ones.
 
 ``isinstance`` accepts them, but they are not subclasses: C code such as ``heapq`` would change a subclass of ``list``
 without the journal. Their base classes keep the behaviour that older logs need.
@@ -251,16 +251,18 @@ class _WithMissing(LikeDict):
 
 
 class LikeDefaultDict(_WithMissing):
-    __slots__ = ("default",)
+    __slots__ = ("default", "record_class")
     PLAIN = defaultdict
     default: Callable[[Journal], Any] | None
     """Returns a new default value as the state keeps it."""
+    record_class: type | None
+    """The factory, if it is the class of the values. Their fields may then differ each time."""
 
     @property
     def default_factory(self) -> Callable[[], Any] | None:
         if (default := self.default) is None:
             return None
-        return lambda: deepcopy(default(Journal()))
+        return self.record_class or (lambda: deepcopy(default(Journal())))
 
     def copy(self) -> Any:
         return defaultdict(self.default_factory, self.settled_content())
@@ -300,3 +302,14 @@ _OWN = {*vars(LikeCounter), *vars(Lookalike), "__init__", "__ne__", "copy"}
 for _name, _method in vars(Counter).items():
     if isinstance(_method, FunctionType) and _name not in _OWN:
         setattr(LikeCounter, _name, _method)
+
+
+def hint_about_lookalikes(error: BaseException) -> str:
+    """Returns a remedy if C code has refused a collection of the state. Only the error's text shows that."""
+    classes = [Lookalike] if isinstance(error, TypeError) else []
+    for cls in classes:
+        classes += cls.__subclasses__()
+        if hasattr(cls, "PLAIN") and cls.__name__ in str(error):
+            name = cls.PLAIN.__name__
+            return f"a {name} of the state is not a real {name}; call its own method, or pass a copy.deepcopy of it"
+    return ""

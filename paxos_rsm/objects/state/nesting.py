@@ -1,12 +1,9 @@
 """Limits how deep arguments, results and stored values are nested. The encoders' own limits differ between servers."""
 
 from gc import get_referents
-from typing import Any
 
 import msgspec
-from msgspec import inspect
 
-from paxos_rsm.objects.state.encodings import fields_in, known
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 from paxos_rsm.objects.state.stack import is_on_dedicated_stack
 
@@ -19,20 +16,6 @@ TOO_DEEP = f"a value may be nested {NESTING_MAX} levels deep at most; keep its p
 
 NO_CONTAINERS = bytes(each for each in range(256) if not (0x81 <= each <= 0x9F or 0xDC <= each <= 0xDF))
 """The bytes that do not begin a filled array or map in MessagePack."""
-UNTYPED = (inspect.AnyType, inspect.RawType)
-
-
-def has_any_depth(annotation: Any) -> bool:
-    """Whether the values of a type can nest without limit: a part is untyped, or a class occurs more than once."""
-    seen = set()
-    for kind, _ in fields_in(known(annotation), repeats=True):
-        if isinstance(kind, UNTYPED) or getattr(kind, "cls", None) is object:
-            return True
-        if hasattr(kind, "cls") and not isinstance(kind, inspect.EnumType):
-            if kind.cls in seen:
-                return True
-            seen.add(kind.cls)
-    return False
 
 
 def is_too_deep(data: bytes, levels_max: int = NESTING_MAX) -> bool:

@@ -10,8 +10,8 @@ from typing import Any
 
 import msgspec
 
-from paxos_rsm.objects.state.encodings import field_setter, fields_of
-from paxos_rsm.objects.state.models import is_model
+from paxos_rsm.objects.codec.instances import field_setter, fields_of
+from paxos_rsm.objects.codec.models import is_model
 
 MINUTE = timedelta(minutes=1)
 SCALARS = frozenset([str, int, float, bytes, bool, type(None)])

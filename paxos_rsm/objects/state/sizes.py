@@ -5,8 +5,8 @@ from itertools import islice
 from sys import getsizeof
 from typing import Any
 
+from paxos_rsm.objects.codec.instances import fields_of
 from paxos_rsm.objects.state.containers import Tracked, TrackedSet
-from paxos_rsm.objects.state.encodings import fields_of
 from paxos_rsm.objects.state.events import Events
 
 SAMPLED = 16

@@ -50,10 +50,22 @@ def _adapters() -> dict[int, Any]:
     }
     adapters: dict[int, Any] = {}
     for module, adapted in functions.items():
-        adapters[id(module)] = ModuleType(module.__name__)
-        vars(adapters[id(module)]).update(vars(module) | adapted)
+        adapters[id(module)] = _adapted_module(module, adapted)
         adapters |= {id(getattr(module, name)): adapter for name, adapter in adapted.items()}
     return adapters
+
+
+def _adapted_module(module: ModuleType, adapted: dict[str, Any]) -> ModuleType:
+    """Returns a module that reads each name from the real one, so that it follows ``mock.patch``."""
+    originals = {name: getattr(module, name) for name in adapted}
+
+    def attribute(name: str) -> Any:
+        current = getattr(module, name)
+        return adapted[name] if name in adapted and current is originals[name] else current
+
+    adapter = ModuleType(module.__name__, module.__doc__)
+    vars(adapter).update(__getattr__=attribute, __dir__=partial(dir, module))
+    return adapter
 
 
 def _heapq_in_python() -> ModuleType:

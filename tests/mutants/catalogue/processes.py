@@ -117,7 +117,7 @@ PROCESSES = (
     Mutant(
         name="old-logs-get-the-strict-rules",
         at="objects.machine.stored_object:StoredObject._configure_journal",
-        old="self._has_strict_notice or self._edition >= Edition.EFFECTS",
+        old="self._has_strict_notice",
         new="True",
         rule=THROUGH_LOG,
         why="the log of an earlier release replays to other results",

@@ -6,7 +6,9 @@ from contextlib import contextmanager
 from inspect import stack
 
 from paxos_rsm.machines.base import VERSION, Timeout
+from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.state import shapes
 from tests.unit.objects.rounds import AT, call  # noqa: F401
 
 
@@ -81,3 +83,7 @@ def restored(machine):
 def nested(levels):
     """Returns so many encoded lists, one in the other, around None."""
     return b"\x91" * levels + b"\xc0"
+
+
+def shape_of(annotation, name):
+    return shapes.shape_of(TypeReader().read(annotation), name)

@@ -7,9 +7,11 @@ from paxos_rsm.machines.base import VERSION, Position
 from paxos_rsm.machines.effects import RoundStart, Work
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import DECODE_CONDITIONAL, ObjectMachine
+from paxos_rsm.objects.methods import MARK, Outcome
 from paxos_rsm.objects.replay.old_calls import earlier_form
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.effects import DECODE_EFFECT
+from paxos_rsm.testing.drawn_calls import DrawnCalls
 from tests.unit.machines.helpers import Member
 
 AT = Position(5, 0)
@@ -53,9 +55,15 @@ def _apply_timers(machine, effects, at):
     assert machine.apply_timeouts([timeout for timeout, _ in effects], [each for _, each in effects], at)
 
 
+def understood(method, machine):
+    """Returns a method with the encoding that a client ends up using for a machine."""
+    return method.old if method.is_command and machine.exists and not machine.has_effects else method
+
+
 def call(machine, name, *arguments):
     """Calls a method of an object. A machine without a log runs a command directly."""
     method = definition_of(type(machine.object)).methods[name]
+    method = understood(method, machine)
     request = method.call(arguments, {})
     if not method.is_command:
         return method.result(machine.query(request))
@@ -119,3 +127,16 @@ class EffectMember(Member):
             _apply_timers(self.machine, effects, at)
         answers = [self.machine.encode_result(each) for each in results]
         return answers, self.machine.running_digest() if self.slot % 3 == 0 else b""
+
+
+class OldDrawnCalls(DrawnCalls):
+    """Draws commands in the encoding of old logs."""
+
+    def command(self, *arguments):
+        request = super().command(*arguments)
+        return self._definition.calls[request.partition(b"\0")[0]].downgraded(request)[1]
+
+    def answered(self, command, answer):
+        if answer[0] != Outcome.RETURNED or MARK in command.partition(b"\0")[2][:1]:
+            return super().answered(command, answer)
+        return self._definition.calls[command.partition(b"\0")[0]].old.result(answer)

@@ -15,9 +15,9 @@ import pytest
 from pydantic import BaseModel, Field
 
 from paxos_rsm.objects import Events, Leased, Replicated, command
+from paxos_rsm.objects.codec.json_places import WrongJson, json_in
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.json_state import state_from_json, state_to_json, stored
-from paxos_rsm.objects.json_values import WrongJson, json_in
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.loans import store_loans
 
@@ -200,7 +200,6 @@ TIMER = {"id": 1, "method": "ring", "arguments": {"sold": {"what": 1}}, "after_s
         ({"state": {"_timers": {}}}, "state._timers"),
         ({"state": {"buyers": [{"name": "a", "age": 1}]}}, "state.buyers[0].age"),
         ({"state": {"buyers": [{}]}}, "state.buyers[0].name"),
-        ({"state": {"buyers": [{"name": "a", "visits": 0}]}}, "state.buyers[0]: Buyer.visits"),
         ({"state": {"orders": {'["a", 1]': {}}}}, ".price"),
         ({"state": {"seen": {"a": [1]}}}, "state.seen.a[0]"),
         ({"state": {"recent": [1, 2]}, "hidden": {"state.recent": {"maxlen": 1}}}, "state.recent"),

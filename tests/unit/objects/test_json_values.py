@@ -16,7 +16,8 @@ import msgspec
 import pytest
 from pydantic import BaseModel, Field
 
-from paxos_rsm.objects.json_values import JsonReader, WrongJson, to_json
+from paxos_rsm.objects.codec.json_places import JsonPlace, WrongJson
+from paxos_rsm.objects.codec.reader import TypeReader
 
 T = TypeVar("T")
 Colour = Enum("Colour", {"RED": "red"})
@@ -62,6 +63,14 @@ class Part(BaseModel):
     count: int = Field(1, gt=0)
 
 
+def to_json(value, annotation):
+    return TypeReader().read(annotation).to_json(value, JsonPlace())
+
+
+def from_text(text, annotation):
+    return TypeReader().read(annotation).from_text(text, JsonPlace("it"))
+
+
 CASES = [
     (int, 2**64 - 1, 2**64 - 1),
     (list[float], [1.5, -math.inf], [1.5, "-Infinity"]),
@@ -102,7 +111,7 @@ CASES = [
 def test_values_are_plain_json_and_come_back(annotation, value, plain):
     text = json.dumps(to_json(value, annotation), allow_nan=False)
     assert text == json.dumps(plain)
-    found = JsonReader().read_text(text, annotation, "it")
+    found = from_text(text, annotation)
     assert (found, type(found), to_json(found, annotation)) == (value, type(value), plain)
 
 
@@ -120,7 +129,7 @@ def test_values_are_plain_json_and_come_back(annotation, value, plain):
     ],
 )
 def test_alternative_json_spellings_are_accepted(annotation, text, value):
-    assert repr(JsonReader().read_text(text, annotation, "it")) == repr(value)
+    assert repr(from_text(text, annotation)) == repr(value)
 
 
 @pytest.mark.parametrize(
@@ -141,5 +150,5 @@ def test_alternative_json_spellings_are_accepted(annotation, text, value):
 )
 def test_errors_begin_with_the_path(annotation, text, start):
     with pytest.raises(WrongJson) as caught:
-        JsonReader().read_text(text, annotation, "it")
+        from_text(text, annotation)
     assert str(caught.value).startswith(start)

@@ -190,7 +190,7 @@ def test_the_keyword_value_goes_to_an_expiry_command_with_that_parameter():
 def test_a_lease_without_a_value_is_encoded_as_by_releases_that_had_no_values():
     """Servers compare hashes of their answers, also during a rolling upgrade."""
     desks = ObjectMachine(Desks())
-    sit_down = definition_of(Desks).methods["sit_down"]
+    sit_down = definition_of(Desks).methods["sit_down"].old
 
     answer = desks.apply(sit_down.call(("anna", 5), {}), AT)
 

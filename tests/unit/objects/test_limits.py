@@ -10,6 +10,7 @@ from pydantic import AfterValidator, Field, PositiveInt, constr
 from paxos_rsm.errors import InvalidArgument
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.replay.old_call_encoding import old_method
 from paxos_rsm.objects.state.editions import Edition
 
 
@@ -55,17 +56,18 @@ def test_only_earlier_editions_execute_a_call_beyond_the_limits(wrong, path):
     # So does a server with the newest edition.
     data = msgspec.msgpack.encode(list((GOOD | wrong).values()))
     with pytest.raises(InvalidArgument, match=path):
-        PAY.result(PAY.in_edition(Edition.EFFECTS).run(Till(), data))
+        PAY.result(old_method(PAY, Edition.EFFECTS).run(Till(), data))
 
     # Earlier editions return amount * count, and accept the arguments for a timer.
     for edition in (Edition.FIRST, Edition.PLAIN_PYTHON):
-        assert PAY.result(PAY.in_edition(edition).run(Till(), data)) in (5, -50, 50)
-        assert PAY.in_edition(edition).call((), GOOD | wrong, for_timer=True) == b"pay\0" + data
+        assert PAY.result(old_method(PAY, edition).run(Till(), data)) in (5, -50, 50)
+        assert old_method(PAY, edition).call((), GOOD | wrong, for_timer=True) == b"pay\0" + data
 
 
 def test_a_field_gives_the_default_or_requires_the_argument():
     assert definition_of(Till).objections == []
-    assert PAY.call((5,), {}) == PAY.call((), GOOD)
+    assert PAY.result(PAY.run(Till(), PAY.call((5,), {}).partition(b"\0")[2])) == 5
+    assert PAY.old.call((5,), {}) == PAY.old.call((), GOOD)
     with pytest.raises(InvalidArgument, match="number"):
         DOUBLE.call((), {})
 

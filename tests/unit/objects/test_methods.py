@@ -47,7 +47,7 @@ def test_wrong_arguments_fail_before_anything_is_sent():
         (("bolt", "many"), "Shop.add: Expected `int`, got `str` - at `count`"),
         ((), "Shop.add: Missing required argument 'item'"),
         (("bolt", 1, "x", 4), "Shop.add: Extra positional arguments"),
-        ((object(),), "Shop.add: a object cannot be sent"),
+        ((object(),), "Shop.add: Expected `str`, got `object`"),
     ):
         assert raised(InvalidArgument, method("add").call, arguments, {}).startswith(reason), arguments
 

@@ -225,7 +225,7 @@ async def test_a_decorator_below_command_or_query_needs_no_wraps_and_may_be_a_ca
         await served(Shop).share(0)
 
 
-def test_an_override_must_be_declared_and_a_default_must_have_its_type():
+def test_an_override_must_be_declared_and_a_default_may_have_any_type():
     class Careless(Account):
         later = None
 
@@ -234,9 +234,9 @@ def test_an_override_must_be_declared_and_a_default_must_have_its_type():
         @command
         def close(self, reason: str = None) -> None: ...  # noqa: RUF013
 
-    override, default = definition_of(Careless).objections
+    [override] = definition_of(Careless).objections
     assert "@command" in override
-    assert "`reason" in default
+    assert call(ObjectMachine(Careless()), "close") is None
 
 
 def test_an_override_inherits_declared_exceptions_except_in_the_first_edition():
@@ -404,7 +404,7 @@ def test_old_clients_and_old_logs_get_an_exception_in_the_old_encoding():
     """The old encoding has only the declared class and the exception's arguments."""
     earlier = b"\1" + msgspec.msgpack.encode(("ShopError", ["2 of bolt missing"]))
     assert ObjectMachine(Failing()).apply(b"fail\0\x91\0", AT) == earlier  # fail(0) from an old client
-    sent = definition_of(Failing).methods["fail"].call((0,), {})
+    sent = definition_of(Failing).methods["fail"].old.call((0,), {})
     assert of_first_edition(Failing).apply(sent, AT) == earlier
 
 
@@ -436,7 +436,7 @@ def test_fields_that_differ_between_servers_stay_out_of_the_answers_of_an_old_lo
             raise kind()
 
     machine = with_old_log(Shop)
-    sent = definition_of(Shop).methods["take"].call((), {})
+    sent = definition_of(Shop).methods["take"].old.call((), {})
     assert machine.apply(sent, AT) == b"\1" + msgspec.msgpack.encode(("ShopError", []))
 
 

@@ -89,9 +89,7 @@ def test_a_wrong_watch_fails_at_once():
     auction = AsyncObject(Servers(), Auction)
     with pytest.raises(InvalidArgument, match="Auction has no events 'highest'"):
         auction.watch("highest")
-    with pytest.raises(
-        InvalidArgument, match=r"Auction.bids: Expected `int \| null`, got `str` - at `after`"
-    ):
+    with pytest.raises(InvalidArgument, match=r"Auction.bids: Expected `int`, got `str` - at `after`"):
         auction.watch(Auction.bids, after="3")
     with pytest.raises(InvalidArgument, match=r"Auction.bids: Expected `int` >= 0 - at `after`"):
         auction.watch(Auction.bids, after=-1)

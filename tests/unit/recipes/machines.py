@@ -2,7 +2,7 @@
 
 from paxos_rsm.machines.base import CLOCK, Position, Timeout
 from paxos_rsm.objects.definition import definition_of
-from tests.unit.objects.rounds import execute, proposal, time_out, with_effects
+from tests.unit.objects.rounds import execute, proposal, time_out, understood, with_effects
 
 AT = Position(1, 0)
 
@@ -18,7 +18,7 @@ class RecipeRunner:
         self.pass_time(1_000)
 
     def __getattr__(self, name):
-        method = self._methods[name]
+        method = understood(self._methods[name], self.machine)
 
         def call(*arguments, **named):
             request = method.call(arguments, named)

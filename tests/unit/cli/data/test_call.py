@@ -106,6 +106,9 @@ def test_results_are_plain_json(server):
 def test_an_older_server_returns_unconverted_results_with_a_warning(server, monkeypatch):
     released = msgspec.msgpack.Decoder(tuple[str, list[str], dict[str, str]])
     monkeypatch.setattr(json_calls, "DECODE", released.decode)
+    monkeypatch.setattr(
+        "paxos_rsm.objects.definition.Definition.for_all_servers", lambda _, method: method.old
+    )
     result = run("call", "depot", "view", "aGk=")
     # The Counter as a list of pairs.
     assert (result.exit_code, json.loads(result.stdout)[1]) == (0, [["-", 1]])

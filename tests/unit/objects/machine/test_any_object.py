@@ -17,9 +17,9 @@ from paxos_rsm.machines.base import VERSION, Timeout
 from paxos_rsm.objects import Events, Packing, Replicated, command
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
-from paxos_rsm.testing.drawn_calls import DrawnCalls
 from tests.forms import short_or_long
 from tests.unit.machines.helpers import Member
+from tests.unit.objects.rounds import OldDrawnCalls
 
 
 class Colour(enum.Enum):
@@ -132,7 +132,7 @@ def test_every_object_survives_crashes_snapshots_and_an_upgrade(seed):
     old = class_with([*(drawn_type(rnd) for _ in range(rnd.randint(1, 4))), deque[Part]])
     new = next_version(old)
     servers, log = [Member(partial(tolerant_machine, old)) for _ in range(3)], []
-    calls = DrawnCalls(new)
+    calls = OldDrawnCalls(new)
 
     # Apply the next entry on all servers, and compare their answers.
     for slot in range(40):

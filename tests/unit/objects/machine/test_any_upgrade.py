@@ -85,7 +85,9 @@ class Cluster:
             arguments = self.drawn_job(definition_of(cls).methods["keep"].function.__globals__, client)
         start = CALL_PREFIXES[self.place]
         start = start % client if b"%" in start else start
-        return start + definition_of(cls).methods[name].call(arguments, {})
+        method = definition_of(cls).methods[name]
+        is_new = self.servers[0].machine.objects[self.place].has_effects and len(self.log) % 3
+        return start + (method if is_new else method.old).call(arguments, {})
 
     def drawn_job(self, types, client):
         """Returns arguments with values that servers with an earlier version do not know."""

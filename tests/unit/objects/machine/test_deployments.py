@@ -13,10 +13,14 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.executor import Job, Speculation
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.replay.text_forms import text_form
+from tests.raised import raised
 
 SHOP = """
 import attrs, enum, pydantic, uuid
 from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Literal, NotRequired, TypedDict
 from paxos_rsm.objects import Replicated, Retired, command, query
 
 class Size(enum.Enum):
@@ -112,6 +116,7 @@ class Servers:
         effects, at = self.effect_of(call), Position(next(NUMBERS), 0)
         [[answer], *_] = [machine.apply_effects(None, [call], effects, at) for machine in self.machines]
         assert len({machine.running_digest() for machine in self.machines}) == 1
+        assert not any(machine.quarantined for machine in self.machines)
         return method.result(answer)
 
     def time_out(self, timer):
@@ -273,3 +278,118 @@ def test_a_form_that_would_stop_all_servers_is_not_announced(monkeypatch):
     servers.call("run", "self.items['nut'] = Item(name='nut', size=Size.BIG)")
     with pytest.raises(MachineFailed, match=r"Size\.BIG"):
         servers.machines[1].announcements({VERSION: 1}, lambda: {VERSION: ()})
+
+
+KINDS = "".join(
+    f"@dataclass(frozen={frozen})\nclass {name}:\n    id: int\n"
+    for name, frozen in (("Paid", True), ("Sent", True), ("Open", False))
+)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("record", "is_folder"), [(RECORDS[0], True), (RECORDS[1], False)])
+@pytest.mark.parametrize(
+    ("before", "after", "old", "new"),
+    [
+        ("Literal['a']", "Literal['a', 'b']", "'a'", "'b'"),
+        ("Literal['a']", "str | None", "'a'", "'b'"),
+        ("float", "float | int", "1.5", "1"),
+        ("Decimal", "Decimal | str", "Decimal('1')", "'1'"),
+        ("Paid", "Sent | Paid", "Paid(id=1)", "Sent(id=1)"),
+        ("Paid | None", "Paid | Open | None", "Paid(id=1)", "Open(id=1)"),
+        ("list[Open]", "list[Open] | None", "[Open(id=1)]", "None"),
+        ("dict[str, set[int]]", "dict[str | int, set[int | None]]", "{'a': {1}}", "{1: {None}}"),
+    ],
+)
+def test_a_wider_type_deploys_by_restart(monkeypatch, record, is_folder, before, after, old, new):
+    """The type is that of the values in an attribute, and of the elements in a record's field."""
+    narrow, wide = (
+        {"attribute": f"values: dict[int, {each}]", "field": f"parts: tuple[{each}, ...] = ()"}
+        for each in (before, after)
+    )
+    stores = "self.values[{0}] = {1}", "self.items['{0}'] = Item(name='', parts=({1},))"
+    servers = Servers(monkeypatch, KINDS + record, is_folder)
+    servers.deploy(**narrow)
+    servers.call("run", "; ".join(stores).format(1, old))
+
+    servers.restart(0, **wide)
+    for store in stores:
+        servers.call("run", store.format(2, old))
+        assert "not all servers" in raised(InvalidArgument, servers.call, "run", store.format(3, new))
+    assert len({machine.digest() for machine in servers.machines}) == 1
+
+    servers.deploy(**wide)
+    servers.call("run", "; ".join(stores).format(3, new))
+    servers.restart(1, **wide)
+    for expression in ("[*self.values.values()]", "[each.parts[0] for each in self.items.values()]"):
+        assert servers.get(expression) == [f"[{old}, {old}, {new}]"] * 2
+    assert len({machine.digest() for machine in servers.machines}) == 1
+    with pytest.raises(MachineFailed, match=r"Shop\.values"):
+        servers.restart(0, **narrow)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "cause"),
+    [
+        ("(TypedDict):\n    a: int", "(TypedDict):\n    a: str", "Note.a changed"),
+        ("(TypedDict):\n    a: NotRequired[int]", "(TypedDict):\n    a: int", "NotRequired"),
+        ("(TypedDict):\n    a: int\n    b: NotRequired[int]", "(TypedDict):\n    a: int", "Retired"),
+        (":\n    a: int", "(pydantic.BaseModel):\n    a: int", "model"),
+        (":\n    a: int", ":\n    a: int\n    b: int = None", "default"),
+    ],
+)
+def test_a_record_that_cannot_read_the_stored_ones_is_refused(monkeypatch, before, after, cause):
+    servers = Servers(monkeypatch, f"class Note{before}\n{RECORDS[0]}", False)
+    servers.deploy(attribute="notes: list[Note]")
+    with pytest.raises(MachineFailed, match=cause):
+        servers.restart(0, attribute="notes: list[Note]", record=f"class Note{after}\n{RECORDS[0]}")
+
+
+def test_a_timer_stays_pending_while_the_class_cannot_take_its_arguments(monkeypatch):
+    """The rollback removes a parameter, and a field of a record that only timers have."""
+    remind = "@command\n    def remind(self, note: Note{}) -> None: ..."
+    note = "@dataclass\nclass Note:\n    text: str = ''\n{}" + RECORDS[0]
+    new = {
+        "more": remind.format(" | None, urgent: bool = False"),
+        "record": note.format("    size: int = 0\n"),
+    }
+    servers = Servers(monkeypatch, RECORDS[0], False)
+    servers.deploy(**new)
+    for arguments in ("None", "None, urgent=True", "Note(size=1)"):
+        servers.call("run", f"self.after(0, self.remind, {arguments})")
+    servers.deploy(more=remind.format(" | None"), record=note.format(""))
+    assert [servers.time_out(timer) for timer in (1, 2, 3)] == [True, False, False]
+    servers.deploy(**new)
+    assert [servers.time_out(timer) for timer in (2, 3)] == [True, True]
+
+
+def test_a_form_waits_while_a_value_of_release_0_3_cannot_be_converted(monkeypatch, caplog):
+    """That release did not notice a changed TypedDict."""
+    versions = [
+        {"record": f"class Note(TypedDict):\n    a: {each}\n{RECORDS[0]}", "attribute": "notes: list[Note]"}
+        for each in ("int", "str")
+    ]
+    servers = Servers(monkeypatch, RECORDS[0], False)
+    servers.machines = [machine := servers.started(**versions[0])]
+    machine._own = text_form(machine._definition)
+    servers.notify()
+    servers.call("run", "self.notes.append({'a': 1})")
+    servers.deploy(**versions[1])
+    assert "Shop.notes" in caplog.text
+    assert servers.machines[0]._rules.is_old
+
+    servers.call("run", "self.notes[0] = {'a': '1'}")
+    servers.deploy(**versions[1])
+    assert not servers.machines[0]._rules.is_old
+    assert servers.get("self.notes") == ["[{'a': '1'}]"]
+
+
+def test_a_frozen_record_can_get_a_mutable_field_while_it_loses_another(monkeypatch):
+    servers = Servers(monkeypatch, RECORDS[1], False)
+    servers.deploy(field="colour: str = ''")
+    servers.call("put", "bolt")
+    servers.restart(
+        0, field="tags: list[str] = field(default_factory=list)", more="old = Retired('Item.colour')"
+    )
+    servers.call("run", "self.put(self.items['bolt'].name * 2)")
+    assert "Item.tags" in raised(InvalidArgument, servers.call, "run", "self.items['bolt'].tags.append('a')")

@@ -10,10 +10,9 @@ from paxos_rsm.machines.base import NO_VERSION, VERSION, NewForm
 from paxos_rsm.machines.kv.machine import KeyValueMachine
 from paxos_rsm.objects import Replicated, Retired
 from paxos_rsm.objects.definition import definition_of
-from paxos_rsm.objects.machine.forms import class_form
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.machine.operations import DELETE
-from paxos_rsm.objects.state.editions import Edition
+from paxos_rsm.objects.replay.text_forms import text_form
 from tests.unit.objects.machine.stores import addressed, empty_store, new_store, request, restarted
 from tests.unit.objects.rounds import AT, effects_of, execute, forms_begun, proposal
 
@@ -53,7 +52,7 @@ def test_the_parts_of_two_leaders_do_not_mix():
 
 def test_the_upgrade_reveals_states_that_already_differ():
     machines = [ObjectMachine(Raffle()) for _ in range(3)]
-    released = class_form(definition_of(Raffle), Edition.EFFECTS).number
+    released = text_form(definition_of(Raffle)).number
     [old_form] = machines[0].announcements({VERSION: 1}, lambda: {VERSION: {released}})
     for machine in machines:
         machine.time_out([old_form], AT)

@@ -21,7 +21,15 @@ from paxos_rsm.objects.machine.with_objects import StoreWithObjects
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing.drawn_calls import DrawnCalls
 from tests.forms import short_or_long
-from tests.unit.objects.rounds import AT, EffectMember, execute, time_out, with_effects
+from tests.unit.objects.rounds import (
+    AT,
+    EffectMember,
+    OldDrawnCalls,
+    execute,
+    time_out,
+    understood,
+    with_effects,
+)
 
 
 class Full(Exception):
@@ -102,6 +110,7 @@ def apply(machine, request):
 def call(machine, name, method, *arguments):
     """Calls a method of the cart ``name``, or of the folder itself if the name is empty."""
     called = definition_of(Cart if name else Folder).methods[method]
+    called = understood(called, machine)
     request = name.encode() + b"\0" + called.call(arguments, {})
     return called.result(apply(machine, request) if called.is_command else machine.query(request))
 
@@ -120,7 +129,7 @@ def test_an_object_exists_from_its_first_change_until_it_is_deleted(folder):
         call(carts, "42", "add", "bolt", 10)
     assert apply(carts, b"42\0add\0\x91\x05")[0] == Outcome.REFUSED
     renew = definition_of(Cart).lease_commands[RENEW]
-    assert renew.result(apply(carts, b"42\0" + renew.call((1,), {}))) is False
+    assert renew.result(apply(carts, b"42\0" + renew.call_with_number(1))) is False
     assert names(carts) == []
 
     # A successful command creates it.
@@ -271,7 +280,7 @@ def drawn_entry(rnd, calls, armed, slot):
         name = rnd.choice([b"carts/a", b"carts/b", b"carts/c/d", b"cart"])
         return b"\0%s\0%s" % (name, calls.command(rnd, 1, slot))
 
-    delete = b"\0carts/\0" + definition_of(Folder).methods["delete"].call((rnd.choice("ab"),), {})
+    delete = b"\0carts/\0" + definition_of(Folder).methods["delete"].old.call((rnd.choice("ab"),), {})
     match rnd.randrange(8):
         case 0 if armed:
             return [Timeout(each.timer, each.armed) for each in rnd.sample(armed, min(2, len(armed)))]
@@ -290,7 +299,7 @@ def drawn_entry(rnd, calls, armed, slot):
 @pytest.mark.parametrize("seed", range(short_or_long(6, 40)))
 @pytest.mark.parametrize("has_effects", [True, False])
 def test_servers_have_the_same_objects_after_crashes_and_snapshots(seed, has_effects):
-    rnd, calls, armed = Random(seed), DrawnCalls(Cart), []
+    rnd, calls, armed = Random(seed), (DrawnCalls if has_effects else OldDrawnCalls)(Cart), []
     servers = [EffectMember(store) for _ in range(3)]
     versions = servers[0].machine.versions
     notices = servers[0].machine.announcements(

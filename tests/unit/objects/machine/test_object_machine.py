@@ -18,6 +18,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing import simulate
+from tests.unit.objects.rounds import understood
 
 AT = Position(5, 0)
 
@@ -85,6 +86,7 @@ def call(machine, name, *arguments):
     """Calls a command or a query of the machine's object, and returns its result."""
     method = definition_of(type(machine.object)).methods[name]
     execute = machine.apply if method.is_command else lambda request, _: machine.query(request)
+    method = understood(method, machine)
     return method.result(execute(method.call(arguments, {}), AT))
 
 
@@ -159,9 +161,9 @@ def test_the_log_explains_a_mistake_without_showing_user_data(caplog):
     for name, message in (
         ("type", "Careless.kind has no declared type; write `self.kind: TYPE = ...` in __init__"),
         ("store", "Careless.numbers: Expected `int`, got `str`"),
-        ("paint", "Careless.colour: this str cannot be stored"),
+        ("paint", "Careless.colour: Invalid value of"),
         ("schedule", "Careless.paint: Expected `str`, got `int`"),
-        ("answer", "a object cannot be sent; use a dataclass"),
+        ("answer", "the result cannot be sent"),
     ):
         caplog.clear()
         with pytest.raises(CommandFailed):

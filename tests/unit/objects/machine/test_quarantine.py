@@ -1,14 +1,24 @@
 """An effect that does not fit an object's state stops only that object."""
 
 import json
+from unittest import mock
 
 import pytest
 
 from paxos_rsm.errors import CommandFailed
 from paxos_rsm.machines.base import Timeout
 from paxos_rsm.machines.kv.types import Put
+from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.machine.operations import DELETE, DUMP, load_calls
-from tests.unit.objects.machine.stores import addressed, new_store, request, restarted, result, transaction
+from tests.unit.objects.machine.stores import (
+    Shelf,
+    addressed,
+    new_store,
+    request,
+    restarted,
+    result,
+    transaction,
+)
 from tests.unit.objects.rounds import AT, effects_of, execute, forms_begun, time_out
 
 
@@ -86,3 +96,19 @@ def test_a_lack_of_memory_is_no_reason(monkeypatch, name):
     monkeypatch.setattr("paxos_rsm.objects.machine.object_machine.apply_patches", apply_patches)
     with pytest.raises(MemoryError):
         execute(new_store(), [request(name, "add", "top")])
+
+
+class Deployed(Shelf):
+    sold: int = 0
+
+
+@pytest.mark.parametrize(("cls", "error"), [(Deployed, NameError("a bug")), (Shelf, MissingZone("a zone"))])
+def test_a_bug_in_a_new_class_or_a_missing_time_zone_stops_the_server_instead(cls, error):
+    leader = new_store()
+    follower = restarted(leader, cls)
+    with (
+        mock.patch.object(follower.objects["shelf"], "_patch", side_effect=[error, None]),
+        pytest.raises(type(error)),
+    ):
+        lead(leader, follower, request("shelf", "add", "top"))
+    assert not follower.objects["shelf"].quarantined

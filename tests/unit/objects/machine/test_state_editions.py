@@ -18,6 +18,7 @@ from paxos_rsm.objects.replay.forms import own_form
 from paxos_rsm.objects.state.editions import Edition
 from paxos_rsm.objects.state.variants import is_constant
 from tests.raised import raised
+from tests.unit.objects.rounds import understood
 
 AT = Position(1, 0)
 LOCAL = datetime(2027, 6, 1, 0, 30, tzinfo=timezone(timedelta(hours=2)))
@@ -79,6 +80,7 @@ class Diary(Replicated):
 def call(machine, name, *arguments):
     """Calls a method of the object, or of the object "one" in a folder."""
     method = definition_of(type(machine.object)).methods[name]
+    method = understood(method, machine)
     request = b"one\0" * isinstance(machine, ObjectFolder) + method.call(arguments, {})
     return method.result(machine.apply(request, AT) if method.is_command else machine.query(request))
 

@@ -33,7 +33,7 @@ from paxos_rsm.objects.state import shapes
 from paxos_rsm.objects.state.shapes import PIECE_ITEMS, pieces
 from paxos_rsm.testing import InProcessCluster
 from tests.databases import database_of, opened
-from tests.unit.objects.rounds import execute, forms_begun, time_out
+from tests.unit.objects.rounds import execute, forms_begun, time_out, understood
 from tests.unit.server.fakes import enable_auth
 
 AT = Position(3, 0)
@@ -76,6 +76,7 @@ def activate(request):
 def call(machine, name, method, *arguments):
     """Runs a command of the object ``name``, and returns its result."""
     called = machine.objects[name]._definition.methods[method]
+    called = understood(called, machine.objects[name])
     [answer] = execute(machine, [b"\0%s\0%s" % (name.encode(), called.call(arguments, {}))])
     return called.result(answer)
 
@@ -120,7 +121,7 @@ def test_invalid_transactions_stop_no_server(activate):
 
     # A comparison with an unknown target is answered, but the call does not run.
     txn = pb.KvCommand(txn=pb.TxnRequest(compare=[pb.Compare(key=b"a", target=9)])).SerializeToString()
-    call = b"\0shop\0" + definition_of(Inventory).methods["add"].call(("bolt", 1), {})
+    call = b"\0shop\0" + definition_of(Inventory).methods["add"].old.call(("bolt", 1), {})
     [answer] = execute(machine, [b"\0\0" + msgpack.encode((txn, [call]))])
     assert answer[0] == Outcome.RETURNED
     assert machine.objects["shop"].object.stock == {}
@@ -343,7 +344,7 @@ def test_a_key_range_permission_covers_the_folder_objects_in_that_range(activate
     write = Permission(1, b"objects/shops/a", b"objects/shops/b")
     for change in (AddRole("seller"), GrantPermission("seller", write), GrantRole("anna", "seller")):
         machine.execute(change, SERVER._replace(user="root"))
-    add = definition_of(Inventory).methods["add"].call(("bolt", 1), {})
+    add = definition_of(Inventory).methods["add"].old.call(("bolt", 1), {})
     anna = Caller("anna", machine.access.revision)
     names = [b"shops/a1", b"shops/a2", b"shops/b", b"shops/"]
     answers = execute(machine, [b"\0%s\0%s" % (name, add) for name in names], caller=anna)
@@ -354,7 +355,7 @@ def test_calls_with_an_outdated_auth_revision_are_refused_as_not_executed(activa
     machine = activate(store())
     enable_auth(machine, "anna")  # enables authentication
     outdated = Caller("root", machine.access.revision - 1)
-    add = b"\0shop\0" + definition_of(Inventory).methods["add"].call(("bolt", 1), {})
+    add = b"\0shop\0" + definition_of(Inventory).methods["add"].old.call(("bolt", 1), {})
     put, _ = txn_command([], [Op.put("a", "b")], [])
     commands = [add, b"\0\0" + msgpack.encode((put, [add]))]
     assert set(execute(machine, commands, caller=outdated)) <= NOT_EXECUTED

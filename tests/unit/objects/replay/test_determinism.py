@@ -58,8 +58,7 @@ def is_left_out(function: Callable) -> bool:
     definition = definition_of(
         type("Shop", (State,), {"run": property(fset=function), "__module__": __name__})
     )
-    leave_out_differences(definition)
-    return "run" in definition.unused_setters
+    return "run" in leave_out_differences(definition)
 
 
 # ---- surely wrong --------------------------------------------------------------------------------------------

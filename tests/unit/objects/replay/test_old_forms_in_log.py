@@ -175,8 +175,8 @@ def test_a_new_attribute_gets_the_initial_value_of_the_logged_form(kind):
     }
     then, now = made(UNION | text), made(UNION | text | {"attribute": "limit: int = 9", "weight": "3"})
     old, late = as_released(kind(OLD())), kind(now())
-    add = definition_of(OLD).methods["add"].call((1, 1), {})
-    read = definition_of(then).methods["read"].call((), {})
+    add = definition_of(OLD).methods["add"].old.call((1, 1), {})
+    read = definition_of(then).methods["read"].old.call((), {})
     prefix = b"a\0" if kind is ObjectFolder else b""
     first, second = proposal(old, None), None
     member = as_released(kind(then()))

@@ -5,7 +5,7 @@ from typing import ClassVar, Generic, TypeVar
 
 import pytest
 
-from paxos_rsm.objects.state.annotations import attributes_of, signature_of
+from paxos_rsm.objects.codec.annotations import attributes_of, signature_of
 from tests.raised import raised
 
 T = TypeVar("T")

@@ -7,7 +7,8 @@ import pytest
 
 from paxos_rsm.objects.state.effects import PatchWriter, apply_patches
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.shapes import pieces, shape_of
+from paxos_rsm.objects.state.shapes import pieces
+from tests.unit.objects.places import shape_of
 
 
 def dict_step(rnd):

@@ -103,7 +103,7 @@ def test_a_value_of_another_type_is_refused_at_the_caller():
     for arguments, reason in (
         ((1, job, deque()), "Jobs.put: Expected `bytes | str`, got `int`"),
         (("a", replace(job, state=5), deque()), "got `int`"),
-        (("a", replace(job, priority="high"), deque()), "Expected `Priority`, got `str`"),
+        (("a", replace(job, priority="none"), deque()), "Invalid enum value"),
         (("a", job, "abc"), "Expected `deque`, got `str`"),
     ):
         assert reason in raised(InvalidArgument, put.call, arguments, {})

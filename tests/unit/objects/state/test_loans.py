@@ -24,12 +24,14 @@ from paxos_rsm.objects import Events, Replicated, command, query
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.machine.operations import DUMP, load_calls
+from paxos_rsm.objects.replay.old_shapes import old_shape
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.shapes import shape_of
+from paxos_rsm.objects.state.stack import retry_on_overflow
 from tests.raised import raised
-from tests.unit.objects.places import AT, call, restored
+from tests.unit.objects.places import AT, call, restored, shape_of
 from tests.unit.objects.record_programs import OPERATIONS, Jobs, PlainJobs, has_alias, programs
-from tests.unit.objects.rounds import begun, recorded, with_effects
+from tests.unit.objects.rounds import begun, execute, recorded, with_effects
 
 T = TypeVar("T")
 
@@ -57,7 +59,7 @@ MISTAKES = {
     "two places": lambda ledger: ledger.accounts.update(b=ledger.accounts["a"]),
     "list is in two places": lambda ledger: setattr(ledger.fees, "entries", ledger.accounts["a"].entries),
     "Account.balance: Expected `int`": lambda ledger: setattr(ledger.fees, "balance", "1"),
-    "Account.entries: expected list": lambda ledger: setattr(ledger.fees, "entries", None),
+    "Account.entries: Expected `list`": lambda ledger: setattr(ledger.fees, "entries", None),
     "Account.note would be lost": lambda ledger: setattr(ledger.fees, "note", ""),
     "got Savings": lambda ledger: setattr(ledger, "fees", Savings()),
     "Account cannot be stored": lambda ledger: ledger.fees.book(2**64),
@@ -304,6 +306,8 @@ def test_a_defaultdict_makes_each_record_with_its_class():
     first, second = call(machine, "add", "a"), call(machine, "add", "b")
     assert len({*first, *second}) == 4
     machine = restored(machine)
+    execute(machine, list(load_calls(machine.query(DUMP)[1:].decode())))
+    assert len({*call(machine, "add", "d"), *call(machine, "add", "e")}) == 4
     assert call(machine, "add", "a") == first
     assert [call(machine, "items", name) for name in "ac"] == [(["bolt"] * 2, [1, 1]), ([], None)]
 
@@ -406,34 +410,38 @@ class Link:
         (Order, Order(colour=Colour.RED)),
     ],
 )
-def test_a_snapshot_gives_back_the_same_value(annotation, value):
-    assert repr(stored(annotation, value)) == repr(value)
+def test_a_value_of_release_0_3_is_the_same_after_the_upgrade(annotation, value):
+    old = old_shape(annotation, "x")
+    cell = old.read(old.parts(old.store(value, Journal())), Journal())
+    assert (
+        repr(cell.lend()) == repr(shape_of(annotation, "x").adopt(cell, old, Journal()).lend()) == repr(value)
+    )
 
 
 def test_a_value_that_would_come_back_different_is_refused():
     ring, chain = Link(), None
     ring.next = ring
-    for _ in range(501):
+    for _ in range(1001):
         chain = Link(chain)
     for annotation, value, reason in (
+        (Secretive, Secretive(), "would be lost"),
         (Link, ring, "two places"),
         (Link, chain, "levels deep"),
-        (Box[tuple[int, int]], Box((1,)), "a tuple of 2"),
-        (Box[dict[str, int]], Box([]), "expected dict"),
+        (Box[tuple[int, int]], Box((1,)), "2 elements"),
+        (Box[dict[str, int]], Box([]), "Expected `dict`"),
         (Box[dict[str, int]], Box(defaultdict(count().__next__)), "constant default"),
         (Box[Any], Box([Account()]), "got `Account`"),
         (Post, {"titel": "a"}, "titel"),
         (Post, {"title": 1}, "Post.title"),
         (Account | Link, 1, "Account | Link"),
     ):
-        assert reason in raised(TypeError, stored, annotation, value)
+        assert reason in raised(TypeError, retry_on_overflow, stored, annotation, value)
 
 
 def test_a_type_that_cannot_be_stored_is_refused():
     for annotation, reason in (
         (Box[complex], "Box.content: complex is not supported"),
-        (Box[list[int] | list[str]], "same name"),
-        (Secretive, "private attributes"),
+        (Empty | make_dataclass("Empty", []), "same name"),
         (dict[Account, int], "frozen=True"),
         (set[Account], "frozen=True"),
     ):
@@ -460,12 +468,7 @@ def test_a_type_that_cannot_be_stored_is_refused():
 def test_a_new_field_gets_its_default_and_a_retired_one_is_dropped(later):
     assert stored(Link, Link(), later) == later(None, 1, [])
     assert stored(later, later(None), Link) == Link()
-    assert "Later.next" in raised(TypeError, stored, Empty, Empty(), later)
-
-
-def test_a_new_field_with_a_random_default_is_refused():
-    later = make_dataclass("Later", [("id", UUID, field(default_factory=uuid4))])
-    assert "Later.id is new" in raised(TypeError, stored, Empty, Empty(), later)
+    assert "next" in raised(TypeError, stored, Empty, Empty(), later)
 
 
 @pytest.mark.slow
@@ -492,3 +495,18 @@ def test_random_programs_have_the_results_of_plain_python(kind, name):
                 machine = restored(machine)
                 snapshot, then = machine.snapshot(), plain.state()
             assert state.result(machine.query(name + state.call((), {}))) == plain.state(), (seed, steps)
+
+
+def test_a_query_cannot_change_a_record_that_has_only_immutable_fields():
+    flat = make_dataclass("Count", [("number", int, 0)])
+
+    class Boxes(Replicated):
+        box: flat = flat()
+
+        @query(raises=TypeError)
+        def add(self, number: int) -> int:
+            self.box.number += number
+            return self.box.number
+
+    assert call(with_effects(Boxes), "add", 0) == 0
+    assert "only a command" in raised(TypeError, call, with_effects(Boxes), "add", 1)

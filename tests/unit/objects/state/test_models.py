@@ -17,11 +17,10 @@ from paxos_rsm.objects import Events, Leased, Replicated, command, query
 from paxos_rsm.objects.leasing import END
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.objects.methods import Outcome
-from paxos_rsm.objects.state.shapes import shape_of
 from paxos_rsm.testing.drawn_calls import DrawnCalls
 from tests.raised import raised
 from tests.unit.objects.machine.test_state_editions import begin_form, restarted
-from tests.unit.objects.places import AT, call, lenient
+from tests.unit.objects.places import AT, call, lenient, shape_of
 from tests.unit.objects.rounds import as_released
 
 LOCAL = datetime(2027, 6, 1, 0, 30, tzinfo=timezone(timedelta(hours=2)))
@@ -87,7 +86,7 @@ class Shop(Replicated):
 
     @query
     def undeclared(self):
-        return Cash()
+        return pydantic.create_model("Coupon")()
 
     @query
     def echo(self, receipts: list[Receipt]) -> list[Receipt]:
@@ -144,7 +143,7 @@ def test_an_invalid_dataclass_in_an_old_log_is_still_executed():
 
 
 def test_the_caller_learns_the_class_of_a_result_that_cannot_be_sent():
-    assert "Cash" in raised(CommandFailed, call, ObjectMachine(Shop()), "undeclared")
+    assert "Coupon" in raised(CommandFailed, call, ObjectMachine(Shop()), "undeclared")
 
 
 def with_fields(**fields):

@@ -12,7 +12,8 @@ from paxos_rsm.errors import CommandFailed
 from paxos_rsm.objects import Events, Packing, Replicated, command, query
 from paxos_rsm.objects.machine.object_folder import ObjectFolder
 from paxos_rsm.objects.methods import Outcome
-from paxos_rsm.objects.state.nesting import NESTING_MAX, has_any_depth, is_too_deep
+from paxos_rsm.objects.replay.encodings import has_any_depth
+from paxos_rsm.objects.state.nesting import NESTING_MAX, is_too_deep
 from paxos_rsm.objects.state.stack import retry_on_overflow
 from tests.unit.objects.places import (
     AT,

@@ -4,8 +4,9 @@ from collections import deque
 from dataclasses import dataclass, field
 
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.shapes import encoder_of, pieces, shape_of
+from paxos_rsm.objects.state.shapes import encoder_of, pieces
 from tests.raised import raised
+from tests.unit.objects.places import shape_of
 
 
 @dataclass
@@ -55,7 +56,7 @@ def test_a_key_that_could_change_and_an_unknown_type_are_refused():
     for annotation, reason in (
         (set[Loose], "Shop.x: a Loose can change"),
         (dict[tuple[list[int], int], str], "Shop.x: list is not supported here"),
-        (object, "Shop.x: object is not supported here"),
+        (complex, "Shop.x: complex is not supported"),
         (dict, "Shop.x: dict does not say what it contains; write, for example, dict[str, int]"),
         (deque, "Shop.x: deque does not say what it contains; write, for example, deque[str]"),
         (dict[Seat, str], "Seat.owners: set is not supported here"),

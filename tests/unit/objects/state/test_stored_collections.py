@@ -7,7 +7,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
 from paxos_rsm.testing import SimulationFailed, simulate
 from tests.unit.objects.places import lenient
-from tests.unit.objects.rounds import begun, execute
+from tests.unit.objects.rounds import begun, execute, understood
 
 REASON = "Rows.rows: a list was changed after it was stored"
 
@@ -63,7 +63,7 @@ def run_three_commands(machine):
     """Runs a command that raises, a correct one, and ``fill``, which changes a list after storing it."""
     methods = definition_of(Rows).methods
     for name, arguments in (("give_up", ("a",)), ("put_twice", ("a", [1])), ("fill", ("b",))):
-        execute(machine, [methods[name].call(arguments, {})])
+        execute(machine, [understood(methods[name], machine).call(arguments, {})])
 
 
 def test_a_command_that_changes_a_list_after_storing_it_fails(caplog):

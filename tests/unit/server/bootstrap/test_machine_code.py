@@ -258,7 +258,7 @@ def test_new_commands_wait_while_other_servers_have_an_earlier_release():
     replace_file(files, "/data", "machine", (MAGIC, json.dumps(record).encode()), temporary="new")
 
     # The new command is refused, while sell(5) returns 5.
-    clear = definition_of(shop(more)).methods["clear"].call((), {})
+    clear = definition_of(shop(more)).methods["clear"].old.call((), {})
     for _ in range(2):
         machine = started(more)
         assert b"not all servers have the command 'clear'" in machine.apply(clear, Position(2, 0))

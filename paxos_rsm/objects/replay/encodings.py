@@ -1,4 +1,4 @@
-"""Encodes values whose types msgspec does not support: unions of dataclasses or strings, mixed enums, deques, models.
+"""How releases up to 0.3 encode the types that msgspec lacks: unions of dataclasses, mixed enums, deques, models.
 
 :func:`known` replaces such an annotation by a generated subclass of :class:`Encoding`. Other types keep msgspec's
 encoding. An *edition* is a version of the rules by which commands run; old logs keep their edition.
@@ -7,21 +7,28 @@ encoding. An *edition* is a version of the rules by which commands run; old logs
 import typing
 from abc import abstractmethod
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from enum import Enum
 from functools import cache, reduce
 from itertools import repeat
 from operator import is_, or_
 from types import NoneType, UnionType
-from typing import Any, ClassVar
+from typing import Any, ClassVar, Final
 
 import msgspec
 from msgspec import UNSET, inspect
 
-from paxos_rsm.objects.state.annotations import parameters_of, unaliased
+from paxos_rsm.objects.codec.annotations import (
+    field_hints,
+    parameters_of,
+    substituted,
+    type_arguments,
+    unaliased,
+)
+from paxos_rsm.objects.codec.instances import fields_of
+from paxos_rsm.objects.codec.models import check_constraints, is_model
 from paxos_rsm.objects.state.editions import NEWEST, Edition
-from paxos_rsm.objects.state.models import check_constraints, is_model
 
 TO_BYTES = msgspec.msgpack.Encoder(order="deterministic").encode
 UNSET_FIELDS = ""
@@ -365,35 +372,6 @@ def _class_of(annotation: Any) -> Any:
     return NoneType if annotation is None else origin or annotation
 
 
-def fields_of(cls: Any) -> tuple[str, ...]:
-    """Returns the names of the fields of a dataclass, attrs class, struct or named tuple, or of an instance."""
-    if is_dataclass(cls):
-        return tuple(field.name for field in fields(cls))
-    if hasattr(cls, "__attrs_attrs__"):
-        return tuple(field.name for field in cls.__attrs_attrs__)
-    return tuple(getattr(cls, "__struct_fields__", getattr(cls, "_fields", ())))
-
-
-def is_record(cls: Any) -> bool:
-    """Whether a class is a *record*: a dataclass, attrs class, struct, named tuple or pydantic model."""
-    return is_model(cls) or hasattr(cls, "__dataclass_fields__") or bool(fields_of(cls))
-
-
-def is_frozen(cls: Any) -> bool:
-    """Whether the fields of a record cannot be set."""
-    cls = typing.get_origin(cls) or cls  # of a generic class
-    if is_model(cls):
-        return bool(cls.model_config.get("frozen"))
-    if config := getattr(cls, "__dataclass_params__", None) or getattr(cls, "__struct_config__", None):
-        return bool(config.frozen)
-    return issubclass(cls, tuple) or cls.__setattr__.__name__ == "_frozen_setattrs"  # the latter: attrs
-
-
-def field_setter(cls: type) -> Callable[[Any, str, Any], None]:
-    """Returns a ``setattr`` for the records of a class that also works if they are frozen."""
-    return msgspec.structs.force_setattr if issubclass(cls, msgspec.Struct) else object.__setattr__
-
-
 def fields_in(
     annotation: Any, name: str = "", *, repeats: bool = False
 ) -> Iterator[tuple[inspect.Type, str]]:
@@ -437,3 +415,38 @@ def _checked(value: Any, cls: type) -> Any:
 def _unexpected(value: Any, expected: Any) -> TypeError:
     name = expected.__name__ if isinstance(expected, type) else expected
     return TypeError(f"Expected `{name}`, got `{type(value).__name__}`")
+
+
+def has_any_depth(annotation: Any) -> bool:
+    """Whether the values of a type can nest without limit: a part is untyped, or a class occurs more than once."""
+    seen = set()
+    for kind, _ in fields_in(known(annotation), repeats=True):
+        if isinstance(kind, inspect.AnyType | inspect.RawType) or getattr(kind, "cls", None) is object:
+            return True
+        if hasattr(kind, "cls") and not isinstance(kind, inspect.EnumType):
+            if kind.cls in seen:
+                return True
+            seen.add(kind.cls)
+    return False
+
+
+def resolved(annotation: Any) -> tuple[Any, Any]:
+    """Strips aliases, ``NewType``, ``Final`` and ``Annotated``. Returns the bare type and the class of its values."""
+    bare = unaliased(annotation)
+    origin = typing.get_origin(bare)
+    if origin in (typing.Annotated, Final):
+        return resolved(typing.get_args(bare)[0])
+    return resolved(bare.__supertype__) if isinstance(bare, typing.NewType) else (bare, origin or bare)
+
+
+def field_types(annotation: Any, names: Iterable[str]) -> dict[str, Any]:
+    """Returns the types of the fields ``names``, or of all fields of a model. All bases share their type variables."""
+    cls = typing.get_origin(annotation) or annotation
+    if is_model(cls):
+        return {name: field.annotation for name, field in cls.model_fields.items()}
+    arguments = dict(zip(getattr(cls, "__parameters__", ()), typing.get_args(annotation), strict=False))
+    bound = {
+        variable: substituted(each, arguments) for variable, each in type_arguments(cls).items()
+    } | arguments
+    hints = field_hints(cls)
+    return {name: substituted(hints.get(name, Any), bound) for name in names}

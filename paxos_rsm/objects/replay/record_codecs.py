@@ -1,4 +1,4 @@
-"""Encodes mutable records: dataclasses, attrs classes and pydantic models, with everything that they contain.
+"""How release 0.3 encodes mutable records: dataclasses, attrs classes and pydantic models.
 
 Decoding sets the fields directly. So ``__post_init__``, converters and validators run once, as in plain Python.
 """
@@ -17,18 +17,17 @@ from uuid import UUID
 
 import msgspec
 
-from paxos_rsm.objects.state.annotations import field_types, resolved
-from paxos_rsm.objects.state.containers import ENCODE
-from paxos_rsm.objects.state.encodings import (
+from paxos_rsm.objects.codec.instances import fields_of, is_frozen, is_record
+from paxos_rsm.objects.codec.models import is_model, unsupported_in
+from paxos_rsm.objects.replay.encodings import (
     ELEMENTS,
     MAPPINGS,
     UNSET_FIELDS,
-    fields_of,
-    is_frozen,
-    is_record,
+    field_types,
+    resolved,
 )
-from paxos_rsm.objects.state.instances import instance_of
-from paxos_rsm.objects.state.models import is_model, unsupported_in
+from paxos_rsm.objects.replay.frozen_records import instance_of
+from paxos_rsm.objects.state.containers import ENCODE
 from paxos_rsm.objects.state.portable import SCALARS
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 
@@ -139,7 +138,7 @@ class RecordCodecs:
     def _record(self, annotation: Any, cls: Any) -> RecordCodec:
         """Returns the codec of a record, which encodes it as a dict of its fields and refuses other attributes."""
         title, has_model, is_mutable = cls.__name__, is_model(cls), not is_frozen(cls)
-        if problem := next(unsupported_in(cls, is_stored=False), ""):
+        if problem := next(unsupported_in(cls), ""):
             raise TypeError(problem)
         is_plain = not has_model and not issubclass(cls, tuple | msgspec.Struct)
         fields: dict[str, RecordCodec] = {}

@@ -5,26 +5,29 @@ stored fields, because it also has the attributes that hooks derive from them. O
 """
 
 import typing
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
+from dataclasses import MISSING, fields, is_dataclass
+from enum import Enum
 from functools import cached_property
 from types import UnionType
 from typing import Any
 
 import msgspec
+from msgspec import inspect
 
-from paxos_rsm.objects.state.annotations import field_types, resolved
-from paxos_rsm.objects.state.encodings import (
+from paxos_rsm.objects.codec.instances import default_of, fields_of, instance_with, is_record
+from paxos_rsm.objects.codec.models import check_constraints, is_model, pydantic_fields
+from paxos_rsm.objects.replay.encodings import (
     ELEMENTS,
+    UNSET_FIELDS,
     decoded,
     encoded,
     encoding_of,
-    fields_of,
-    is_record,
+    field_types,
     kinds_in,
+    resolved,
 )
-from paxos_rsm.objects.state.instances import instance_of
-from paxos_rsm.objects.state.models import check_constraints, is_model, pydantic_fields
 from paxos_rsm.objects.state.portable import as_bytes, portable
 from paxos_rsm.objects.state.safe_messages import safe_to_log
 
@@ -174,3 +177,60 @@ def _stored_fields(cls: Any) -> Iterable[str]:
         return dict(encoding.parts())
     is_attrs = hasattr(cls, "__attrs_attrs__")
     return [name for name in fields_of(cls) if not (is_attrs and name.startswith("_"))]  # as msgspec does
+
+
+def validator_of(annotation: Any, kinds: Iterable[inspect.Type]) -> Callable[[Any], Any] | None:
+    """Returns a function that validates the pydantic dataclasses in a value, or None if ``kinds`` contains none."""
+    # msgspec decodes them like other dataclasses, without validation.
+    if not any(isinstance(kind, inspect.DataclassType) and pydantic_fields(kind.cls) for kind in kinds):
+        return None
+    from pydantic import ConfigDict, TypeAdapter
+
+    config = ConfigDict(arbitrary_types_allowed=True)
+    validate = TypeAdapter(tuple[annotation], config=config).validate_python
+    return lambda value: validate((value,))[0]
+
+
+def checking(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+    """Wraps a decoder so that it also checks the constraints of pydantic dataclasses."""
+
+    def checked(data: bytes) -> Any:
+        check_dataclasses(value := decode(data))
+        return value
+
+    return checked
+
+
+def check_dataclasses(value: Any) -> None:
+    """Checks the constraints of the pydantic dataclasses in a decoded value."""
+    parts: Iterable[Any] = ()
+    if isinstance(value, dict):
+        parts = value.items()
+    elif isinstance(value, list | tuple | set | frozenset):
+        parts = value
+    elif is_dataclass(value):
+        if pydantic_fields(type(value)):
+            check_constraints(value)
+        parts = [getattr(value, field.name) for field in fields(value)]
+    for part in parts:
+        check_dataclasses(part)
+
+
+def instance_of(
+    cls: Any, names: Collection[str], content: dict[str, Any], build: Callable[[str], Any]
+) -> Any:
+    """Creates a record with the fields ``names``. ``build(name)`` decodes a field that ``content`` has."""
+    values = {name: build(name) if name in content else default_of(cls, name) for name in names}
+    if is_model(cls):
+        if cls.model_config.get("use_enum_values"):
+            values |= {name: each.value for name, each in values.items() if isinstance(each, Enum)}
+        record = instance_with(cls, values, (content.keys() & values.keys()) - {*content[UNSET_FIELDS]})
+        object.__setattr__(record, "__pydantic_extra__", None)
+        return record
+    # msgspec does not set a field that the record inherits from its class (field_filter.py).
+    own = {
+        name: each
+        for name, each in values.items()
+        if name in content or getattr(cls, name, MISSING) is not each
+    }
+    return instance_with(cls, own, set())

@@ -1,4 +1,4 @@
-"""From ``Edition.EFFECTS`` on, no hook, validator or factory changes a stored field of a frozen record."""
+"""In ``Edition.EFFECTS``, no hook, validator or factory changes a stored field of a frozen record."""
 
 import re
 from dataclasses import InitVar, dataclass, field, make_dataclass
@@ -14,14 +14,14 @@ import pytest
 
 from paxos_rsm.machines.base import Timeout
 from paxos_rsm.objects import Events, Replicated, command
+from paxos_rsm.objects.codec.instances import default_of
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.object_machine import ObjectMachine
+from paxos_rsm.objects.replay.old_shapes import old_shape
 from paxos_rsm.objects.state.editions import Edition
-from paxos_rsm.objects.state.instances import default_of
 from paxos_rsm.objects.state.journal import Journal
-from paxos_rsm.objects.state.shapes import shape_of
 from tests.raised import raised
-from tests.unit.objects.places import AT, call
+from tests.unit.objects.places import AT, call, shape_of
 from tests.unit.objects.rounds import begun, recorded
 
 force_set = object.__setattr__
@@ -112,7 +112,7 @@ def journal(edition=Edition.EFFECTS):
 
 def restored(annotation, value, read_as=None, edition=Edition.EFFECTS):
     """Returns a value after it was stored as ``annotation``, saved in a snapshot, and read back (as ``read_as``)."""
-    shape, later = (shape_of(each, "x") for each in (annotation, read_as or annotation))
+    shape, later = (old_shape(each, "x") for each in (annotation, read_as or annotation))
     return later.read(shape.parts(shape.store(value, journal(edition))), journal(edition))
 
 
@@ -133,9 +133,10 @@ def restored(annotation, value, read_as=None, edition=Edition.EFFECTS):
         (set[Model], {Model(number=1)}),
     ],
 )
-def test_a_value_comes_back_as_it_was_stored(annotation, value):
+def test_a_value_comes_back_as_it_was_stored_also_after_the_upgrade(annotation, value):
     found = restored(annotation, value)
-    assert (found, repr(found)) == (value, repr(value))
+    upgraded = shape_of(annotation, "x").adopt(found, old_shape(annotation, "x"), Journal())
+    assert (found, repr(found)) == (upgraded, repr(upgraded)) == (value, repr(value))
 
 
 def test_a_model_keeps_its_unset_fields():
@@ -152,7 +153,7 @@ def test_a_value_of_an_earlier_edition_is_restored_with_the_same_encoding():
     earlier = make_dataclass("Count", [("number", int)], frozen=True)
     hook = {"__post_init__": lambda self: force_set(self, "number", self.number + 1)}
     later = make_dataclass("Count", [("number", int), ("new", int, 1)], frozen=True, namespace=hook)
-    shape = shape_of(later, "x")
+    shape = old_shape(later, "x")
     parts = shape.parts(restored(earlier, earlier(1), later, Edition.PLAIN_PYTHON))
     assert shape.parts(shape.read(parts, journal())) == parts
 

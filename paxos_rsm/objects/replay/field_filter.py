@@ -8,17 +8,14 @@ from typing import Any
 
 import msgspec
 
-from paxos_rsm.objects.state.encodings import ELEMENTS, MAPPINGS, field_setter, fields_of
-from paxos_rsm.objects.state.instances import default_of
-from paxos_rsm.objects.state.models import is_model
+from paxos_rsm.objects.codec.instances import default_of, field_setter, fields_of
+from paxos_rsm.objects.codec.models import is_model
+from paxos_rsm.objects.codec.node import NotAgreed
+from paxos_rsm.objects.replay.encodings import ELEMENTS, MAPPINGS
 
 
 class NotYet(ValueError):
     """A value has an enum member that some servers lack."""
-
-
-class NotAgreed(BaseException):
-    """A call needs what some servers lack, so it must not take effect. ``except Exception`` does not catch it."""
 
 
 class FieldFilter:

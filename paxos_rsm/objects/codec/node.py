@@ -1,0 +1,314 @@
+"""The base of all type nodes.
+
+A node *dumps* a value to *content*, which msgspec writes as MessagePack, and *loads* the value from decoded content.
+Content never chooses a class: a tag only selects among the declared members of a union.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+from types import MappingProxyType
+from typing import Any, Protocol
+
+import msgspec
+
+from paxos_rsm.objects.codec.json_places import JsonPlace, WrongJson, explained, json_in
+from paxos_rsm.objects.codec.models import ANNOTATED
+
+PACK = msgspec.msgpack.Encoder().encode
+UNPACK = msgspec.msgpack.Decoder().decode
+TEXT_LEVELS = 6
+"""Levels of a type that its text shows. A type may contain itself."""
+
+
+class WrongValue(TypeError):
+    """A value or its content does not fit the declared type."""
+
+    def __init__(self, reason: str, safe_reason: str = "") -> None:
+        """Pass ``safe_reason`` for the server's log if ``reason`` may contain user data."""
+        super().__init__(reason)
+        self.reason, self.safe_reason = reason, safe_reason or reason
+        self.path = ""
+        self.field = ""
+        """The innermost field, as ``Class.name``."""
+
+    def inside(self, step: str, field: str = "") -> "WrongValue":
+        """Puts a step before the path, and returns the error."""
+        self.path, self.field = step + self.path, self.field or field
+        return self
+
+    def __str__(self) -> str:
+        root = "$" if self.path.startswith((".", "[")) else ""
+        return f"{self.reason} - at `{root}{self.path}`" if self.path else self.reason
+
+
+class NotAgreed(BaseException):
+    """A call needs what some servers lack, so it must not take effect. ``except Exception`` does not catch it."""
+
+
+class Writing(msgspec.Struct):
+    """The purpose for which values are dumped."""
+
+    is_call: bool = False
+    """Whether the reader may have another version of the type. The state is read with the type in the log."""
+    is_trusted: bool = False
+    """Whether the values are stored already, so that nothing may be refused that can be written."""
+    seen: dict[int, Any] | None = None
+    """The mutable values so far, by id. None: they may occur twice."""
+    skips_defaults: bool = False
+    """Whether to leave out the entries of a defaultdict that equal its default."""
+    factories: int = 0
+    """The number of default factories whose result contains the value."""
+
+    def claim(self, value: Any) -> None:
+        """Raises WrongValue if a mutable value was seen before, because loading would make two copies."""
+        if (seen := self.seen) is not None:
+            if id(value) in seen:
+                what = value.__class__.__name__
+                raise WrongValue(f"one {what} is in two places of the state; store a deep copy")
+            seen[id(value)] = value
+
+
+FOR_CALL, FOR_STATE, TRUSTED = Writing(is_call=True), Writing(), Writing(is_trusted=True)
+
+
+class NodeForm(msgspec.Struct, array_like=True):
+    """A node in the log. A type is a list of them, which begins with its root."""
+
+    kind: str
+    name: str
+    is_mutable: bool
+    parts: dict[str, int]
+    """The position of each part in the list."""
+    details: dict[str, str]
+    """The members of an enum, the values of a Literal, or the required fields of a record."""
+
+
+class Narrowing(Protocol):
+    """What a node needs of ``agreement.Agreement``, which documents the members."""
+
+    forms: list[NodeForm]
+    lacking: dict[str, bool]
+
+    def narrowed(self, node: "TypeNode", position: int) -> "TypeNode": ...
+
+
+class OtherType(TypeError):
+    """A declared type cannot read all values of the type in the log. Without a message, the caller names the place."""
+
+
+class TypeNode(ABC):
+    """A declared type. Its parts may contain it, so whatever depends on them is computed at the first use."""
+
+    kind = "value"
+    parts: Mapping[str, "TypeNode"] = MappingProxyType({})
+    can_change = False
+    """Whether a value can change in place, apart from its parts."""
+    is_logged_as_frozen = False
+    """Whether only this server's class has parts that can change."""
+    dumps_as_is: type | None = None
+    """The class whose values are their own content. Loops test it to save a call."""
+    loads_as_is: type | None = None
+    scalars: frozenset[type] = frozenset()
+    """The classes of its decoded content. Empty: it is an array or a map."""
+    limits: tuple[msgspec.Meta, ...] = ()
+
+    def __init__(self, cls: Any) -> None:
+        self.cls = cls
+        self.name: str = cls.__name__
+        self.classes: tuple[type, ...] = (cls,)
+        """The classes of the values that need no conversion."""
+
+    @abstractmethod
+    def dump(self, value: Any, writing: Writing) -> Any:
+        """Returns the content of a value. Raises WrongValue, or NotAgreed if only this server's type allows it."""
+
+    @abstractmethod
+    def load(self, content: Any) -> Any:
+        """Reverses :meth:`dump`. Raises WrongValue. It checks no constraints."""
+
+    @abstractmethod
+    def to_json(self, value: Any, place: JsonPlace) -> Any:
+        """Returns a value as plain JSON."""
+
+    @abstractmethod
+    def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        """Reverses :meth:`to_json`. It may raise any exception."""
+
+    def dump_all(self, values: list[Any], writing: Writing) -> list[Any]:
+        """Dumps several values, which may be faster. It may return the same list."""
+        return values if are_all(values, self.dumps_as_is) else [self.dump(each, writing) for each in values]
+
+    def load_all(self, contents: list[Any]) -> list[Any]:
+        return contents if are_all(contents, self.loads_as_is) else [self.load(each) for each in contents]
+
+    def converted(self, value: Any) -> Any:
+        """Returns a copy of a value, as a receiver would get it."""
+        return self.load(UNPACK(PACK(self.dump(value, FOR_CALL))))
+
+    def _load_tagged(self, content: Any) -> Any:
+        """Loads content whose sender declares a union with this type. Refuses any other content."""
+        if (tag := tag_of(content)) is None:
+            raise self.unexpected(content)
+        if tag.decode(errors="replace") not in (self.name, self.text()):
+            raise WrongValue(f"Expected `{self.name}`, got `{tag[:100].decode(errors='replace')}`")
+        return self.load(content[tag])
+
+    def unexpected(self, value: Any) -> WrongValue:
+        return WrongValue(
+            f"Expected `{self.name}`, got `{'None' if value is None else value.__class__.__name__}`"
+        )
+
+    # ---- the tree ------------------------------------------------------------------------------------------
+
+    def walk(self, where: str = "") -> Iterator[tuple["TypeNode", str]]:
+        """Yields this node and each one below it once, with the field that declares it. This one's is ``where``."""
+        queue, seen = [(self, where)], {self}
+        for node, field in queue:
+            yield node, field
+            for label, part in node.parts.items():
+                if part not in seen:
+                    seen.add(part)
+                    queue.append((part, node.field_title(label) or field))
+
+    def field_title(self, _label: str) -> str:
+        """Returns ``Class.name`` if a part is a field."""
+        return ""
+
+    def text(self, levels: int = TEXT_LEVELS) -> str:
+        """Returns the type as text, which is the same in all versions of Python."""
+        parts = [each.text(levels - 1) for each in self.parts.values()] if levels else []
+        return f"{self.name}[{', '.join(parts)}]" if parts else self.name
+
+    @cached_property
+    def is_mutable(self) -> bool:
+        """Whether any part of a value can change in place."""
+        return any(node.can_change for node, _ in self.walk())
+
+    @cached_property
+    def has_any_depth(self) -> bool:
+        """Whether its values may nest without limit, because a node is a part of several others or of itself."""
+        nested = [self, *(part for node, _ in self.walk() for part in node.parts.values() if part.parts)]
+        return len(set(nested)) < len(nested)
+
+    def problem(self) -> str:
+        """Returns why values of this type cannot be encoded, with a remedy. Empty: they can."""
+        return ""
+
+    def problems(self, where: str) -> Iterator[str]:
+        """Yields the problems of the whole tree, each after its path."""
+        for node, field in self.walk(where):
+            if problem := node.problem():
+                yield f"{where}: {problem}" if field == where else f"{where}: {field}: {problem}"
+
+    # ---- forms ---------------------------------------------------------------------------------------------
+
+    def details(self) -> dict[str, str]:
+        """See :attr:`NodeForm.details`."""
+        return {}
+
+    def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        """Makes this copy of a node read and write the logged type of the same kind and name. Raises OtherType."""
+        if self.parts.keys() != form.parts.keys():
+            raise OtherType
+        self.parts = {
+            label: agreement.narrowed(each, form.parts[label]) for label, each in self.parts.items()
+        }
+
+    # ---- constraints ---------------------------------------------------------------------------------------
+
+    def has_constraints(self) -> bool:
+        return bool(self.limits)
+
+    @cached_property
+    def is_constrained(self) -> bool:
+        """Whether any node of the tree has constraints."""
+        return any(node.has_constraints() for node, _ in self.walk())
+
+    def check(self, value: Any) -> None:
+        """Raises an exception if a loaded value, apart from its parts, violates a constraint."""
+        if self.limits:
+            self._limited.decode(PACK([None] * len(value) if self.parts else value))
+
+    @cached_property
+    def _limited(self) -> Any:
+        return msgspec.msgpack.Decoder(ANNOTATED[list if self.parts else self.cls, *self.limits])
+
+    def parts_of(self, _value: Any) -> Iterable[tuple[str, "TypeNode", Any]]:
+        """Returns the parts of a loaded value, each after its step in a path and its node."""
+        return ()
+
+    def check_all(self, value: Any, *, skips_mutable: bool = False) -> None:
+        """Raises WrongValue if a loaded value or one of its parts violates a constraint."""
+        try:
+            if not (skips_mutable and self.is_mutable):
+                self.check(value)
+        except (RecursionError, MemoryError):
+            raise
+        except Exception as error:  # also of a validator
+            raise WrongValue(str(error), f"this {self.name} violates a constraint") from None
+        for step, node, part in self.parts_of(value):
+            try:
+                if node.is_constrained:
+                    node.check_all(part, skips_mutable=skips_mutable)
+            except WrongValue as error:
+                raise error.inside(step, self.field_title(step[1:])) from None
+
+    # ---- JSON ----------------------------------------------------------------------------------------------
+
+    def from_json(self, content: Any, place: JsonPlace) -> Any:
+        """Reverses :meth:`to_json`. Raises WrongJson. In a dump, a violated constraint only adds a warning."""
+        try:
+            value = self._from_json(content, place)
+            try:
+                self.check(value)
+            except (TypeError, ValueError) as error:
+                if place.dump is None:
+                    raise
+                place.dump.warnings.append(explained(error, place.path))
+        except (WrongJson, RecursionError, MemoryError):
+            raise
+        except Exception as error:  # also of a constructor
+            raise WrongJson(explained(error, place.path)) from None
+        return value
+
+    def from_text(self, text: str, place: JsonPlace) -> Any:
+        """Reads JSON text, or else takes the text as a string. Raises WrongJson."""
+        try:
+            return self.from_json(json_in(text), place)
+        except ValueError as error:
+            try:
+                return self.from_json(text, place)
+            except WrongJson:
+                if isinstance(error, WrongJson):
+                    raise error from None
+                if text.startswith(("[", "{")):
+                    raise WrongJson(f"{place.path}: this is no JSON: {error}") from None
+                raise
+
+
+class UnsupportedNode(TypeNode):
+    """A type that cannot be encoded. A class that a cluster already uses may have one, and only its calls fail."""
+
+    def __init__(self, problem: str) -> None:
+        super().__init__(object)
+        self.classes, self._problem = (), problem
+
+    def problem(self) -> str:
+        return self._problem
+
+    def _refuse(self, *_: Any, **_named: Any) -> Any:
+        raise WrongValue(self._problem)
+
+    dump = load = to_json = _from_json = _refuse
+
+
+def tag_of(content: Any) -> bytes | None:
+    """Returns the tag of a union's content, which is ``{tag: content}``. No other map has bytes as a key."""
+    if type(content) is dict and len(content) == 1 and type(tag := next(iter(content))) is bytes:
+        return tag
+    return None
+
+
+def are_all(values: Iterable[Any], cls: type | None) -> bool:
+    return cls is not None and {cls}.issuperset(map(type, values))

@@ -1,0 +1,328 @@
+"""The nodes of values without parts: numbers, text, times, enums, literals, and classes that wrap one of those."""
+
+import json
+import math
+from collections.abc import Callable, Collection
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from enum import Enum, Flag
+from functools import partial
+from types import NoneType
+from typing import Any
+from uuid import UUID
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from paxos_rsm.objects.codec.json_places import JsonPlace, with_floats
+from paxos_rsm.objects.codec.node import (
+    PACK,
+    TEXT_LEVELS,
+    TRUSTED,
+    Narrowing,
+    NodeForm,
+    NotAgreed,
+    OtherType,
+    TypeNode,
+    Writing,
+    WrongValue,
+    are_all,
+)
+
+NATIVE = (NoneType, bool, int, float, str, bytes)
+DATE, DATETIME = type(date.min), type(datetime.min)  # a simulation may have replaced the names
+PARSERS: dict[type, Callable[[str], Any]] = {
+    Decimal: Decimal,
+    DATE: DATE.fromisoformat,
+    UUID: partial(msgspec.convert, type=UUID),
+    timedelta: partial(msgspec.convert, type=timedelta),
+}
+"""The classes that msgspec writes as text without a loss."""
+NOT_FINITE = ("NaN", "Infinity", "-Infinity")
+"""JSON has no such numbers, so they are strings."""
+FOLD = "[fold]"
+
+
+class ScalarNode(TypeNode):
+    """A class that MessagePack has."""
+
+    def __init__(self, cls: type) -> None:
+        super().__init__(cls)
+        self.dumps_as_is = self.loads_as_is = cls
+        self.scalars = frozenset([cls])
+
+    def dump(self, value: Any, _writing: Writing) -> Any:
+        return value if type(value) is self.cls else self._convert(value)
+
+    def load(self, content: Any) -> Any:
+        if type(content) is self.cls:
+            return content
+        return self._load_tagged(content) if type(content) is dict else self._convert(content)
+
+    def _convert(self, value: Any) -> Any:
+        """Converts a value of another class as msgspec does, such as 1 to 1.0. A bool counts as a number."""
+        if type(value) in (bool, int) and self.cls in (int, float):
+            return self.cls(value)
+        try:
+            return msgspec.msgpack.decode(PACK(value), type=self.cls)
+        except (TypeError, ValueError, OverflowError):
+            raise self.unexpected(value) from None
+
+    def to_json(self, value: Any, _place: JsonPlace) -> Any:
+        if isinstance(value, float) and not math.isfinite(value):
+            return json.dumps(value)
+        return msgspec.to_builtins(value)
+
+    def _from_json(self, content: Any, _place: JsonPlace) -> Any:
+        if self.cls is float and content in NOT_FINITE:
+            return float(content)
+        value = msgspec.convert(content if self.cls is Decimal else with_floats(content), self.cls)
+        PACK(value)  # refuses integers of more than 64 bits, and invalid Unicode
+        return value
+
+
+class TextNode(ScalarNode):
+    """One of PARSERS."""
+
+    def __init__(self, cls: type) -> None:
+        super().__init__(cls)
+        self.scalars, self._parse = frozenset([str]), PARSERS[cls]
+
+    def load(self, content: Any) -> Any:
+        try:
+            return self._parse(content) if type(content) is str else super().load(content)
+        except (ValueError, ArithmeticError):
+            raise self.unexpected(content) from None
+
+    def load_all(self, contents: list[Any]) -> list[Any]:
+        with suppress(ValueError, ArithmeticError):
+            if are_all(contents, str):
+                return list(map(self._parse, contents))
+        return super().load_all(contents)
+
+
+class MissingZone(WrongValue):
+    """This host lacks the rules of a time zone. The value itself may be right."""
+
+
+class MomentNode(ScalarNode):
+    """A ``datetime`` or ``time``. Its text ends with ``[Europe/Berlin]`` or ``[=CET]`` if the zone has a name."""
+
+    def __init__(self, cls: type) -> None:
+        super().__init__(cls)
+        self.dumps_as_is, self.scalars = None, frozenset([str, cls])
+
+    def dump(self, value: Any, writing: Writing) -> Any:
+        value = value if type(value) is self.cls else self._convert(value)
+        if value.tzinfo in (None, UTC) and not value.fold:
+            return value
+        # The state lacks the offset of a named zone, because servers may have different versions of its rules.
+        shown = (
+            value.replace(tzinfo=None)
+            if isinstance(value.tzinfo, ZoneInfo) and not writing.is_call
+            else value
+        )
+        return shown.isoformat() + _suffix_of(value)
+
+    def load(self, content: Any) -> Any:
+        if type(content) is not str:
+            return super().load(content)
+        text, _, zone = content.removesuffix(FOLD).removesuffix("]").partition("[")
+        try:
+            if ":" not in text:  # Python would take a date for midnight
+                raise ValueError
+            value = self.cls.fromisoformat(text)
+            if zone:
+                named = timezone(value.utcoffset(), zone[1:]) if zone[0] == "=" else ZoneInfo(zone)
+                value = value.replace(tzinfo=named)
+        except (TypeError, ValueError):
+            raise WrongValue(f"Invalid RFC3339 encoded {self.name}") from None
+        except (LookupError, OSError):
+            raise MissingZone(f"this host lacks the time zone {zone[:100]!r}; install tzdata") from None
+        return value.replace(fold=1) if content.endswith(FOLD) else value
+
+    def to_json(self, value: Any, _place: JsonPlace) -> Any:
+        text, suffix = value.isoformat(), _suffix_of(value)
+        return text.replace("+00:00", "Z") if value.tzinfo == UTC and not suffix else text + suffix
+
+    def _from_json(self, content: Any, _place: JsonPlace) -> Any:
+        return self.load(msgspec.convert(content, str))
+
+
+def _suffix_of(moment: datetime | time) -> str:
+    """Returns what ISO 8601 cannot say about a moment."""
+    zone, fold = moment.tzinfo, FOLD * moment.fold
+    if isinstance(zone, ZoneInfo) and zone.key:
+        return f"[{zone.key}]{fold}"
+    if zone is None:
+        return fold
+    if isinstance(zone, ZoneInfo) or (offset := zone.utcoffset(None)) is None:
+        raise WrongValue(f"the rules of a {type(zone).__name__} would be lost; use zoneinfo.ZoneInfo(NAME)")
+    has_name = offset and isinstance(zone, timezone) and str(zone) != str(timezone(offset))
+    return f"[={zone}]{fold}" if has_name else fold
+
+
+class WrapperNode(TypeNode):
+    """A class whose values are made from one scalar, such as a path, an IP address or a subclass of ``str``."""
+
+    def __init__(
+        self, cls: type, inner: type, unwrap: Callable[[Any], Any], wrap: Callable[[Any], Any] | None = None
+    ) -> None:
+        """``wrap`` restores a value. The default is the constructor, which always converts a bare scalar."""
+        super().__init__(cls)
+        self._inner, self._unwrap, self._wrap = ScalarNode(inner), unwrap, wrap or cls
+        self.scalars, self.can_change = self._inner.scalars, cls.__hash__ is None
+
+    def dump(self, value: Any, writing: Writing) -> Any:
+        if type(value) is self._inner.cls:
+            value = self._made(self.cls, value)
+        if not isinstance(value, self.cls):
+            raise self.unexpected(value)
+        if self.can_change:
+            writing.claim(value)
+        content = self._unwrap(value)
+        if type(value) is not self.cls and type(self.load(content)) is not type(value):
+            raise self.unexpected(value)
+        if isinstance(value, NATIVE) and getattr(value, "__dict__", None):
+            raise WrongValue(f"the attributes of a {self.name} would be lost; use a dataclass")
+        return content
+
+    def load(self, content: Any) -> Any:
+        return (
+            self._made(self._wrap, content)
+            if type(content) is self._inner.cls
+            else self._load_tagged(content)
+        )
+
+    def _made(self, make: Callable[[Any], Any], scalar: Any) -> Any:
+        try:
+            return make(scalar)
+        except (TypeError, ValueError):
+            raise WrongValue(f"Invalid `{self.name}`") from None
+
+    def to_json(self, value: Any, place: JsonPlace) -> Any:
+        return self._inner.to_json(self._unwrap(value), place)
+
+    def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        return (self._wrap if place.dump else self.cls)(self._inner.from_json(content, place))
+
+
+class EnumNode(TypeNode):
+    """An enum. A member's content is its value if that is a string or an integer, and else a map with its name."""
+
+    def __init__(self, cls: type[Enum], *, keeps_values: bool = False) -> None:
+        """``keeps_values``: a member's value stays a value, as in a model with ``use_enum_values``."""
+        super().__init__(cls)
+        self.kind = "enum or value" if keeps_values else "enum"
+        self._keeps_values = keeps_values
+        self._agreed: Collection[str] | None = None
+        """The members that all servers have. None: all."""
+        classes = {type(each.value) for each in cls.__members__.values()}
+        self.classes += tuple(classes) if keeps_values else ()
+        self._is_named_in_json = classes not in ({str}, {int})
+        self.scalars = frozenset([str, int])  # whatever members a later version adds
+
+    def _member(self, value: Any) -> Any:
+        try:
+            return self.cls(value)
+        except (TypeError, ValueError):
+            raise WrongValue(
+                f"Invalid enum value {value!r:.100}", f"Invalid value of `{self.name}`"
+            ) from None
+
+    def dump(self, value: Any, _writing: Writing) -> Any:
+        member = value if type(value) is self.cls else self._member(value)
+        if self._agreed is not None:
+            for each in member if isinstance(member, Flag) else [member]:
+                if each.name not in self._agreed:
+                    raise NotAgreed(f"not all servers have {self.cls.__qualname__}.{each.name}")
+        if self._keeps_values and member is not value:
+            return [self.dump(member, TRUSTED)]
+        return member.value if type(member.value) in (str, int) else {"name": member.name}
+
+    def load(self, content: Any) -> Any:
+        match content:
+            case str() | int():
+                return self._member(content)
+            case {"name": str(name)} if name in self.cls.__members__:
+                return self.cls[name]
+            case [str() | int() | dict() as inner]:
+                return self.load(inner).value if self._keeps_values else self.load(inner)
+        return self._load_tagged(content)
+
+    def to_json(self, value: Any, place: JsonPlace) -> Any:
+        if self._keeps_values and type(value) is self.cls:
+            place.hide(kind=self.name)
+        return self.cls(value).name if self._is_named_in_json else self.cls(value).value
+
+    def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        if self._is_named_in_json and content not in self.cls.__members__:
+            raise ValueError(f"Invalid name of a `{self.name}`")
+        member = self.cls[content] if self._is_named_in_json else msgspec.convert(content, self.cls)
+        return member.value if self._keeps_values and not place.hidden() else member
+
+    def text(self, _levels: int = TEXT_LEVELS) -> str:
+        return str(self.cls.__qualname__)
+
+    def details(self) -> dict[str, str]:
+        return {name: ascii(self.dump(each, TRUSTED)) for name, each in self.cls.__members__.items()}
+
+    def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        own = self.details()
+        for name, content in form.details.items():
+            if name not in own:
+                agreement.lacking[f"{self.text()}.{name}"] = True
+            elif own[name] != content:
+                raise OtherType(f"{self.text()}.{name} changed")
+        self._agreed = form.details
+
+
+class LiteralNode(TypeNode):
+    """Some values of one class. A Literal with values of several classes is a union of these nodes."""
+
+    kind = "Literal"
+
+    def __init__(self, base: TypeNode, values: Collection[Any] | None) -> None:
+        """``values`` is None if the class has widened a logged Literal to all values of ``base``."""
+        super().__init__(base.cls)
+        self.parts, self.values = {"": base}, values
+        self.classes, self.scalars = base.classes, base.scalars
+        self._agreed: Collection[str] | None = None
+
+    def _allowed(self, value: Any) -> Any:
+        if self.values is not None and self.cls(value) not in self.values:
+            raise WrongValue(f"Invalid enum value {value!r:.100}", f"Expected `{self.text()}`")
+        return value
+
+    def dump(self, value: Any, writing: Writing) -> Any:
+        content = self.parts[""].dump(value, writing)
+        value = self.load(content)
+        if self._agreed is not None and _label_of(self.cls(value)) not in self._agreed:
+            raise NotAgreed(f"not all servers allow more than Literal[{', '.join(self._agreed)}] yet")
+        return content
+
+    def load(self, content: Any) -> Any:
+        return self._allowed(self.parts[""].load(content))
+
+    def to_json(self, value: Any, place: JsonPlace) -> Any:
+        return self.parts[""].to_json(value, place)
+
+    def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        return self._allowed(self.parts[""].from_json(content, place))
+
+    def text(self, _levels: int = TEXT_LEVELS) -> str:
+        return f"Literal[{', '.join(self.details())}]"
+
+    def details(self) -> dict[str, str]:
+        return dict.fromkeys(sorted(map(_label_of, self.values or ())), "")
+
+    def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        if self.values is not None and form.details.keys() - self.details().keys():
+            raise OtherType
+        super().narrow(form, agreement)
+        self._agreed = form.details
+
+
+def _label_of(value: Any) -> str:
+    return value.name if isinstance(value, Enum) else ascii(value)

@@ -1,0 +1,308 @@
+"""The nodes that choose among several types: unions and ``Any``.
+
+The content is ``{tag: content}``, unless it shows its member without a tag. A caller may declare fewer or more members
+than the server. So every node accepts its own tag, and a union accepts content without one if only one member fits.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from decimal import Decimal
+from functools import cached_property
+from types import NoneType
+from typing import Any
+
+from msgspec.structs import replace
+
+from paxos_rsm.objects.codec.json_places import DumpNotes, JsonPlace, WrongJson
+from paxos_rsm.objects.codec.node import (
+    PACK,
+    TEXT_LEVELS,
+    TRUSTED,
+    UNPACK,
+    Narrowing,
+    NodeForm,
+    NotAgreed,
+    OtherType,
+    TypeNode,
+    Writing,
+    WrongValue,
+    tag_of,
+)
+from paxos_rsm.objects.codec.records import CLASS_NAME
+from paxos_rsm.objects.codec.scalars import NATIVE, LiteralNode
+
+
+class UnionNode(TypeNode):
+    """A union. An alias that contains itself is a union, too, which gets its only member after it was created."""
+
+    kind = "union"
+
+    def __init__(self, declared: Iterable[TypeNode] = ()) -> None:
+        super().__init__(object)
+        self.declared = list(declared)
+        self.withheld: list[TypeNode] = []
+        """The members that some servers lack. They are not among :attr:`parts`."""
+        self.is_logged = True
+        """False if the log has only one of its members in its place."""
+
+    def flattened(self) -> Iterator[TypeNode]:
+        for each in self.declared:
+            yield from each.flattened() if type(each) is UnionNode else [each]
+
+    @cached_property
+    def _members(self) -> list[TypeNode]:
+        """The members without nested unions. All literals of one class are one member."""
+        members: dict[Any, TypeNode] = {}
+        for each in self.flattened():
+            if isinstance(each, AnyNode):
+                return [each]
+            key = each.cls if each.scalars else each
+            if isinstance(earlier := members.setdefault(key, each), LiteralNode) and earlier is not each:
+                members[key] = each
+                if isinstance(each, LiteralNode):
+                    members[key] = LiteralNode(
+                        each.parts[""], [*(earlier.values or ()), *(each.values or ())]
+                    )
+        return list(members.values())
+
+    @cached_property
+    def parts(self) -> Mapping[str, TypeNode]:  # type: ignore[override]
+        """The members by their tags."""
+        counts = Counter(each.name for each in self._members)
+        return {each.name if counts[each.name] == 1 else each.text(): each for each in self._members}
+
+    @cached_property
+    def _sole(self) -> TypeNode | None:
+        """The only member besides None."""
+        others = [each for each in self.parts.values() if each.cls is not NoneType]
+        return others[0] if len(others) == 1 else None
+
+    @cached_property
+    def _untagged(self) -> dict[type, TypeNode]:
+        """The members whose content has a class that no other member's has, by that class."""
+        members = [each for each in self.parts.values() if each.scalars]
+        counts = Counter(cls for each in members for cls in each.scalars)
+        unique = [each for each in members if all(counts[cls] == 1 for cls in each.scalars)]
+        return {cls: each for each in unique for cls in each.scalars}
+
+    @cached_property
+    def _tags(self) -> dict[TypeNode, bytes]:
+        return {each: tag.encode() for tag, each in self.parts.items()}
+
+    @cached_property
+    def _by_class(self) -> dict[type, list[TypeNode]]:
+        """The members for each class, in an order that does not depend on the declaration."""
+        members = [*(self.parts[tag] for tag in sorted(self.parts)), *self.withheld]
+        classes = {cls for each in members for cls in each.classes}
+        return {cls: [each for each in members if cls in each.classes] for cls in classes}
+
+    def _candidates(self, value: Any) -> list[TypeNode]:
+        """Returns the members for the class of a value, or else for its nearest base class, or ``float``."""
+        for cls in value.__class__.__mro__:
+            if cls in self._by_class:
+                return self._by_class[cls]
+        return self._by_class.get(float, []) if isinstance(value, int) else []
+
+    def _chosen(self, value: Any, writing: Writing) -> tuple[TypeNode, Any]:
+        """Returns the member for a value, and its content. Prefers a member that needs no conversion."""
+        candidates = self._by_class.get(value.__class__) or self._candidates(value)
+        if only := candidates[0] if len(candidates) == 1 else None if self.withheld else self._sole:
+            return only, only.dump(value, writing)
+        fitting, trial = [], replace(writing, seen=None)
+        for each in candidates or [*self.parts.values(), *self.withheld]:
+            with suppress(WrongValue):
+                fitting.append((each, each.dump(value, trial)))
+        if len(fitting) > 1:
+            equal = [
+                (each, content) for each, content in fitting if each.load(UNPACK(PACK(content))) == value
+            ]
+            fitting = equal or (fitting if candidates else [])
+        if not fitting:
+            raise self.unexpected(value)
+        member, content = fitting[0]
+        return member, content if writing.seen is None else member.dump(value, writing)
+
+    def _member_for(self, value: Any) -> TypeNode:
+        candidates = self._candidates(value)
+        return candidates[0] if len(candidates) == 1 else self._chosen(value, TRUSTED)[0]
+
+    def check_agreed(self, value: Any) -> None:
+        """Raises NotAgreed if a value needs a member that some servers lack."""
+        with suppress(WrongValue):
+            if (member := self._member_for(value)) in self.withheld:
+                raise NotAgreed(f"not all servers allow {member.text()} besides {self.text()} yet")
+
+    def dump(self, value: Any, writing: Writing) -> Any:
+        if value is None and NoneType in self._untagged:
+            return None
+        if self.withheld:
+            self.check_agreed(value)
+        member, content = self._chosen(value, writing)
+        # msgspec writes all other classes as strings, apart from a datetime, whose node has both classes.
+        written = type(content) if isinstance(content, (*NATIVE, list, dict)) else str
+        if member is self._sole or self._untagged.get(written) is member:
+            return content
+        return {self._tags[member]: content}
+
+    def load(self, content: Any) -> Any:
+        if (tag := tag_of(content)) is None:
+            member = self._untagged.get(type(content)) or self._sole
+            return self._load_any(content, self.parts.values()) if member is None else member.load(content)
+        name = tag.decode(errors="replace")
+        if self._sole is not None:
+            return self._sole.load(content)
+        if name in self.parts:
+            return self.parts[name].load(content[tag])
+        if members := [each for each in self.parts.values() if name in (each.name, each.text())]:
+            return self._load_any(content[tag], members)
+        raise WrongValue(f"Expected `{self.text()}`, got `{name[:100]}`")
+
+    def _load_any(self, content: Any, members: Iterable[TypeNode]) -> Any:
+        """Loads content whose sender has another type, if all members that accept it give the same value."""
+        name = content.get(CLASS_NAME) if type(content) is dict else None
+        values = []
+        for each in [
+            each for each in members if each.name == name or type(content) in each.scalars
+        ] or members:
+            with suppress(WrongValue):
+                values.append(each.load(content))
+        if not values:
+            raise self.unexpected(content)
+        if any(each != values[0] for each in values[1:]):
+            raise WrongValue(
+                f"the value fits several types of `{self.text()}`; install the same class everywhere"
+            )
+        return values[0]
+
+    def unexpected(self, value: Any) -> WrongValue:
+        return WrongValue(f"Expected `{self.text()}`, got `{value.__class__.__name__}`")
+
+    def text(self, levels: int = TEXT_LEVELS) -> str:
+        texts = sorted(each.text(levels) for each in self._members if each not in self.withheld)
+        return " | ".join(texts).replace("NoneType", "None")
+
+    def problem(self) -> str:
+        classes = {each.text(): each.cls for each in self._members}
+        is_complete = all(classes[each.text()] is each.cls for each in self._members)
+        return "" if is_complete else "two types of a union have the same name; rename one"
+
+    def parts_of(self, value: Any) -> list[tuple[str, TypeNode, Any]]:
+        return [("", self._member_for(value), value)]
+
+    def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
+        unmatched, parts = dict(self.parts), {}
+        for tag, position in form.parts.items():
+            logged = agreement.forms[position]
+            alike = [key for key, each in unmatched.items() if each.name == logged.name]
+            error = OtherType()
+            for key in [tag] if tag in alike else alike:
+                try:
+                    parts[tag] = agreement.narrowed(unmatched[key], position)
+                except OtherType as caught:
+                    error = caught
+                else:
+                    del unmatched[key]
+                    break
+            else:
+                raise error
+        self.parts, self.withheld = parts, list(unmatched.values())
+        self.can_change |= any(each.is_mutable for each in self.withheld)
+
+    def to_json(self, value: Any, place: JsonPlace) -> Any:
+        member = self._member_for(value)
+        content = member.to_json(value, place)
+        if content is None or (self._sole and not self._named_in(content)):
+            return content
+        trial = place._replace(dump=DumpNotes(place.dump.hidden if place.dump else {}))
+        is_clear = not self._named_in(content) and list(self._readings(content, trial)[0]) == [member]
+        return content if is_clear else [self._tags[member].decode(), content]
+
+    def _named_in(self, content: Any) -> list[TypeNode]:
+        """Returns the member that JSON of the form ``[name, value]`` names."""
+        is_pair = type(content) is list and len(content) == 2
+        return [each for tag, each in self.parts.items() if is_pair and content[0] == tag]
+
+    def _readings(self, content: Any, place: JsonPlace) -> tuple[dict[TypeNode, Any], list[str]]:
+        """Returns the members that accept some JSON, each with its value, and the errors of the others.
+
+        It stops at the first group that fits: the member named by ``[name, value]``, one of a scalar's class, or all.
+        """
+        members = [each for each in self.parts.values() if each.cls is not NoneType or content is None]
+        named = self._named_in(content)
+        natural = {Decimal: [float, Decimal], int: [int, float]}.get(type(content), [type(content)])
+        exact = [[each] for cls in natural for each in members if each.scalars and each.cls is cls]
+        readings, errors, place = {}, [], place._replace(is_tracked=False)
+        for group in (named, *exact, members):
+            for each in group:
+                try:
+                    readings[each] = each.from_json(content[1] if group is named else content, place)
+                except WrongJson as error:
+                    errors.append(str(error))
+            if readings:
+                break
+        return readings, errors
+
+    def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        readings, errors = self._readings(content, place)
+        if not readings:
+            raise WrongJson("; or ".join(dict.fromkeys(errors)))
+        if len(readings) > 1:
+            names = [self._tags[each].decode() for each in readings]
+            raise ValueError(f'the value fits {" and ".join(names)}; write ["{names[0]}", VALUE]')
+        return readings.popitem()[1]
+
+
+class AnyNode(UnionNode):
+    """``Any``: a union of the supported types of the standard library. What JSON has needs no tag."""
+
+    kind = "Any"
+
+    def __init__(self, *, is_implied: bool = False, is_unread: bool = False) -> None:
+        """``is_implied``: the annotation is missing. ``is_unread``: see ``Unread``."""
+        super().__init__()
+        self.name, self.is_implied, self._is_unread = "Any", is_implied, is_unread
+
+    @cached_property
+    def keys(self) -> UnionNode:
+        """The type of keys in JSON, which must show their class."""
+        return UnionNode(each for each in self.declared if not each.can_change)
+
+    @cached_property
+    def _untagged(self) -> dict[type, TypeNode]:
+        return {cls: self._by_class[cls][0] for cls in (*NATIVE, list, dict)}
+
+    def _candidates(self, value: Any) -> list[TypeNode]:
+        if candidates := super()._candidates(value):
+            return candidates
+        if isinstance(value, Mapping):
+            return self._by_class[dict]
+        raise WrongValue(
+            f"Expected a built-in type, got `{type(value).__name__}`; declare it in the annotation"
+        )
+
+    def text(self, _levels: int = TEXT_LEVELS) -> str:
+        return self.name
+
+    def problem(self) -> str:
+        return ""
+
+    def narrow(self, _form: NodeForm, _agreement: Narrowing) -> None:
+        """All servers have the same members."""
+
+    def to_json(self, value: Any, place: JsonPlace) -> Any:
+        member = self._member_for(value)
+        if member.cls not in (NoneType, bool, int, str, list, dict) and not (
+            member.cls is float and math.isfinite(value)
+        ):
+            place.hide(kind=member.name)
+        return member.to_json(value, place)
+
+    def _from_json(self, content: Any, place: JsonPlace) -> Any:
+        if self._is_unread:
+            return content
+        member = self._untagged[float if type(content) is Decimal else type(content)]
+        if member.cls is not dict and (hidden := place.hidden()) and hidden.kind:
+            member = self.parts[hidden.kind]
+        return member.from_json(content, place._replace(is_tracked=False))

@@ -1,0 +1,77 @@
+"""Checks what became of the collections that a command has stored. Storing copies them, and plain Python does not."""
+
+from collections.abc import Iterable
+from operator import is_
+from typing import Any, NamedTuple
+
+from paxos_rsm.objects.state.journal import Journal
+from paxos_rsm.objects.state.locations import Locator, is_dict, node_in
+from paxos_rsm.objects.state.safe_messages import safe_to_log
+from paxos_rsm.objects.state.stored_collections import PLAIN
+
+
+class _StoredCopy(NamedTuple):
+    name: str
+    source: Any
+    elements: list[Any] | None
+    """Those of the source at that time. None: the source is a collection of Python."""
+    copy: Any
+
+
+def note_copy(name: str, source: Any, copy: Any, journal: Journal) -> None:
+    """Remembers that the attribute ``name`` has got a copy of a collection."""
+    if isinstance(source, PLAIN):
+        if not journal.copies:
+            journal.settle_later(journal.copies.clear)
+        node = node_in(source)
+        journal.copies.append(_StoredCopy(name, source, None if node is None else _elements(node), copy))
+
+
+def check_copies(state: dict[str, Any], attributes: Iterable[str]) -> str:
+    """Raises TypeError if a command has moved a collection of the state, and then changed it under its old name.
+
+    Returns the name of an attribute with a collection that is now in two places, or an empty string.
+    """
+    journal: Journal = state["_journal"]
+    by_source: dict[int, dict[int, _StoredCopy]] = {}
+    for each in journal.copies:
+        by_source.setdefault(id(each.source), {})[id(each.copy)] = each
+    journal.copies.clear()
+    locator, shared = None, ""
+    for copies in [list(each.values()) for each in by_source.values()]:
+        source = node_in(copies[0].source)
+        may_be_stored = source is not None and source.belongs_to(journal)  # unlike the result of `a | b`
+        stale = [
+            each for each in copies if each.elements is not None and _differ(each.elements, _elements(source))
+        ]
+        if not (stale or may_be_stored or copies[1:]):
+            continue
+        locator = locator or Locator(state, attributes)
+        is_stored = may_be_stored and bool(locator.path(source))
+        for each in () if is_stored else stale:
+            if locator.path(node_in(each.copy)):
+                problem = (
+                    f"{each.name}: a {each.source.__class__.__name__} was changed after it was moved here"
+                )
+                raise safe_to_log(
+                    TypeError(f"{problem}. Change it before you store it, or read it from `self` again")
+                )
+        if (
+            is_stored
+            + sum(bool(locator.path(node_in(each.copy))) for each in copies if is_stored or copies[1:])
+            > 1
+        ):
+            shared = copies[-1].name
+    return shared
+
+
+def _elements(node: Any) -> list[Any]:
+    return (
+        [each for pair in node.settled_content().items() for each in pair]
+        if is_dict(node)
+        else list(node.content)
+    )
+
+
+def _differ(before: list[Any], now: list[Any]) -> bool:
+    return len(before) != len(now) or not all(map(is_, before, now))

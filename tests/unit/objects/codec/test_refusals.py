@@ -1,0 +1,172 @@
+"""What cannot come back equal is refused, and constraints apply only to what a caller sends."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime, timedelta, tzinfo
+from decimal import Decimal
+from typing import Annotated, Any, Literal
+
+import attrs
+import msgspec
+import pydantic
+import pytest
+
+from paxos_rsm.errors import CommandFailed, InvalidArgument
+from paxos_rsm.objects import Replicated, command, query
+from paxos_rsm.objects.codec.node import FOR_CALL, PACK, UNPACK, WrongValue
+from paxos_rsm.objects.codec.reader import TypeReader
+from paxos_rsm.objects.codec.records import ROWS_MIN
+from paxos_rsm.objects.definition import definition_of
+from paxos_rsm.objects.machine.operations import DUMP, load_calls
+from paxos_rsm.objects.methods import RETURNED
+from tests.raised import raised
+from tests.unit.objects.codec.drawn_types import Box, Flight, T
+from tests.unit.objects.rounds import call, execute, with_effects
+
+
+@dataclass(frozen=True)
+class Discount:
+    code: str
+
+    def cents(self):
+        return 0
+
+
+@dataclass(frozen=True)
+class Percent(Discount):
+    percent: int = 0
+
+
+class Fixed(Discount):
+    def cents(self):
+        return 5
+
+
+@dataclass(frozen=True)
+class Renamed(Discount):
+    pass
+
+
+class Seasonal(tzinfo):
+    def utcoffset(self, moment):
+        return moment and timedelta(hours=moment.month // 7)
+
+
+@dataclass(frozen=True)
+class Pair(Box[list[T]]):
+    other: T
+
+
+@attrs.frozen(cache_hash=True)
+class Hashed:
+    number: int
+
+
+Nested = int | list["Nested"]
+
+
+def sent(value, sender, receiver=None):
+    """Returns a value after it has travelled between two programs that declare these types."""
+    content = TypeReader(Discount).read(sender).dump(value, FOR_CALL)
+    return TypeReader(Discount).read(receiver or sender).load(UNPACK(PACK(content)))
+
+
+@pytest.mark.parametrize(
+    ("value", "sender", "receiver", "word"),
+    [
+        (Percent("a"), Discount, None, "subclass"),
+        ([*[Discount("a")] * ROWS_MIN, Fixed("a")], list[Discount], None, "subclass"),
+        ([Discount(1)] * ROWS_MIN, list[Discount], None, "code"),
+        (Fixed("a"), Discount | int, None, "subclass"),
+        ({"code": "a", "percent": 1}, Discount, None, "percent"),
+        (datetime(2030, 1, 1, tzinfo=Seasonal()), datetime, None, "ZoneInfo"),
+        (Discount("a"), Any, None, "declare"),
+        (Fixed("a"), Discount | Fixed, Discount, "Fixed"),
+        (Fixed("a"), Discount | Fixed, Any, "Fixed"),
+        (Decimal(1), Decimal, Decimal | str, "several"),
+        ("1", Decimal | str, Decimal, "str"),
+    ],
+)
+def test_a_value_that_would_change_is_refused(value, sender, receiver, word):
+    assert word in raised(WrongValue, sent, value, sender, receiver)
+
+
+@pytest.mark.parametrize(
+    ("value", "narrow", "wide"),
+    [
+        (Fixed("a"), Fixed, Discount | Fixed),
+        ("a", Literal["a"], Literal["a", "b"] | Decimal | None),
+        ([1], list[int], list[int | None] | dict[str, int]),
+        (Pair([1], 2), Pair[int], Pair[int | None]),
+        ({Hashed(1)}, set[Hashed], set[Hashed | str]),
+        ([1, [[2]]], Nested, Nested | None),
+    ],
+)
+def test_programs_with_a_narrower_and_a_wider_type_understand_each_other(value, narrow, wide):
+    assert sent(value, narrow, wide) == sent(value, wide, narrow) == value
+
+
+def test_a_subclass_that_adds_nothing_stands_for_its_base():
+    assert sent(Renamed("a"), Discount) == Discount("a")
+
+
+class Lot(pydantic.BaseModel):
+    count: int = pydantic.Field(gt=0)
+
+
+@dataclass
+class Bin:
+    count: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+
+@dataclass
+class Hook:
+    run: Callable[[], None]
+
+
+class Store(Replicated):
+    lots: list[Lot]
+    bin: Bin = Bin()
+
+    @command
+    def sell(self, lot: Lot):
+        lot.count -= 1
+        self.lots.append(lot)
+        return lot
+
+    @command
+    def overdraw(self) -> None:
+        self.bin.count -= 1
+
+    @query(raises=LookupError)
+    def overbook(self) -> None:
+        raise LookupError(Flight(2).sold())
+
+    @query
+    def install(self, hooks: list[Hook]) -> None: ...
+
+
+def test_a_violated_constraint_refuses_only_an_argument(caplog):
+    machine = with_effects(Store)
+    assert (empty := call(machine, "sell", Lot(count=1))).count == 0
+    assert "greater than 0" in raised(InvalidArgument, call, machine, "sell", empty)
+    dump = machine.query(DUMP)[1:].decode()
+    assert execute(machine, list(load_calls(dump))) == [RETURNED]
+    assert "violate a constraint, in lots" in caplog.text
+    assert machine.object.lots == [empty]
+
+
+def test_a_command_cannot_store_a_value_beyond_the_limits_of_msgspec():
+    assert "Bin.count" in raised(CommandFailed, call, with_effects(Store), "overdraw")
+
+
+def test_no_hook_changes_a_record_in_an_exception():
+    with pytest.raises(LookupError) as caught:
+        call(with_effects(Store), "overbook")
+    assert caught.value.args == (Flight(2).sold(),)
+
+
+def test_an_unsupported_type_is_reported_with_its_path_and_fails_only_its_calls():
+    [objection] = definition_of(Store).objections
+    assert objection.startswith("Store.install: hooks: Hook.run: Callable")
+    assert "dataclass" in raised(InvalidArgument, call, with_effects(Store), "install", [Hook(print)])
