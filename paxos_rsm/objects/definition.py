@@ -5,7 +5,7 @@ import typing
 from collections.abc import Iterable
 from typing import Any
 
-from paxos_rsm.objects.codec.annotations import attributes_of, signature_of
+from paxos_rsm.objects.codec.annotations import attributes_of
 from paxos_rsm.objects.codec.node import NotAgreed, TypeNode
 from paxos_rsm.objects.codec.reader import TypeReader
 from paxos_rsm.objects.leasing import END, RENEW
@@ -57,10 +57,6 @@ class Definition:
         self.calls: dict[bytes, Method] = {}
         """The methods by the names in calls."""
         marks = {name: marked for name, value in declared.items() if (marked := getattr(value, METHOD, None))}
-        for parameters, returned in (signature_of(each.function, cls) for each in marks.values()):
-            for annotation in (returned, *(each.annotation for each in parameters)):
-                reader.read(annotation)
-        reader.widen_any()  # in calls, `Any` has all classes that this class declares
         for name, marked in marks.items():
             method = self.methods[name] = Method(cls, name, marked, reader)
             other = self.calls.setdefault(method.sent_as.encode(), method)

@@ -17,7 +17,9 @@ NOT_SENT = frozenset(["__suppress_context__", SAFE_MESSAGE, "obj"])
 """Fields that only concern the server. ``obj`` is the whole object of an AttributeError."""
 
 
-def details_of(error: BaseException, filtered: Callable[[Any], Any]) -> tuple[str, Any, dict[str, Any]]:
+def details_of(
+    error: BaseException, filtered: Callable[[Any], Any], texts: tuple[type, ...]
+) -> tuple[str, Any, dict[str, Any]]:
     """Returns the class name, arguments and encodable fields of an exception. ``filtered`` removes new fields."""
     values = dict(vars(error))
     for cls in type(error).__mro__:
@@ -29,11 +31,11 @@ def details_of(error: BaseException, filtered: Callable[[Any], Any]) -> tuple[st
     fields = {}
     for name in sorted(values.keys() - NOT_SENT):
         with suppress(TypeError, ValueError, OverflowError):
-            fields[name] = msgspec.Raw(msgspec.msgpack.encode(tagged(filtered(values[name]))))
+            fields[name] = msgspec.Raw(msgspec.msgpack.encode(tagged(filtered(values[name]), texts)))
     if not _can_create(type(error)):
         # Such as pydantic's ValidationError. The later lines of its message name the version of the package.
         return "", tagged(filtered(error.args) or (str(error).partition("\n")[0],)), fields
-    return type(error).__qualname__, tagged(filtered(error.args)), fields
+    return type(error).__qualname__, tagged(filtered(error.args), texts), fields
 
 
 def rebuilt(

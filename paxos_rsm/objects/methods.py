@@ -32,6 +32,7 @@ from paxos_rsm.objects.state.lookalikes import hint_about_lookalikes
 from paxos_rsm.objects.state.nesting import NESTING_MAX, TOO_DEEP, check_nesting, is_too_deep
 from paxos_rsm.objects.state.safe_messages import safe_message, safe_to_log
 from paxos_rsm.objects.state.stack import LARGE_STACK, is_on_dedicated_stack, retry_on_overflow
+from paxos_rsm.objects.tagged import TEXTS
 from paxos_rsm.rpc.failures import error_of_refusal
 
 METHOD = "_paxos_rsm_method"
@@ -104,6 +105,7 @@ class Method:
         self.sends_details = True
         """Whether callers may get the fields of exceptions. They do not if those differ between servers."""
         self._owner = owner
+        self._text_classes = tuple(TEXTS.values())
         self.title = f"{owner.__name__}.{alias or name}"
         self.sent_as = (alias or name) + (f"@{self.since}" if self.since > 1 else "")
         """The name in calls. Each version of a method has a different name, so earlier calls keep their meaning."""
@@ -219,7 +221,9 @@ class Method:
             raise NotAgreed(f"{self.title} does not accept the timer's arguments{reason}") from None
         if data.startswith(MARK) and (fields := fields_in_call(retry_on_overflow(UNPACK, data[1:]))):
             contents = retry_on_overflow(lambda: self.binding.dump(*self.arguments_in(data)))
-            if lost := fields - fields_in_call(contents) - set(retired):
+            kept = fields_in_call(contents)
+            classes = tuple(each.partition(".")[0] + "." for each in kept)  # the others were renamed
+            if lost := {each for each in fields - kept - set(retired) if each.startswith(classes)}:
                 raise NotAgreed(
                     f"the arguments of {self.title} have {min(lost)}, which is neither declared nor retired"
                 )
@@ -292,7 +296,9 @@ class Method:
             if isinstance(error, declared):
                 try:
                     if in_detail and self.sends_details:
-                        data = ENCODE((declared.__name__, *details_of(error, self._filtered)))
+                        data = ENCODE(
+                            (declared.__name__, *details_of(error, self._filtered, self._text_classes))
+                        )
                     else:
                         data = ENCODE((declared.__name__, self._filtered(error.args)))
                     if is_strict and len(data) > NESTING_MAX:

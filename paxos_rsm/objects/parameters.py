@@ -1,6 +1,6 @@
 """Binds the arguments of a call as Python does: keywords by name, and the others by position."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from copy import deepcopy
 from functools import lru_cache, partial
 from inspect import Parameter
@@ -66,7 +66,9 @@ class MethodParameters:
             self._required.append(name)
         elif is_field(default):
             self._factories[name] = partial(default.get_default, call_default_factory=True)
-        elif node.is_mutable and default is not None and type(default) is not object:
+        elif not isinstance(default, Hashable) or (
+            type(default) is node.cls is not object and node.is_mutable
+        ):
             self._factories[name] = partial(deepcopy, default)
 
     def _receivers(self, count: int, *keywords: str) -> list[_Receiver]:

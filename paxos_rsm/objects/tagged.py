@@ -10,7 +10,8 @@ from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
-from functools import reduce
+from functools import partial, reduce
+from pathlib import Path, PurePosixPath, PureWindowsPath
 from typing import Any
 from uuid import UUID
 
@@ -18,32 +19,41 @@ import msgspec
 
 from paxos_rsm.objects.codec.instances import fields_of
 from paxos_rsm.objects.codec.models import pydantic_fields
-from paxos_rsm.objects.codec.reader import TypeReader
+from paxos_rsm.objects.codec.reader import IP_CLASSES, TypeReader
 from paxos_rsm.objects.codec.records import RecordNode
 
 COLLECTIONS = {cls.__name__: cls for cls in (tuple, frozenset, deque, set, list)}
 SCALARS = {cls.__name__: cls for cls in (datetime, date, time, timedelta, Decimal, UUID)}
 
 
-def tagged(value: Any) -> Any:
+TEXTS: dict[str, type] = {
+    cls.__name__: cls for cls in (*IP_CLASSES, type(Path()), PurePosixPath, PureWindowsPath)
+}
+"""Classes that are written as text. Forms and old logs lack them, so ``tagged`` takes them as an argument."""
+
+
+def tagged(value: Any, texts: tuple[type, ...] = ()) -> Any:
     """Converts a value to one that msgspec can encode without losing its type. Raises TypeError if unsupported."""
+    inner = partial(tagged, texts=texts)
+    if type(value) in texts:
+        return [type(value).__name__, str(value)]
     name = type(value).__qualname__
     if isinstance(value, Enum):
-        return [name, tagged(value.value)]
+        return [name, inner(value.value)]
     if value is None or isinstance(value, int | float | str | bytes):
         return value
     if SCALARS.get(name) is type(value):
         return [name, msgspec.to_builtins(value)]
     if not isinstance(value, type) and (names := fields_of(value) or tuple(pydantic_fields(type(value)))):
         values = {each: getattr(value, each) for each in names}
-        return [name, {each: tagged(field) for each, field in values.items() if field is not msgspec.UNSET}]
+        return [name, {each: inner(field) for each, field in values.items() if field is not msgspec.UNSET}]
     if isinstance(value, Mapping):
-        return ["dict", [[tagged(key), tagged(each)] for key, each in value.items()]]
+        return ["dict", [[inner(key), inner(each)] for key, each in value.items()]]
     if isinstance(value, Set):
-        elements = sorted(map(tagged, value), key=msgspec.msgpack.encode)
+        elements = sorted(map(inner, value), key=msgspec.msgpack.encode)
         return [name if name in COLLECTIONS else "set", elements]
     if isinstance(value, Sequence):
-        return [name if name in COLLECTIONS else "list", list(map(tagged, value))]
+        return [name if name in COLLECTIONS else "list", list(map(inner, value))]
     raise TypeError(f"a {name} cannot be encoded")
 
 
@@ -55,6 +65,8 @@ def untagged(content: Any, near: Iterable[type]) -> Any:
     if not isinstance(content, list):
         return content
     name, inner = content
+    if name in TEXTS:
+        return TEXTS[name](inner)
     if name in SCALARS:
         return msgspec.convert(inner, SCALARS[name])
     if name in COLLECTIONS:

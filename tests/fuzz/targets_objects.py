@@ -24,10 +24,10 @@ from paxos_rsm.objects.methods import Outcome
 from paxos_rsm.testing.drawn_calls import DrawnCalls
 from tests.fuzz.target import Answered, Target, require
 from tests.fuzz.targets_snapshots import _chunks
-from tests.unit.objects.rounds import effects_of, with_effects
+from tests.unit.objects.rounds import OldDrawnCalls, effects_of, with_effects
 
 AT = Position(1, 0)
-CALLS = DrawnCalls(Inventory)
+CALLS = OldDrawnCalls(Inventory)
 
 
 def _shop(rng, calls=0):
@@ -74,9 +74,9 @@ class Board(Replicated):
         return label
 
 
-def _object_calls(name, cls):
+def _object_calls(name, cls, drawn=DrawnCalls):
     """Returns the target with the calls of a class."""
-    calls = DrawnCalls(cls)
+    calls = drawn(cls)
 
     def make(rng):
         call = calls.command(rng, 1, 1)
@@ -161,6 +161,7 @@ TARGETS = (
     Target("object-dump", _make_dump, _load_dump, (ValueError,), is_proto=False),
     _object_calls("object-call", Inventory),
     _object_calls("object-encodings", Board),
+    _object_calls("object-old-encodings", Board, OldDrawnCalls),
     _effects("object-effect", Inventory),
     _effects("object-effect-encodings", Board),
     Target("object-snapshot", _make_shop, _restore_shop, (MachineFailed,), is_proto=False),

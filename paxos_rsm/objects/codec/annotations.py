@@ -8,9 +8,8 @@ import textwrap
 import typing
 from abc import ABC
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import repeat
-from types import FunctionType, GenericAlias, MemberDescriptorType
+from collections.abc import Callable, Iterable, Mapping
+from types import GenericAlias
 from typing import Any, ClassVar, Final, TypeVar
 
 AT_TOP = "Types must be defined at the top level of a module"
@@ -103,10 +102,7 @@ def field_types(annotation: Any, names: Iterable[str]) -> dict[str, Any]:
 
 
 def plain_fields(annotation: Any) -> dict[str, Any]:
-    """Returns the types of a plain class's attributes. Empty if it annotates none, or has state that Python hides.
-
-    As for a type checker, ``self.name = name`` in ``__init__`` has the parameter's type. Other attributes are ``Any``.
-    """
+    """Returns the annotated attributes of a plain class. Empty if the class has state that Python hides."""
     cls = typing.get_origin(annotation) or annotation
     bases = [
         each for each in reversed(cls.__mro__) if each not in (object, typing.Generic, typing.Protocol, ABC)
@@ -121,25 +117,14 @@ def plain_fields(annotation: Any) -> dict[str, Any]:
         return {}
     types: dict[str, Any] = {}
     for base in bases:
-        own: dict[str, Any] = {}
-        if isinstance(init := vars(base).get("__init__"), FunctionType):
-            parameters = _hints(init, init.__qualname__, _type_variables(base) or None)
-            for name, node in _assignments_in(init):
-                own[name] = Any if name in own else parameters.get(getattr(node.value, "id", ""), Any)
-            own |= _annotated_in(init, base)
-        own = {name: Any for name, each in vars(base).items() if isinstance(each, MemberDescriptorType)} | own
-        types |= {
-            _mangled(name, base): substituted(each, _scopes_in(annotation)[base])
-            for name, each in own.items()
-            if each is not Any or name not in types
-        }
-    types |= field_types(annotation, field_hints(cls))
-    for name, each in list(types.items()):
-        if isinstance(member := getattr(cls, name, None), property):  # its setter has the attribute
-            types = {inner: Any for inner, _ in _assignments_in(member.fset)} | types
-        if isinstance(member, property) or ClassVar in (each, typing.get_origin(each)):
-            del types[name]
-    return types if any(each is not Any for each in types.values()) else {}
+        for name, each in _annotated_in(vars(base).get("__init__"), base).items():
+            types[_mangled(name, base)] = substituted(each, _scopes_in(annotation)[base])
+    return {
+        name: each
+        for name, each in (types | field_types(annotation, field_hints(cls))).items()
+        if ClassVar not in (each, typing.get_origin(each))
+        and not isinstance(getattr(cls, name, None), property)
+    }
 
 
 def _scopes_in(annotation: Any) -> dict[Any, dict[Any, Any]]:
@@ -184,35 +169,25 @@ def _hints(declared: Any, title: str, names: dict[str, Any] | None = None) -> di
         raise TypeError(f"{title}: {error}. {AT_TOP}") from None
 
 
-def _assignments_in(function: Any) -> Iterator[tuple[str, ast.Assign | ast.AnnAssign]]:
-    """Yields the statements of a method that assign to ``self.NAME``, each after the name."""
+def _annotated_in(function: Any, owner: type) -> dict[str, Any]:
+    """Returns the types of ``self.NAME: TYPE = ...``. Python does not keep them, so this reads the source."""
     try:
         tree = ast.parse(textwrap.dedent(inspect.getsource(function)))
     except (OSError, TypeError, SyntaxError):
-        return  # there is no source. Only attributes that are declared in the class will be accepted.
+        return {}  # there is no source. Only attributes that are declared in the class will be accepted.
     self_name = next(iter(inspect.signature(function).parameters), "")
-    queue = [node for node in ast.walk(tree) if isinstance(node, ast.Assign | ast.AnnAssign)]
-    for node in queue:
-        for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
-            match target:
-                case ast.Attribute(value=ast.Name(name)) if name == self_name:
-                    yield target.attr, node
-                case ast.Tuple(targets):  # `self.x, self.y = x, y`
-                    values = getattr(node.value, "elts", repeat(target))
-                    queue += [ast.Assign([each], value) for each, value in zip(targets, values, strict=False)]
-
-
-def _annotated_in(function: Any, owner: type) -> dict[str, Any]:
-    """Returns the types of ``self.NAME: TYPE = ...``. Python does not keep them, so this reads the source."""
     names = getattr(function, "__globals__", {}) | _type_variables(owner)
     types: dict[str, Any] = {}
-    for attribute, node in _assignments_in(function):
-        if isinstance(node, ast.AnnAssign):
-            try:
-                annotation = eval(ast.unparse(node.annotation), names)
-                types[attribute] = eval(annotation, names) if isinstance(annotation, str) else annotation
-            except NameError as error:
-                raise TypeError(f"{owner.__qualname__}.{attribute}: {error}. {AT_TOP}") from None
+    for node in ast.walk(tree):
+        match node:
+            case ast.AnnAssign(target=ast.Attribute(value=ast.Name(name), attr=attribute)) if (
+                name == self_name
+            ):
+                try:
+                    annotation = eval(ast.unparse(node.annotation), names)
+                    types[attribute] = eval(annotation, names) if isinstance(annotation, str) else annotation
+                except NameError as error:
+                    raise TypeError(f"{owner.__qualname__}.{attribute}: {error}. {AT_TOP}") from None
     return types
 
 

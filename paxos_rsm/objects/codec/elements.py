@@ -5,6 +5,7 @@ from collections import Counter, OrderedDict, abc, defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
+from dataclasses import is_dataclass
 from functools import partial
 from types import FunctionType
 from typing import Any
@@ -12,6 +13,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from paxos_rsm.objects.codec.instances import fields_of
 from paxos_rsm.objects.codec.json_places import Hidden, JsonPlace, WrongJson, json_in
 from paxos_rsm.objects.codec.node import PACK, TypeNode, Writing, WrongValue, are_all, tag_of
 from paxos_rsm.objects.codec.records import RecordNode
@@ -103,7 +105,7 @@ class ElementsNode(TypeNode):
         return [item.to_json(each, place.at(f"[{at}]")) for at, each in enumerate(value)]
 
     def _from_json(self, content: Any, place: JsonPlace) -> Any:
-        is_tracked = place.is_tracked and self.cls in (list, deque, set)
+        is_tracked = place.is_tracked and not self.is_whole and self.cls in (list, deque, set)
         items = [
             self.parts["item"].from_json(each, place.at(f"[{at}]", is_tracked=is_tracked))
             for at, each in enumerate(msgspec.convert(content, list))
@@ -161,7 +163,9 @@ class DictNode(TypeNode):
 
     def dump(self, value: Any, writing: Writing) -> Any:
         if value.__class__ is not dict and not isinstance(value, Mapping):
-            raise self.unexpected(value)
+            if not (writing.is_call and is_dataclass(value)):
+                raise self.unexpected(value)
+            value = {name: getattr(value, name) for name in fields_of(value)}
         writing.claim(value)
         key, item = self.parts.values()
         kind = "dict" if value.__class__ is dict else _kind_of(value)
@@ -204,7 +208,7 @@ class DictNode(TypeNode):
             case ["defaultdict", [default], entries]:
                 first = self.parts["value"].load(default)
                 is_class = type(first) in (list, set, dict, int, str) and not first
-                factory = type(first) if is_class else partial(self.parts["value"].load, default)
+                factory = type(first) if is_class else partial(deepcopy, first)
                 return defaultdict(factory, self._load_entries(entries))
             case [str(kind), [], entries] if kind in DICT_CLASSES:
                 return _as_class(DICT_CLASSES[kind], self._load_entries(entries))
@@ -272,7 +276,7 @@ class DictNode(TypeNode):
             result.default_factory = partial(deepcopy, default := factory())
         elif self.cls is defaultdict and not hidden.kind and not isinstance(item, UnionNode):
             result.default_factory = item.classes[0]
-        is_tracked = place.is_tracked and self.name in DICT_CLASSES
+        is_tracked = place.is_tracked and not self.is_whole and self.name in DICT_CLASSES
         for text, each in msgspec.convert(content, dict).items():
             entry = place.at(_entry_step(text), default, is_tracked=is_tracked)
             if (at := _key_in(key, text, entry.at(" (key)" if place.dump else ""))) in result:

@@ -89,9 +89,7 @@ def can_replace(cls: Any, other: Any) -> bool:
     if {*fields_of(other), *pydantic_fields(other)} != names:
         return False
     if not issubclass(other, cls):
-        return bool(
-            other.__qualname__ == cls.__qualname__
-        )  # the module was imported twice, such as `__main__`
+        return bool(names or other.__qualname__ == cls.__qualname__)
     for name, member in [
         pair for base in other.__mro__ if base not in cls.__mro__ for pair in vars(base).items()
     ]:
@@ -110,10 +108,10 @@ def instance_with(cls: Any, values: dict[str, Any], given: set[str]) -> Any:
     if issubclass(cls, tuple):
         return tuple.__new__(cls, values.values())
     if issubclass(cls, msgspec.Struct):
-        record = _without_hook(cls)(**values)
+        record: Any = _without_hook(cls)(**values)
         vars(object)["__class__"].__set__(record, cls)  # a frozen Struct refuses the assignment
         return record
-    record = object.__new__(cls)
+    record = Exception.__new__(cls) if issubclass(cls, Exception) else object.__new__(cls)
     if is_model(cls):  # as `pickle` does, because `model_construct` would call `model_post_init`
         extra: Any = {} if cls.model_config.get("extra") == "allow" else None
         others = {"__pydantic_fields_set__": given, "__pydantic_extra__": extra, "__pydantic_private__": None}

@@ -106,6 +106,8 @@ class TypeNode(ABC):
     """Whether a value can change in place, apart from its parts."""
     is_logged_as_frozen = False
     """Whether only this server's class has parts that can change."""
+    is_whole = False
+    """Whether the state keeps a collection as one value, like a mutable record."""
     dumps_as_is: type | None = None
     """The class whose values are their own content. Loops test it to save a call."""
     loads_as_is: type | None = None
@@ -205,12 +207,13 @@ class TypeNode(ABC):
 
     def details(self) -> dict[str, str]:
         """See :attr:`NodeForm.details`."""
-        return {}
+        return {"whole": ""} if self.is_whole else {}
 
     def narrow(self, form: NodeForm, agreement: Narrowing) -> None:
         """Makes this copy of a node read and write the logged type of the same kind and name. Raises OtherType."""
         if self.parts.keys() != form.parts.keys():
             raise OtherType
+        self.is_whole = "whole" in form.details
         self.parts = {
             label: agreement.narrowed(each, form.parts[label]) for label, each in self.parts.items()
         }
@@ -238,10 +241,10 @@ class TypeNode(ABC):
         """Returns the parts of a loaded value, each after its step in a path and its node."""
         return ()
 
-    def check_all(self, value: Any, *, skips_mutable: bool = False) -> None:
+    def check_all(self, value: Any, *, only_scalars: bool = False) -> None:
         """Raises WrongValue if a loaded value or one of its parts violates a constraint."""
         try:
-            if not (skips_mutable and self.is_mutable):
+            if not (only_scalars and self.parts):
                 self.check(value)
         except (RecursionError, MemoryError):
             raise
@@ -250,7 +253,7 @@ class TypeNode(ABC):
         for step, node, part in self.parts_of(value):
             try:
                 if node.is_constrained:
-                    node.check_all(part, skips_mutable=skips_mutable)
+                    node.check_all(part, only_scalars=only_scalars)
             except WrongValue as error:
                 raise error.inside(step, self.field_title(step[1:])) from None
 

@@ -85,23 +85,14 @@ class TypeReader:
         self._scope = _TypeScope(owner, type_arguments(owner))
         self._records: list[tuple[Any, TypeNode]] = []
         """By annotation, which may not be hashable."""
-        self._enums: dict[type, TypeNode] = {}
-        self._in_any: list[TypeNode] = []
         self._aliases: list[tuple[Any, UnionNode]] = []
         """The aliases and forward references that are being read."""
 
     def read(self, annotation: Any) -> TypeNode:
         return self._read(annotation, self._scope)
 
-    def widen_any(self) -> None:
-        """Lets each later ``Any`` have the records and enums that were read so far. No form covers those."""
-        records = [
-            node for _, node in self._records if not issubclass(node.cls, dict) and not any(node.problems(""))
-        ]
-        self._in_any = [*records, *self._enums.values()]
-
     def _any(self, node: AnyNode) -> TypeNode:
-        node.declared += [*map(self.read, ANY_SCALARS), DictNode(dict, node, node), *self._in_any]
+        node.declared += [*map(self.read, ANY_SCALARS), DictNode(dict, node, node)]
         node.declared += [ElementsNode(cls, node) for cls in (list, tuple, set, frozenset, deque)]
         return node
 
@@ -112,7 +103,7 @@ class TypeReader:
             str(getattr(origin, "__module__", "")).partition(".")[0],
             getattr(origin, "__name__", ""),
         )
-        if annotation is Any or annotation is object or annotation == Unread:
+        if annotation is Any or origin is object or origin is abc.Hashable or annotation == Unread:
             return self._any(AnyNode(is_unread=annotation == Unread))
         if package == "pydantic" and name in PYDANTIC_MARKERS:
             return self._read(PYDANTIC_MARKERS[name], scope)
@@ -149,11 +140,9 @@ class TypeReader:
         )  # simulations replace `datetime`
 
     def _wrapped(self, annotation: Any, scope: _TypeScope) -> TypeNode:
-        """Reads a type in ``Annotated`` or the like. There, the state accepts a collection without type arguments."""
+        """Reads the type in ``Annotated``, ``Final`` or a ``NewType``."""
         node = self._read(annotation, scope)
-        for part in node.parts.values() if isinstance(node, DictNode | ElementsNode) else ():
-            if isinstance(part, AnyNode):
-                part.is_implied = False
+        node.is_whole = isinstance(node, DictNode | ElementsNode)
         return node
 
     def _alias(self, alias: Any, scope: _TypeScope) -> TypeNode:
@@ -180,7 +169,6 @@ class TypeReader:
         if scalar := _scalar(cls):
             return scalar
         if issubclass(cls, Enum):
-            self._enums.setdefault(cls, EnumNode(cls))
             keeps_values = is_model(scope.owner) and scope.owner.model_config.get("use_enum_values", False)
             return EnumNode(cls, keeps_values=keeps_values)
         is_dict = cls in (*DICT_CLASSES.values(), abc.Mapping, abc.MutableMapping)
@@ -192,8 +180,10 @@ class TypeReader:
         if cls is tuple and hasattr(annotation, "__args__") and ... not in arguments:
             return TupleNode(parts)
         count = 2 if is_dict and cls is not Counter else 1
-        if len(parts := parts or [self._any(AnyNode(is_implied=True))] * count) != count:
+        if len(parts := parts or [self._any(AnyNode(is_implied=True)) for _ in range(count)]) != count:
             return UnsupportedNode(f"{cls.__name__} takes {count} type arguments")
+        if isinstance(parts[0], AnyNode):
+            parts[0].is_key = is_dict or issubclass(cls, abc.Set)
         if is_dict:
             return DictNode(cls, parts[0], ScalarNode(int) if cls is Counter else parts[1])
         return ElementsNode(cls, parts[0])

@@ -120,6 +120,7 @@ class RecordNode(TypeNode):
             type(self) is RecordNode
             and bool(self.cls.__dictoffset__)
             and not has_descriptors
+            and not issubclass(self.cls, Exception)
             and not caches_hash(self.cls)
         )
 
@@ -213,9 +214,7 @@ class RecordNode(TypeNode):
 
     def _validated(self, fields: Any) -> Any:
         """Creates a record from a dict that stands for it."""
-        values = self._by_name(fields)
-        if unknown := values.keys() - self.parts.keys():
-            raise ValueError(f"{self.name} has no field {min(map(repr, unknown))}")
+        values = {name: each for name, each in self._by_name(fields).items() if name in self.parts}
         return self.constructed({name: self.parts[name].converted(each) for name, each in values.items()})
 
     def _by_name(self, fields: Any) -> dict[str, Any]:
@@ -265,15 +264,14 @@ class RecordNode(TypeNode):
         """Raises WrongValue unless the hook derives the attributes that are not written."""
         if not (others := self._others(value)):
             return
-        if (
-            self._is_settable and writing.is_call
-        ):  # in the state, they would follow later changes of the fields
+        if writing.is_call and is_record(self.cls):  # the receiver gets whatever the hook derives
             content[DERIVES] = True
+            return
         derived = self._others(RecordNode.load(self, UNPACK(PACK(content))))
         for name, attribute in sorted(others.items()):
             is_comparable = any("__eq__" in vars(cls) for cls in type(attribute).__mro__[:-1])
             if name not in derived or (is_comparable and derived[name] != attribute):
-                raise WrongValue(f"{self.name}.{name} would be lost; declare it as a field")
+                raise WrongValue(f"{self.name}.{name} would be lost; declare it as a field, with a type")
 
     # ---- loading -------------------------------------------------------------------------------------------
 
@@ -567,6 +565,8 @@ class TypedDictNode(RecordNode):
         content: dict[Any, Any] = {CLASS_NAME: self.name} if writing.is_call else {}
         for key, each in value.items():
             if key not in self.parts:
+                if writing.is_call:  # as a receiver would ignore it
+                    continue
                 raise WrongValue(f"{self.name} has no key {key!r}", f"{self.name} does not declare a key")
             try:
                 content[key] = self.parts[key].dump(each, writing)

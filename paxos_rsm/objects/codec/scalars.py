@@ -115,6 +115,7 @@ class MomentNode(ScalarNode):
 
     def dump(self, value: Any, writing: Writing) -> Any:
         value = value if type(value) is self.cls else self._convert(value)
+        value = _with_known_zone(value)
         if value.tzinfo in (None, UTC) and not value.fold:
             return value
         # The state lacks the offset of a named zone, because servers may have different versions of its rules.
@@ -150,15 +151,25 @@ class MomentNode(ScalarNode):
         return self.load(msgspec.convert(content, str))
 
 
+def _with_known_zone(moment: Any) -> Any:
+    """Replaces another package's time zone by the ZoneInfo with its name, or else by its offset."""
+    zone = moment.tzinfo
+    if zone is None or type(zone) is timezone or (isinstance(zone, ZoneInfo) and zone.key):
+        return moment
+    offset = moment.utcoffset()
+    for fold in (0, 1):
+        with suppress(AttributeError, TypeError, LookupError, ValueError, OSError):  # only pytz has `zone`
+            if (named := moment.replace(tzinfo=ZoneInfo(zone.zone), fold=fold)).utcoffset() == offset:
+                return named
+    return moment.replace(tzinfo=None if offset is None else timezone(offset))
+
+
 def _suffix_of(moment: datetime | time) -> str:
     """Returns what ISO 8601 cannot say about a moment."""
     zone, fold = moment.tzinfo, FOLD * moment.fold
     if isinstance(zone, ZoneInfo) and zone.key:
         return f"[{zone.key}]{fold}"
-    if zone is None:
-        return fold
-    if isinstance(zone, ZoneInfo) or (offset := zone.utcoffset(None)) is None:
-        raise WrongValue(f"the rules of a {type(zone).__name__} would be lost; use zoneinfo.ZoneInfo(NAME)")
+    offset = moment.utcoffset()
     has_name = offset and isinstance(zone, timezone) and str(zone) != str(timezone(offset))
     return f"[={zone}]{fold}" if has_name else fold
 
@@ -225,7 +236,7 @@ class EnumNode(TypeNode):
 
     def _member(self, value: Any) -> Any:
         try:
-            return self.cls(value)
+            return self.cls(value.value if isinstance(value, Enum) else value)
         except (TypeError, ValueError):
             raise WrongValue(
                 f"Invalid enum value {value!r:.100}", f"Invalid value of `{self.name}`"

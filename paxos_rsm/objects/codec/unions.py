@@ -6,13 +6,14 @@ than the server. So every node accepts its own tag, and a union accepts content 
 
 import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, MutableSequence, Set
 from contextlib import suppress
 from decimal import Decimal
 from functools import cached_property
 from types import NoneType
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from paxos_rsm.objects.codec.json_places import DumpNotes, JsonPlace, WrongJson
@@ -115,10 +116,8 @@ class UnionNode(TypeNode):
             with suppress(WrongValue):
                 fitting.append((each, each.dump(value, trial)))
         if len(fitting) > 1:
-            equal = [
-                (each, content) for each, content in fitting if each.load(UNPACK(PACK(content))) == value
-            ]
-            fitting = equal or (fitting if candidates else [])
+            ranks = [_likeness(each, content, value) for each, content in fitting]
+            fitting = [fitting[ranks.index(max(ranks))]] if candidates or max(ranks)[0] else []
         if not fitting:
             raise self.unexpected(value)
         member, content = fitting[0]
@@ -254,10 +253,35 @@ class UnionNode(TypeNode):
         return readings.popitem()[1]
 
 
+def _likeness(node: TypeNode, content: Any, value: Any) -> tuple[bool, bool, bool]:
+    """Returns whether a value comes back equal as a member, keeps that member's constraints, and keeps its classes."""
+    loaded, is_valid = node.load(UNPACK(PACK(content))), False
+    with suppress(WrongValue):
+        node.check_all(loaded)
+        is_valid = True
+    return loaded == value, is_valid, repr(loaded) == repr(value)
+
+
+def _built_in(value: Any) -> Any:
+    if not isinstance(value, Mapping | MutableSequence | Set):
+        raise TypeError
+    return dict(value) if isinstance(value, Mapping) else list(value)
+
+
+UNTYPED, UNTYPED_KEY = b"untyped", b"untyped key"
+PACK_UNTYPED = msgspec.msgpack.Encoder(enc_hook=_built_in).encode
+
+
 class AnyNode(UnionNode):
-    """``Any``: a union of the supported types of the standard library. What JSON has needs no tag."""
+    """``Any``: a union of the supported types of the standard library. What JSON has needs no tag.
+
+    A call sends a value without its type if msgspec can, so that a tuple arrives as a list, and a dataclass as a dict.
+    Programs rely on that.
+    """
 
     kind = "Any"
+    is_key = False
+    """Whether its values must stay hashable."""
 
     def __init__(self, *, is_implied: bool = False, is_unread: bool = False) -> None:
         """``is_implied``: the annotation is missing. ``is_unread``: see ``Unread``."""
@@ -281,6 +305,21 @@ class AnyNode(UnionNode):
         raise WrongValue(
             f"Expected a built-in type, got `{type(value).__name__}`; declare it in the annotation"
         )
+
+    def dump(self, value: Any, writing: Writing) -> Any:
+        if writing.is_call and type(value) not in NATIVE:
+            with suppress(TypeError, ValueError):
+                if self.is_key:
+                    return {UNTYPED_KEY: UNPACK(PACK_UNTYPED({value: None}))}
+                content = UNPACK(PACK_UNTYPED(value))
+                return {UNTYPED: sorted(content, key=PACK) if isinstance(value, Set) else content}
+            writing = replace(writing, is_call=False)
+        return super().dump(value, writing)
+
+    def load(self, content: Any) -> Any:
+        if (tag := tag_of(content)) in (UNTYPED, UNTYPED_KEY):
+            return content[tag] if tag == UNTYPED else next(iter(content[tag]), None)
+        return super().load(content)
 
     def text(self, _levels: int = TEXT_LEVELS) -> str:
         return self.name

@@ -19,6 +19,7 @@ from paxos_rsm.objects.state.editions import NEWEST
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import Shape
 from paxos_rsm.objects.state.stack import retry_on_overflow
+from paxos_rsm.objects.state.variants import Varied
 
 MANUAL = "(docs/build/changing-a-class.md)"
 Conversions: TypeAlias = dict[str, Callable[[Any], Any]]
@@ -118,6 +119,22 @@ class ObjectRules(Definition):
         changed = [name for name, shape in self.agreed.items() if shape is not old.shapes[name]]
         conversions: Conversions = {name: partial(self.adopted, name, old, journal) for name in changed}
         return conversions | {name: partial(logged, name) for name in first if name in self.agreed}
+
+    def has_other_variant(self, name: str, old: "ObjectRules") -> bool:
+        """Whether a collection's declared class, ``maxlen`` or default has changed, and not only its encoding."""
+        before, now = (each.form.variants.get(name) if each.form else None for each in (old, self))
+        shape, old_shape = self.shapes[name], old.shapes[name]
+        if before == now or not shape.is_collection:
+            return False
+        if (
+            self.is_old
+            or shape is old_shape
+            or name not in old.agreed
+            or not (before and now and before.kind == now.kind == "defaultdict")
+        ):
+            return True
+        converted = shape.adopt(old_shape.load(Varied(before, []), Journal()), old_shape, Journal())
+        return now.default is not None and now != converted.variant  # a wider type may imply no default
 
     def check_timers(self, calls: Iterable[bytes], commands: Collection[bytes]) -> None:
         """Does nothing, because a timer without its command stays pending."""

@@ -273,7 +273,7 @@ class StoredObject:
             self._convert({name: partial(initial, name) for name in ended})
         # 3. Collections get the `maxlen` or the default that the class now declares.
         for name, shape in self._shapes.items():
-            if shape.is_collection and form.variants.get(name) != old_variants.get(name):
+            if rules.has_other_variant(name, old):
                 self._convert({name: partial(with_variant, form.variants.get(name), shape, journal=journal)})
         # 4. Earlier releases did not log large initial values, so the servers compare their whole states once.
         if old.is_old and not rules.is_old:

@@ -225,7 +225,8 @@ def instance_of(
         if cls.model_config.get("use_enum_values"):
             values |= {name: each.value for name, each in values.items() if isinstance(each, Enum)}
         record = instance_with(cls, values, (content.keys() & values.keys()) - {*content[UNSET_FIELDS]})
-        object.__setattr__(record, "__pydantic_extra__", None)
+        if record.__pydantic_extra__ is not None:
+            object.__setattr__(record, "__pydantic_extra__", None)
         return record
     # msgspec does not set a field that the record inherits from its class (field_filter.py).
     own = {

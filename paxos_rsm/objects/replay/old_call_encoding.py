@@ -86,7 +86,7 @@ class OldMethod(Method):
     def __init__(self, method: Method, edition: Edition) -> None:
         """Prepares the encoders and decoders once, so that calls are fast."""
         vars(self).update(vars(method))
-        self._edition = edition
+        self._edition, self._text_classes = edition, ()
         if not edition:
             self.raises, self.decorated, self.sends_details = self._marked.raises, None, False
             _, self.returned = signature_of(self.function, self._owner)

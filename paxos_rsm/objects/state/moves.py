@@ -49,7 +49,10 @@ def check_copies(state: dict[str, Any], attributes: Iterable[str]) -> str:
         locator = locator or Locator(state, attributes)
         is_stored = may_be_stored and bool(locator.path(source))
         for each in () if is_stored else stale:
-            if locator.path(node_in(each.copy)):
+            later = [each]
+            for moved in later:  # the copy may have been moved again
+                later += by_source.get(id(moved.copy), {}).values()
+            if any(locator.path(node_in(moved.copy)) for moved in later):
                 problem = (
                     f"{each.name}: a {each.source.__class__.__name__} was changed after it was moved here"
                 )

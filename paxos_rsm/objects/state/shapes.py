@@ -191,7 +191,7 @@ class CellShape(Shape):
         fast = node.fast_decoder() if isinstance(node, RecordNode) else None
         self.record_in: Callable[[msgspec.Raw], Any] = fast or (lambda content: node.load(UNPACK(content)))
         # As in plain Python, the constraints of a model do not apply to assignments.
-        self._has_limits = any(each.limits and not each.is_mutable for each, _ in node.walk())
+        self._has_limits = any(each.limits and not each.parts for each, _ in node.walk())
 
     def store(self, value: Any, journal: Journal) -> Any:
         cell = Cell(journal, self, UNWRITTEN)
@@ -221,7 +221,7 @@ class CellShape(Shape):
             )
         try:
             if self._has_limits and journal.checks_constraints:
-                self._node.check_all(self.record_in(content), skips_mutable=True)
+                self._node.check_all(self.record_in(content), only_scalars=True)
         except WrongValue as error:
             raise _refusal(self._name, content, error) from None
         return content
@@ -473,7 +473,13 @@ def shape_of(node: TypeNode, name: str, declared: Any = None) -> Shape:
         return EventsShape(name, declared, _Value(ScalarNode(int), name), _single_shape(node, name))
     wider = node if isinstance(node, UnionNode) and not node.is_logged else None
     kind, parts = _logged(node).cls, list(_logged(node).parts.values())
-    if kind not in (list, set, collections.deque, dict, *(each.PLAIN for each in DICTS.values())):
+    if _logged(node).is_whole or kind not in (
+        list,
+        set,
+        collections.deque,
+        dict,
+        *(each.PLAIN for each in DICTS.values()),
+    ):
         return _single_shape(node, name)
     if isinstance(parts[0], AnyNode) and parts[0].is_implied:
         has_values = issubclass(kind, dict) and kind is not collections.Counter
@@ -483,6 +489,8 @@ def shape_of(node: TypeNode, name: str, declared: Any = None) -> Shape:
         return _single_shape(node, name)
     if issubclass(kind, dict):
         key, value, item = _key_shape(parts[0], name), shape_of(parts[1], name), _logged(parts[1])
+        records = [each for each in item.parts.values() if isinstance(each, RecordNode)]
+        item = records[0] if type(item) is UnionNode and len(records) == 1 else item
         shape: CollectionShape = DictShape(kind, name, key, value, item.cls, isinstance(item, RecordNode))
     elif kind is set:
         shape = SetShape(name, _key_shape(parts[0], name))

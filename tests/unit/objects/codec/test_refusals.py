@@ -1,10 +1,14 @@
 """What cannot come back equal is refused, and constraints apply only to what a caller sends."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass
-from datetime import datetime, timedelta, tzinfo
+from datetime import UTC, datetime, timedelta, tzinfo
 from decimal import Decimal
-from typing import Annotated, Any, Literal
+from enum import Enum
+from pathlib import Path
+from typing import Annotated, Any, Literal, TypedDict
+from uuid import uuid4
+from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
@@ -20,7 +24,7 @@ from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.machine.operations import DUMP, load_calls
 from paxos_rsm.objects.methods import RETURNED
 from tests.raised import raised
-from tests.unit.objects.codec.drawn_types import Box, Flight, T
+from tests.unit.objects.codec.drawn_types import Box, Colour, Flight, T
 from tests.unit.objects.rounds import call, execute, with_effects
 
 
@@ -62,6 +66,37 @@ class Hashed:
     number: int
 
 
+class Named(Seasonal):
+    zone = "Europe/London"
+
+
+class Ticket:
+    def __init__(self):
+        self.title: str = ""
+        self.state = Colour.RED
+
+
+@dataclass
+class Coupon:
+    code: str
+
+    def __post_init__(self):
+        self.id = uuid4()
+
+
+@dataclass
+class Expired(Exception):
+    days: int
+
+
+class Short(TypedDict):
+    a: int
+
+
+class Full(Short):
+    b: int
+
+
 Nested = int | list["Nested"]
 
 
@@ -78,9 +113,8 @@ def sent(value, sender, receiver=None):
         ([*[Discount("a")] * ROWS_MIN, Fixed("a")], list[Discount], None, "subclass"),
         ([Discount(1)] * ROWS_MIN, list[Discount], None, "code"),
         (Fixed("a"), Discount | int, None, "subclass"),
-        ({"code": "a", "percent": 1}, Discount, None, "percent"),
-        (datetime(2030, 1, 1, tzinfo=Seasonal()), datetime, None, "ZoneInfo"),
-        (Discount("a"), Any, None, "declare"),
+        (Ticket(), Any, None, "declare"),
+        (Ticket(), Ticket, None, "Ticket.state would be lost"),
         (Fixed("a"), Discount | Fixed, Discount, "Fixed"),
         (Fixed("a"), Discount | Fixed, Any, "Fixed"),
         (Decimal(1), Decimal, Decimal | str, "several"),
@@ -106,8 +140,31 @@ def test_programs_with_a_narrower_and_a_wider_type_understand_each_other(value, 
     assert sent(value, narrow, wide) == sent(value, wide, narrow) == value
 
 
-def test_a_subclass_that_adds_nothing_stands_for_its_base():
-    assert sent(Renamed("a"), Discount) == Discount("a")
+@pytest.mark.parametrize(
+    ("value", "annotation", "expected"),
+    [
+        (Renamed("a"), Discount, Discount("a")),
+        (Coupon("a"), Discount, Discount("a")),
+        (Coupon("a"), Coupon, Coupon("a")),
+        ({"code": "a", "more": 1}, Discount, Discount("a")),
+        ({"a": 1, "more": 1}, Short, {"a": 1}),
+        ({(1, 2): (Discount("a"), Colour.RED, Decimal(1))}, dict, {(1, 2): [{"code": "a"}, "red", "1"]}),
+        (1, Hashable, 1),
+        (Discount("a"), dict[str, str], {"code": "a"}),
+        (Enum("Paint", {"RED": "red"}).RED, Colour, Colour.RED),
+        (Expired(1), Expired, Expired(1)),
+        (datetime(2030, 1, 1, tzinfo=Seasonal()), datetime, datetime(2030, 1, 1, tzinfo=UTC)),
+        (datetime(2030, 1, 1, tzinfo=Named()), datetime, datetime(2030, 1, 1, tzinfo=ZoneInfo(Named.zone))),
+    ],
+)
+def test_what_earlier_releases_converted_is_still_accepted(value, annotation, expected):
+    assert repr(sent(value, annotation)) == repr(expected)
+
+
+@pytest.mark.parametrize(("value", "annotation"), [([1], list[int] | list[float]), ({"a": 1}, Full | Short)])
+def test_a_union_chooses_the_member_that_fits_exactly(value, annotation):
+    assert repr(sent(value, annotation)) == repr(value)
+    TypeReader().read(annotation).check_all(value)
 
 
 class Lot(pydantic.BaseModel):
@@ -129,7 +186,7 @@ class Store(Replicated):
     bin: Bin = Bin()
 
     @command
-    def sell(self, lot: Lot):
+    def sell(self, lot: Lot) -> Lot:
         lot.count -= 1
         self.lots.append(lot)
         return lot
@@ -140,7 +197,7 @@ class Store(Replicated):
 
     @query(raises=LookupError)
     def overbook(self) -> None:
-        raise LookupError(Flight(2).sold())
+        raise LookupError(Flight(2).sold(), Path("a"))
 
     @query
     def install(self, hooks: list[Hook]) -> None: ...
@@ -163,7 +220,7 @@ def test_a_command_cannot_store_a_value_beyond_the_limits_of_msgspec():
 def test_no_hook_changes_a_record_in_an_exception():
     with pytest.raises(LookupError) as caught:
         call(with_effects(Store), "overbook")
-    assert caught.value.args == (Flight(2).sold(),)
+    assert caught.value.args == (Flight(2).sold(), Path("a"))
 
 
 def test_an_unsupported_type_is_reported_with_its_path_and_fails_only_its_calls():

@@ -20,7 +20,8 @@ SHOP = """
 import attrs, enum, pydantic, uuid
 from dataclasses import dataclass, field
 from decimal import Decimal
-from typing import Literal, NotRequired, TypedDict
+from collections import defaultdict
+from typing import Final, Literal, NotRequired, TypedDict
 from paxos_rsm.objects import Replicated, Retired, command, query
 
 class Size(enum.Enum):
@@ -393,3 +394,33 @@ def test_a_frozen_record_can_get_a_mutable_field_while_it_loses_another(monkeypa
     )
     servers.call("run", "self.put(self.items['bolt'].name * 2)")
     assert "Item.tags" in raised(InvalidArgument, servers.call, "run", "self.items['bolt'].tags.append('a')")
+
+
+@pytest.mark.parametrize(("before", "after"), [("int", "int | float"), ("list[int]", "list[int] | None")])
+def test_a_defaultdict_keeps_its_default_when_its_values_get_a_wider_type(monkeypatch, before, after):
+    servers = Servers(monkeypatch, RECORDS[0], False)
+    servers.deploy(attribute=f"sums: defaultdict[str, {before}]")
+    expected = servers.get("self.sums['a']")
+    servers.deploy(attribute=f"sums: defaultdict[str, {after}]")
+    assert servers.get("self.sums['a']") == expected
+
+
+@pytest.mark.parametrize(
+    ("attribute", "statement"),
+    [
+        ("x: Final[list[dict]] = []", "rows = self.x = []; rows.append({'a': 1})"),
+        ("x: list[pydantic.RootModel[int]]", "self.x = [pydantic.RootModel[int](1)]"),
+        ("x: dict[int, dict[int, int] | None] = defaultdict(dict)", "self.x = defaultdict(lambda: {1: 2})"),
+    ],
+)
+def test_a_state_of_release_0_3_is_the_same_after_the_switch(monkeypatch, attribute, statement):
+    servers = Servers(monkeypatch, RECORDS[0], False)
+    servers.machines = [machine := servers.started(attribute=attribute)]
+    machine._own = text_form(machine._definition)
+    servers.notify()
+    servers.call("run", statement)
+    expected = servers.get("self.x[0]")
+    servers.deploy(attribute=attribute)
+    assert not servers.machines[0]._rules.is_old
+    assert servers.get("self.x[0]") == expected
+    servers.call("run", statement)

@@ -28,6 +28,7 @@ class Jobs(Replicated):
         "job = self.running[1] = self.waiting.pop(); job['more'] = []",
         "job = self.running[1] = self.waiting[0]; self.waiting.clear(); job['tries'].append(1)",
         "job = self.waiting[0]; self.waiting = [job]; job.clear()",
+        "job = self.running[1] = self.waiting.pop(); self.running[2] = self.running.pop(1); job.clear()",
         "tags = self.tags = self.tags | {1}; tags.add(2)",
     ],
 )
