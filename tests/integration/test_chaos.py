@@ -144,7 +144,8 @@ def test_ctrl_c_ends_everything_with_5(tmp_path):
     try:
         events = out / "events.jsonl"
         eventually(lambda: events.exists() and "fault-begin" in events.read_text(), "fault", TIMEOUT_S)
-        assert len(processes_of(scratch)) == 6  # itself, the proxy, three servers and what forks them
+        # Itself, the proxy, three servers with their supervisors, and a worker for each recent leader.
+        assert len(processes_of(scratch)) >= 8
         process.send_signal(signal.SIGINT)  # while the leader is paused
         _, errors = process.communicate(timeout=60)
     finally:

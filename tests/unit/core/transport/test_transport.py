@@ -236,7 +236,7 @@ async def test_the_lowest_protocol_level_is_known_only_while_all_members_are_up(
     assert first.has_seen_below(LEVEL)
 
     # It is upgraded.
-    await rebooted(old, peers, level=7).transport.start()
+    await rebooted(old, peers, level=LEVEL).transport.start()
     await until(lambda: first.least_level() == LEVEL)
     first.set_configuration(configuration_of(hellos[0]))
     assert first.least_level() == LEVEL, "it is the only member"
