@@ -88,6 +88,8 @@ class Marked(NamedTuple):
 class Method:
     """A command or a query: encodes its calls for a client, runs them for a server, and decodes their answers."""
 
+    _advice = ". To receive the exception itself, declare it with `raises=`"
+
     def __init__(self, owner: type, name: str, marked: Marked, reader: TypeReader | None = None) -> None:
         """``reader`` has read the other annotations of the class."""
         self.name = self.__name__ = name
@@ -141,6 +143,7 @@ class Method:
         binding = self.binding
         try:
             if named or [*map(type, arguments)] != binding.as_is:
+                arguments, named = binding.with_keywords(arguments, named)
                 data = MARK + PACK((binding.dump(arguments, named), [*named], for_timer))
                 if binding.are_constrained:
                     self.arguments_in(data, to_run=True)
@@ -266,11 +269,26 @@ class Method:
         try:
             data = PACK(self.result_node.dump(result, FOR_CALL))
         except WrongValue as error:
+            if data := self._unreadable(result):
+                check_nesting(data)
+                return data
             problem = f"the result cannot be sent: {error.field and error.field + ': '}{error.safe_reason}"
             raise safe_to_log(TypeError(problem)) from None
         if len(data) > NESTING_MAX and self.is_command and self.result_node.has_any_depth:
             check_nesting(data)
         return data
+
+    def _unreadable(self, result: Any) -> bytes:
+        """Encodes a result of another type, so that the command takes effect and its caller gets UnreadableResult.
+
+        Empty if it cannot be encoded, or if the caller would mistake it for a value of the declared type.
+        """
+        data = b""
+        try:
+            self._result_in(data := ENCODE(result))
+        except (TypeError, ValueError, OverflowError, NotImplementedError):
+            return data
+        return b""
 
     def _hint(self, error: BaseException) -> str:
         """Returns what a caller may learn about an undeclared exception."""
@@ -315,6 +333,8 @@ class Method:
         message = (
             f"{self.title} raised {description}. The state has not changed. The logs of the servers say where"
         )
+        if not hint and not self.declares(error):
+            message += self._advice
         return bytes([Outcome.FAILED]) + message.encode()
 
 

@@ -78,18 +78,20 @@ def unsupported_declarations(
         factory = getattr(getattr(owner, name, None), "default_factory", None)
         if factory and not is_constant(factory):
             yield f"{owner.__name__}.{name}: {FACTORY}"
-        yield from _problems_in(node, f"{owner.__name__}.{name}")
+        yield from node.problems(f"{owner.__name__}.{name}")
+        yield from _lossy_models_in(node)
     for method in methods:
         where = source_line_of(method.function)
         if any(BaseExceptionGroup in getattr(each, "__mro__", ()) for each in method.raises):
             yield f"{method.title}: an ExceptionGroup cannot be sent; raise one exception with a list ({where})"
         for name, node in [*method.binding.nodes.items(), ("the result", method.result_node)]:
-            yield from (f"{each} ({where})" for each in _problems_in(node, f"{method.title}: {name}"))
+            yield from (f"{each} ({where})" for each in node.problems(f"{method.title}: {name}"))
+            yield from _lossy_models_in(node)
 
 
-def _problems_in(root: TypeNode, where: str) -> Iterator[str]:
-    yield from root.problems(where)
-    yield from (each for node, _ in root.walk() for each in unsupported_in(node.cls))
+def _lossy_models_in(root: TypeNode) -> Iterator[str]:
+    """The messages name only the model, so that one that is used in several places is reported once."""
+    return (each for node, _ in root.walk() for each in unsupported_in(node.cls))
 
 
 def constants_in_state(cls: type, attributes: dict[str, Any]) -> Iterator[str]:

@@ -23,6 +23,7 @@ from typing import (
 from msgspec import Meta
 
 from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.objects.codec.elements import DICT_CLASSES
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.definition import definition_of
 from paxos_rsm.objects.leasing import Leased, V
@@ -106,6 +107,10 @@ class Replicated:
                 state[name] = shape.store(deepcopy(default) if shape.has_records else default, journal)
             elif shape.is_collection:
                 state[name] = shape.load((), journal)
+            elif (kind := journal.definition.nodes[name].cls) in (set, *DICT_CLASSES.values()):
+                state[name] = shape.store(
+                    kind(), journal
+                )  # stored as one value, because its keys have any type
         return instance
 
     def __setattr__(self, name: str, value: Any) -> None:

@@ -111,7 +111,8 @@ def instance_with(cls: Any, values: dict[str, Any], given: set[str]) -> Any:
         record: Any = _without_hook(cls)(**values)
         vars(object)["__class__"].__set__(record, cls)  # a frozen Struct refuses the assignment
         return record
-    record = Exception.__new__(cls) if issubclass(cls, Exception) else object.__new__(cls)
+    base: Any = Exception if issubclass(cls, Exception) else dict if issubclass(cls, dict) else object
+    record = base.__new__(cls)
     if is_model(cls):  # as `pickle` does, because `model_construct` would call `model_post_init`
         extra: Any = {} if cls.model_config.get("extra") == "allow" else None
         others = {"__pydantic_fields_set__": given, "__pydantic_extra__": extra, "__pydantic_private__": None}

@@ -57,6 +57,8 @@ class Writing(msgspec.Struct):
     """The mutable values so far, by id. None: they may occur twice."""
     skips_defaults: bool = False
     """Whether to leave out the entries of a defaultdict that equal its default."""
+    takes_subclasses: bool = False
+    """Whether a record of an unlisted subclass is written as its base, even if it loses something."""
     factories: int = 0
     """The number of default factories whose result contains the value."""
 

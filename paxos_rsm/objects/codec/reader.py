@@ -180,7 +180,7 @@ class TypeReader:
         if cls is tuple and hasattr(annotation, "__args__") and ... not in arguments:
             return TupleNode(parts)
         count = 2 if is_dict and cls is not Counter else 1
-        if len(parts := parts or [self._any(AnyNode(is_implied=True)) for _ in range(count)]) != count:
+        if len(parts := parts or [self._any(AnyNode()) for _ in range(count)]) != count:
             return UnsupportedNode(f"{cls.__name__} takes {count} type arguments")
         if isinstance(parts[0], AnyNode):
             parts[0].is_key = is_dict or issubclass(cls, abc.Set)

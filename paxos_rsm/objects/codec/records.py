@@ -120,7 +120,7 @@ class RecordNode(TypeNode):
             type(self) is RecordNode
             and bool(self.cls.__dictoffset__)
             and not has_descriptors
-            and not issubclass(self.cls, Exception)
+            and not issubclass(self.cls, Exception | dict)
             and not caches_hash(self.cls)
         )
 
@@ -195,6 +195,8 @@ class RecordNode(TypeNode):
 
     def _convert(self, value: Any, writing: Writing) -> Any:
         """Returns a record for a dict, or for a record of another class that loses nothing. Raises WrongValue."""
+        if writing.takes_subclasses and isinstance(value, self.cls):
+            return value
         if writing.seen is None:  # otherwise the command has gone on using the value
             if isinstance(value, Mapping | list) or type(value) is tuple:
                 try:
@@ -258,15 +260,18 @@ class RecordNode(TypeNode):
         """Returns the attributes that are not written."""
         attributes = getattr(value, "__dict__", {})
         others = {name: attributes[name] for name in attributes.keys() - self._expected}
+        if isinstance(value, dict) and (items := dict(value)):
+            others["items()"] = items
         return others | {name: getattr(value, name) for name in self._other_slots if hasattr(value, name)}
 
     def _check_others(self, value: Any, content: dict[Any, Any], writing: Writing) -> None:
         """Raises WrongValue unless the hook derives the attributes that are not written."""
-        if not (others := self._others(value)):
+        if not (others := self._others(value)) or (writing.takes_subclasses and type(value) is not self.cls):
             return
         if writing.is_call and is_record(self.cls):  # the receiver gets whatever the hook derives
             content[DERIVES] = True
-            return
+            if not isinstance(value, dict):
+                return
         derived = self._others(RecordNode.load(self, UNPACK(PACK(content))))
         for name, attribute in sorted(others.items()):
             is_comparable = any("__eq__" in vars(cls) for cls in type(attribute).__mro__[:-1])

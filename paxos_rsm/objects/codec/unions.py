@@ -284,7 +284,7 @@ class AnyNode(UnionNode):
     """Whether its values must stay hashable."""
 
     def __init__(self, *, is_implied: bool = False, is_unread: bool = False) -> None:
-        """``is_implied``: the annotation is missing. ``is_unread``: see ``Unread``."""
+        """``is_implied``: it stands for an unbound type variable. ``is_unread``: see ``Unread``."""
         super().__init__()
         self.name, self.is_implied, self._is_unread = "Any", is_implied, is_unread
 

@@ -94,7 +94,7 @@ class MethodCalls:
             name, _, arguments = call.partition(b"\0")
             method = (self.commands if by_timer else self._for_clients).get(name)
             if method is None:
-                answers.append(self.not_callable(name))
+                answers.append(self._refusal_of_query(name) or self.not_callable(name))
                 continue
             outcome = _outcome_with_retry(partial(self._attempt, journal, method, replicated, arguments))
             if isinstance(outcome, bytes):
@@ -161,6 +161,12 @@ class MethodCalls:
         answer = self._answer(replicated, method, arguments, outcome)
         _drop_frames(outcome)
         return answer
+
+    def _refusal_of_query(self, name: bytes) -> bytes:
+        """Returns the refusal of a query that was sent as a command. Empty for any other name."""
+        if (method := self._definition.calls.get(name)) is None or method.is_command:
+            return b""
+        return refusal(f"{method.title} is a query, not a command; call it outside a transaction")
 
     def not_callable(self, name: bytes) -> bytes:
         """Returns the refusal of a command that clients cannot call."""

@@ -76,7 +76,8 @@ class ObjectRules(Definition):
     def _refuse(self, problems: Collection[str]) -> None:
         if problems:
             raise MachineFailed(
-                f"this class does not fit the stored data: {'; '.join(dict.fromkeys(problems))}. To change a type, "
+                f"this class does not fit the stored data: {'; '.join(dict.fromkeys(problems))}. "
+                "If you have narrowed a type, keep the wider one. To change a type, "
                 f"start the earlier class, dump the object, and load it again {MANUAL}"
             )
 

@@ -83,6 +83,8 @@ def old_method(method: Method, edition: Edition = Edition.EFFECTS) -> "OldMethod
 class OldMethod(Method):
     """A copy of a method with the encoding and the rules of an earlier edition."""
 
+    _advice = ""  # old logs must replay to the same answers
+
     def __init__(self, method: Method, edition: Edition) -> None:
         """Prepares the encoders and decoders once, so that calls are fast."""
         vars(self).update(vars(method))

@@ -157,7 +157,10 @@ class _Value(Shape):
                 data, stored = PACK(value), value
             else:
                 node = self._node
-                data = PACK(node.dump(value, FOR_STATE))
+                try:
+                    data = PACK(node.dump(value, FOR_STATE))
+                except WrongValue as error:
+                    data = self._as_base_class(value, journal, error)
                 if len(data) > NESTING_MAX and node.has_any_depth and journal.is_strict:
                     check_nesting(data)
                 stored = node.load(UNPACK(data))
@@ -169,6 +172,14 @@ class _Value(Shape):
             raise safe_to_log(TypeError(ONLY_COMMANDS))
         journal.checksum = crc32(data, journal.checksum)
         return stored
+
+    def _as_base_class(self, value: Any, journal: Journal, error: WrongValue) -> bytes:
+        """Encodes an initial value with an unlisted subclass, and objects to it. Otherwise raises ``error``."""
+        if journal.is_locked or journal.nested or journal.definition is None:
+            raise error
+        data = PACK(self._node.dump(value, Writing(takes_subclasses=True)))
+        journal.definition.object_to(f"{self._name}: {error.safe_reason}")
+        return data
 
     def load(self, encoded: Any, _journal: Journal) -> Any:
         return encoded if self.exact else self._node.load(encoded)

@@ -83,3 +83,13 @@ def test_declarations_that_cannot_work_are_named():
     }
     assert objections.keys() == expected.keys()
     assert all(word in objections[name] for name, word in expected.items())
+
+
+def test_a_model_that_is_used_twice_is_reported_once():
+    class Twice(Replicated):
+        models: list[Open]
+
+        @command
+        def add(self, model: Open) -> None: ...
+
+    assert len(definition_of(Twice).objections) == 1

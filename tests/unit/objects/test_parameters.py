@@ -27,9 +27,18 @@ def test_keywords_travel_by_name_and_the_server_supplies_fresh_defaults():
     assert result_of(8, 1) == [1, False, False, [8]]
 
 
+def test_a_positional_argument_for_a_keyword_only_parameter_travels_by_name():
+    assert result_of(7, 1, True) == [1, False, True, [7]]
+
+
 @pytest.mark.parametrize(
     ("arguments", "named", "word"),
-    [((), {"order": 7}, "order"), ((7, 1), {"days": 1}, "days"), ((7, 1, True), {}, "Extra")],
+    [
+        ((), {"order": 7}, "order"),
+        ((7, 1), {"days": 1}, "days"),
+        ((7, 1, True, 2), {}, "Extra"),
+        ((7, 1, True), {"dry_run": False}, "Extra"),
+    ],
 )
 def test_a_call_that_python_would_refuse_is_refused(arguments, named, word):
     with pytest.raises(InvalidArgument, match=word):

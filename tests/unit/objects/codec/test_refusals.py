@@ -15,7 +15,7 @@ import msgspec
 import pydantic
 import pytest
 
-from paxos_rsm.errors import CommandFailed, InvalidArgument
+from paxos_rsm.errors import CommandFailed, InvalidArgument, MachineFailed, UnreadableResult
 from paxos_rsm.objects import Replicated, command, query
 from paxos_rsm.objects.codec.node import FOR_CALL, PACK, UNPACK, WrongValue
 from paxos_rsm.objects.codec.reader import TypeReader
@@ -227,3 +227,70 @@ def test_an_unsupported_type_is_reported_with_its_path_and_fails_only_its_calls(
     [objection] = definition_of(Store).objections
     assert objection.startswith("Store.install: hooks: Hook.run: Callable")
     assert "dataclass" in raised(InvalidArgument, call, with_effects(Store), "install", [Hook(print)])
+
+
+class Till(Replicated):
+    usual: Discount = Percent("a")
+    notes: dict
+    sales: list
+
+    def __init__(self):
+        self.offers: list[Discount | None] = [Fixed("b")]
+
+    @command
+    def offer(self) -> None:
+        self.usual = Percent("c")
+
+    @command
+    def sell(self, result: int | Percent | None) -> Discount:
+        self.sales.append((1, 2))
+        self.notes.setdefault(404, []).append(Decimal(1))
+        return result
+
+    @query
+    def last(self) -> Any:
+        return self.sales[-1]
+
+
+def test_an_unlisted_subclass_is_only_an_objection_in_an_initial_value():
+    machine = with_effects(Till)
+    assert (machine.object.usual, machine.object.offers) == (Discount("a"), [Discount("b")])
+    assert ["subclass" in each for each in machine.objections] == [True, True]
+    assert "subclass" in raised(CommandFailed, call, machine, "offer")
+    assert "subclass" in raised(TypeError, Till().offer)
+
+
+def test_a_result_of_another_type_keeps_the_changes_unless_it_would_be_misread():
+    machine = with_effects(Till)
+    for result, error in (1, UnreadableResult), (None, UnreadableResult), (Percent("a"), CommandFailed):
+        raised(error, call, machine, "sell", result)
+    assert (machine.object.sales, machine.object.notes) == ([(1, 2)] * 2, {404: [Decimal(1)] * 2})
+
+
+def test_an_undeclared_exception_and_a_query_sent_as_a_command_name_their_remedies():
+    machine = with_effects(Till)
+    assert "raises=" in raised(CommandFailed, call, machine, "last")
+    assert b"is a query" in execute(machine, [definition_of(Till).methods["last"].call((), {})])[0]
+
+
+def test_the_refusal_of_a_narrowed_type_names_its_remedy():
+    wide, narrow = (
+        with_effects(type("Shop", (Replicated,), {"__annotations__": {"count": each}, "count": 0}))
+        for each in (int | None, int)
+    )
+    assert "wider" in raised(MachineFailed, narrow.restore, wide.snapshot())
+
+
+@dataclass
+class Row(dict):
+    number: int
+
+    def __post_init__(self):
+        self["number"] = self.number
+
+
+def test_a_dataclass_that_is_a_dict_travels_unless_it_would_lose_items():
+    row = sent(Row(3), Row)
+    assert (row, dict(row)) == (Row(3), {"number": 3})
+    row["more"] = 1
+    assert "lost" in raised(WrongValue, sent, row, Row)

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from paxos_rsm.objects.state.journal import Journal
 from paxos_rsm.objects.state.shapes import encoder_of, pieces
 from tests.raised import raised
+from tests.unit.objects.codec.drawn_types import T
 from tests.unit.objects.places import shape_of
 
 
@@ -57,8 +58,8 @@ def test_a_key_that_could_change_and_an_unknown_type_are_refused():
         (set[Loose], "Shop.x: a Loose can change"),
         (dict[tuple[list[int], int], str], "Shop.x: list is not supported here"),
         (complex, "Shop.x: complex is not supported"),
-        (dict, "Shop.x: dict does not say what it contains; write, for example, dict[str, int]"),
-        (deque, "Shop.x: deque does not say what it contains; write, for example, deque[str]"),
+        (dict[T, int], "Shop.x: dict does not say what it contains; write, for example, dict[str, int]"),
+        (deque[T], "Shop.x: deque does not say what it contains; write, for example, deque[str]"),
         (dict[Seat, str], "Seat.owners: set is not supported here"),
     ):
         assert raised(TypeError, shape_of, annotation, "Shop.x").startswith(reason), annotation
