@@ -275,8 +275,8 @@ PACK_UNTYPED = msgspec.msgpack.Encoder(enc_hook=_built_in).encode
 class AnyNode(UnionNode):
     """``Any``: a union of the supported types of the standard library. What JSON has needs no tag.
 
-    A call sends a value without its type if msgspec can, so that a tuple arrives as a list, and a dataclass as a dict.
-    Programs rely on that.
+    Bytes from a client never name a class. So a call sends a value that contains a record or an enum as plain data, in
+    which a dataclass is a dict.
     """
 
     kind = "Any"
@@ -307,14 +307,17 @@ class AnyNode(UnionNode):
         )
 
     def dump(self, value: Any, writing: Writing) -> Any:
-        if writing.is_call and type(value) not in NATIVE:
+        if not writing.is_call or type(value) in NATIVE:
+            return super().dump(value, writing)
+        try:
+            return super().dump(value, replace(writing, is_call=False))
+        except WrongValue:
             with suppress(TypeError, ValueError):
                 if self.is_key:
                     return {UNTYPED_KEY: UNPACK(PACK_UNTYPED({value: None}))}
                 content = UNPACK(PACK_UNTYPED(value))
                 return {UNTYPED: sorted(content, key=PACK) if isinstance(value, Set) else content}
-            writing = replace(writing, is_call=False)
-        return super().dump(value, writing)
+            raise
 
     def load(self, content: Any) -> Any:
         if (tag := tag_of(content)) in (UNTYPED, UNTYPED_KEY):

@@ -123,12 +123,12 @@ FROZEN_LEAVES = [
     Drawn(tuple[()], st.just(())),
 ]
 some = partial(st.lists, max_size=2)
+SCALARS = st.one_of(each.values for each in BUILT_IN)
 UNTYPED = st.recursive(
-    TEXTS | INTEGERS | st.none() | TEXTS.map(Path),
-    lambda inner: some(inner) | st.dictionaries(TEXTS | INTEGERS, inner, max_size=2),
+    SCALARS | some(SCALARS).map(set),
+    lambda inner: some(inner) | some(inner).map(tuple) | st.dictionaries(SCALARS, inner, max_size=2),
     max_leaves=3,
 )
-"""The values that keep their type under ``Any`` in a call."""
 MUTABLE_LEAVES = [
     Drawn(Flight, st.builds(Flight, st.integers(0, 9)).map(Flight.sold)),
     Drawn(Tree, st.builds(Tree, branches=some(st.builds(lambda: Tree(colour="blue"))))),
