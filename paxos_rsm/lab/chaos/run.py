@@ -6,7 +6,7 @@ import shutil
 import tempfile
 import time
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
@@ -128,7 +128,7 @@ def run_chaos(settings: ChaosSettings, on_progress: Callable[[Progress], None] =
         cluster.start(timeout_s=START_S)
         with RunRecorder(settings.out) as recorder:
             run = _ChaosRun(settings, cluster, recorder, executor, on_progress, bank)
-            evidence = asyncio.run(run.run())
+            evidence = _in_thread(run)
     finally:
         executor.shutdown(wait=True, cancel_futures=True)
         if cluster is not None:
@@ -142,6 +142,26 @@ def run_chaos(settings: ChaosSettings, on_progress: Callable[[Progress], None] =
     result.directory = str(settings.out)
     (settings.out / "result.json").write_text(json.dumps(result.to_json(), indent=1) + "\n", encoding="utf-8")
     return result
+
+
+def _in_thread(run: "_ChaosRun") -> Evidence:
+    """Runs the event loop in another thread, and cancels the run if this one is interrupted.
+
+    An exception from a signal handler inside the loop could lose a task's wake-up, and that task would never end.
+    """
+    interrupted: Future[None] = Future()
+
+    async def until_interrupted() -> Evidence:
+        task = asyncio.create_task(run.run())
+        asyncio.wrap_future(interrupted).add_done_callback(lambda _: task.cancel())
+        return await task
+
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            return thread.submit(asyncio.run, until_interrupted()).result()
+        except KeyboardInterrupt:
+            interrupted.set_result(None)
+            raise
 
 
 class _ChaosRun:
