@@ -421,11 +421,8 @@ class AsyncClient:
         from paxos_rsm.client.txn import for_old_servers, txn_command, txn_result
 
         command, reads_only = txn_command(compares, success, failure, self._namespace)
-        compares, success, failure = (
-            tuple(compares),
-            tuple(success),
-            tuple(failure),
-        )  # the caller may change them
+        # The caller may change its lists meanwhile.
+        compares, success, failure = tuple(compares), tuple(success), tuple(failure)
         timeout = self._timeout(timeout_s)
         if reads_only:
             raw = (await self._session.query(command, False, timeout)).result

@@ -280,12 +280,8 @@ class StoredObject:
             journal.checksum = crc32(self.digest(), journal.checksum)
         journal.loans.clear()
         self._caches.end_queries()
-        if (old.shapes, old.edition, old.constants, old_variants) != (
-            rules.shapes,
-            rules.edition,
-            rules.constants,
-            form.variants,
-        ):
+        before = old.shapes, old.edition, old.constants, old_variants
+        if before != (rules.shapes, rules.edition, rules.constants, form.variants):
             self._seen, self._queries_changed = None, number
         log.info("the servers agree on a class", extra={"class": self._name, "number": number})
 
@@ -358,13 +354,8 @@ class StoredObject:
                 remedy,
             )
         else:
-            data = ENCODE(
-                (
-                    self._forms_begun + 1,
-                    form,
-                    self._initial_values(sorted(form.attributes.keys() - stored.keys()), rules),
-                )
-            )
+            first = self._initial_values(sorted(form.attributes.keys() - stored.keys()), rules)
+            data = ENCODE((self._forms_begun + 1, form, first))
             in_parts = partial(split, data, self.name, (OF_FORM, len(data), crc32(data)))
             notice = NewForm(timer, FORMED + form.version, data, None if rules.is_old else in_parts)
         self._next_forms[form.edition] = notice

@@ -121,7 +121,7 @@ EFFECTS = (
         name="large-initial-values-are-not-logged",
         at="objects.machine.stored_object:StoredObject._initial_values",
         old="for name, value in values.items()",
-        new="for name, value in values.items() if sum(map(len, shapes[name].parts(value))) < 1_000",
+        new="for name, value in values.items() if sum(map(len, rules.shapes[name].parts(value))) < 1_000",
         rule=FROM_THE_LOG,
         why="each server keeps the random value that it has computed itself",
     ),
@@ -171,7 +171,7 @@ EFFECTS = (
     Mutant(
         name="a-bad-effect-stops-the-server",
         at=PATCH,
-        old="isinstance(error, MemoryError)",
+        old="isinstance(error, MemoryError | MissingZone)",
         new="True",
         tests=(QUARANTINE_TESTS,),
         rule=QUARANTINE,

@@ -27,7 +27,7 @@ async def test_a_subclass_of_the_client_sees_the_commands_of_objects():
 
     async with Recorder("127.0.0.1:1") as client:
         assert await client.object(Inventory, timeout_s=30).add("bolt", 3) == 3
-    assert sent == [(b"add\0\x92\xa4bolt\x03", 30)]  # the method's name, and its arguments in MessagePack
+    assert sent == [(b"add\0\xc1\x93\x92\xa4bolt\x03\x90\xc2", 30)]  # as methods.py describes it
 
 
 class Garage(Replicated):
