@@ -62,27 +62,14 @@ EFFECTS = (
         rule="results come only from applied state",
         why="a leader answers with an exception that it has computed from another state",
     ),
-    WithObjects(
-        name="sessions-repeat-stale-frames",
+    Mutant(
+        name="the-gate-drops-stale-commands",
         at="core.replica.gate:Gate._end_round",
         old="share.work if session in self._stale else ()",
         new="()",
-        also=(
-            Edit(
-                "core.replica.replica:Replica.apply",
-                "applied(outcome)",
-                """
-                from paxos_rsm.machines.frames import Gap
-                if type(outcome) is Stale and outcome.session:
-                    next_seq = self.machine.session(outcome.session).last_seq + 1
-                    applied(Gap(outcome.session, next_seq, next_seq))
-                applied(outcome)
-                """,
-            ),
-        ),
-        world=(("objects", True), ("servers", 1), ("locks", True), ("leases", True), ("pipelining", True)),
+        tests=(GATE_TESTS,),
         rule="liveness",
-        why="a session at the leader ignores a second gap, and then waits forever",
+        why="a session at the leader waits for its next keepalive, and then resends all of its frames",
     ),
     WithObjects(
         name="the-copy-keeps-its-rounds",
