@@ -329,9 +329,6 @@ class ObjectMachine(StoredObject, RunsRounds):
             fields = {"object": self.name + name, "slot": slot, "error": type(error).__name__}
             log.error("a logged change does not fit an object, which is now quarantined", extra=fields)
             self._patch(msgspec.structs.replace(effect, patches=[]))  # a folder still counts its timers
-        else:
-            if not self._rules.is_old:  # A dict adds its new keys, unless this server has retired it.
-                journal.checksum = checksum
 
     def _quarantine_failure(self, name: str) -> bytes:
         return failure(

@@ -114,9 +114,9 @@ EFFECTS = (
     ),
     WithObjects(
         name="a-retired-dict-changes-the-digest",
-        at=PATCH,
-        old="journal.checksum = checksum",
-        new="pass",
+        at="objects.state.containers:TrackedDict.apply_step",
+        old="is_applied=True",
+        new="is_applied=False",
         rule=FROM_THE_LOG,
         why="a server that was rolled back does not hash the new keys, and so counts as corrupt",
     ),
