@@ -250,6 +250,8 @@ class AsyncObject(Generic[T]):
         query = self._definition.events.get(name)
         if query is None:
             raise InvalidArgument(f"{self._definition.name} has no events {name!r}")
+        if isinstance(after, bool):  # a call would convert it to a number
+            raise InvalidArgument(f"after={after} is not the position of an event")
         query.call((after,), {})  # checks the type of `after`
 
         restores: Callable[[], int] = getattr(self._calls, "restores", lambda: 0)
