@@ -29,10 +29,9 @@ from paxos_rsm.objects.codec.models import is_model
 from paxos_rsm.objects.codec.node import TypeNode, UnsupportedNode
 from paxos_rsm.objects.codec.records import ModelNode, NamedTupleNode, RecordNode, TypedDictNode
 from paxos_rsm.objects.codec.scalars import (
-    DATE,
-    DATETIME,
     NATIVE,
     PARSERS,
+    REAL,
     EnumNode,
     LiteralNode,
     MomentNode,
@@ -50,8 +49,8 @@ ADDRESSES = {
 IP_CLASSES = [cls for each in ADDRESSES.values() for cls in typing.get_args(each)]
 PYDANTIC_MARKERS: Mapping[str, Any] = {
     **ADDRESSES,
-    **dict.fromkeys(["AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"], DATETIME),
-    **dict.fromkeys(["PastDate", "FutureDate"], DATE),
+    **dict.fromkeys(["AwareDatetime", "NaiveDatetime", "PastDatetime", "FutureDatetime"], REAL.datetime),
+    **dict.fromkeys(["PastDate", "FutureDate"], REAL.date),
     **dict.fromkeys(["Json", "JsonValue"], Any),
     "EmailStr": str,
 }
@@ -59,7 +58,7 @@ PYDANTIC_MARKERS: Mapping[str, Any] = {
 ANY_SCALARS = (
     *NATIVE,
     *PARSERS,
-    DATETIME,
+    REAL.datetime,
     time,
     *IP_CLASSES,
     Path,
@@ -232,7 +231,7 @@ def _scalar(cls: Any) -> TypeNode | None:
         return ScalarNode(cls)
     if cls in PARSERS:
         return TextNode(cls)
-    if cls in (DATETIME, time):
+    if cls in (REAL.datetime, time):
         return MomentNode(cls)
     if cls in IP_CLASSES or issubclass(cls, PurePath):
         return WrapperNode(cls, str, str)

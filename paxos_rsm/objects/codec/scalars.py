@@ -8,7 +8,7 @@ from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag
 from functools import partial
-from types import NoneType
+from types import NoneType, SimpleNamespace
 from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -31,10 +31,11 @@ from paxos_rsm.objects.codec.node import (
 )
 
 NATIVE = (NoneType, bool, int, float, str, bytes)
-DATE, DATETIME = type(date.min), type(datetime.min)  # a simulation may have replaced the names
+REAL = SimpleNamespace(date=type(date.min), datetime=type(datetime.min))
+"""Simulations replace these classes wherever a module has them as globals."""
 PARSERS: dict[type, Callable[[str], Any]] = {
     Decimal: Decimal,
-    DATE: DATE.fromisoformat,
+    REAL.date: REAL.date.fromisoformat,
     UUID: partial(msgspec.convert, type=UUID),
     timedelta: partial(msgspec.convert, type=timedelta),
 }
