@@ -164,5 +164,8 @@ except InvalidArgument as error:
 )
 def test_a_call_raises_where_grpcio_would_hang(cluster, word, first_line):
     command = [sys.executable, "-c", first_line + PROGRAM, cluster.endpoints[0]]
-    (refusal,) = subprocess.check_output(command, cwd=ROOT, text=True, timeout=DEADLINE_S).splitlines()
+    env = os.environ | {"GRPC_ENABLE_FORK_SUPPORT": "0"}  # otherwise grpcio may abort the child
+    (refusal,) = subprocess.check_output(
+        command, cwd=ROOT, env=env, text=True, timeout=DEADLINE_S
+    ).splitlines()
     assert word in refusal
