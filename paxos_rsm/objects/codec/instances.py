@@ -93,6 +93,8 @@ def can_replace(cls: Any, other: Any) -> bool:
     for name, member in [
         pair for base in other.__mro__ if base not in cls.__mro__ for pair in vars(base).items()
     ]:
+        if name == "__annotate_func__" or getattr(member, "__module__", "") == "dataclasses":
+            continue  # Python adds these, such as `__replace__` from 3.13 on
         if name.startswith("__"):  # generated methods have no source file
             if isinstance(member, FunctionType) and not unwrap(member).__code__.co_filename.startswith("<"):
                 return False
