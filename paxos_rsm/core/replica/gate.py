@@ -143,16 +143,17 @@ class Gate:
             self._commands[session] = HeldCommands(session, self._settings.frame_bytes_max * 3 // 4)
             self.held_sessions[session] = None
         held = self._commands[session]
-        if frame.commands and self._has_capacity(is_first=not held or frame.first_seq < held.first_seq):
+        # A session's first frame always fits. Its server would ignore a second report of the same gap.
+        is_first = not held or frame.first_seq < held.first_seq
+        if frame.commands and (is_first or self._has_capacity()):
             held.add(frame, needs_effect=needs_effect)
             self._held_bytes += sum(map(len, frame.commands))
         else:
             held.add_probe(frame)
         self._release(session)
 
-    def _has_capacity(self, *, is_first: bool) -> bool:
-        """Whether another frame fits. The limit is doubled for a session's first one, so that none starves."""
-        bytes_max = self._settings.pending_bytes_max * (2 if is_first else 1)
+    def _has_capacity(self) -> bool:
+        bytes_max = self._settings.pending_bytes_max
         if self._held_bytes > bytes_max:
             self._held_bytes = sum(held.size_bytes for held in self._commands.values())
         return self._held_bytes <= bytes_max

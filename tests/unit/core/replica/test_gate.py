@@ -353,3 +353,11 @@ def test_an_executed_frame_is_answered_whole_for_servers_that_cannot_join_result
     leader.gate.offer([frame])
     leader.run(1)
     assert len(leader.outcomes[-1].results) == leader.runs == 300
+
+
+def test_a_gate_far_above_its_limit_still_takes_the_first_frame_of_a_session():
+    leader = Leader(pending_bytes_max=1)
+    leader.send(ADD)
+    leader.send(ADD, session=leader.other)
+    leader.run(1)
+    assert leader.object.count == 2
