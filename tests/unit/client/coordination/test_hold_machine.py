@@ -333,7 +333,7 @@ class Callers:
     def __init__(self, claim):
         self.lock, self.contexts = OfflineLock(claim, False, None, "me"), [Context() for _ in range(3)]
         self.owned, self.last, self.releases_for_others = [], {}, 0
-        self.has_replaced, self.targets = False, {}
+        self.has_replaced, self.targets, self.meant_by_others = False, {}, set()
 
     def moves(self, may_attempt):
         for who in range(min(len(self.last) + 1, 3)):  # callers without an attempt are alike
@@ -405,11 +405,13 @@ class Callers:
         last = self.last.get(who)
         admitted = [each for each in self.owned if each.hold.was_admitted and not each.hold.is_released]
         plain = {each.hold for each in admitted if not each.block}
-        if is_counted(self.lock):
-            self.releases_for_others += last not in admitted
+        if is_counted(self.lock) and last not in admitted:
+            self.releases_for_others += 1
+            self.meant_by_others |= plain
         if last in admitted:
             assert last.hold.is_released, "rule 1: release leaves the caller's hold"
-            return {last.hold} | (plain if self.releases_for_others >= len(plain - {last.hold}) else set())
+            possible = (plain & self.meant_by_others) - {last.hold}  # a release cannot mean a later hold
+            return {last.hold} | (possible if self.releases_for_others >= len(possible) else set())
         if last and not last.hold.was_admitted:
             return set()
         if len(plain) == 1 and not self.has_replaced:
