@@ -377,11 +377,11 @@ def check_fetches_snapshot(late, *others):
     """Kills a server until the others have compacted what it needs."""
     late.kill()
     with Client([server.endpoint for server in others], timeout_s=DEADLINE_S) as client:
-        compacted = [status_now(server).compacted_slot for server in others]
+        client.put("missed", "")
+        missed_slot = max(status_now(server).applied_slot for server in others)
         for number in itertools.count():
             client.put(f"key {number}", bytes(100_000))
-            now = [status_now(server).compacted_slot for server in others] if number % 10 == 9 else compacted
-            if all(slot > before for slot, before in zip(now, compacted, strict=True)):
+            if number % 10 == 9 and all(status_now(each).compacted_slot >= missed_slot for each in others):
                 break
     late.start()
     eventually(lambda: "installed a snapshot" in late.log(), "snapshot from the others")
