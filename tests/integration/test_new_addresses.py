@@ -4,6 +4,7 @@ from contextlib import closing
 
 from paxos_rsm.lab.local.ports import PortHolder
 from tests.integration.command_line import ask
+from tests.integration.waiting import eventually, status_now
 
 
 def set_flag(server, flag, value):
@@ -14,6 +15,11 @@ def set_flag(server, flag, value):
 def listed(urls, without=""):
     """Formats URLs as ``name=url,...``."""
     return ",".join(f"{name}={url}" for name, url in urls.items() if name != without)
+
+
+def peer_urls(server):
+    """Returns the members' URLs as far as this server knows them."""
+    return {each.name: each.peer_url for each in status_now(server).members}
 
 
 def test_all_addresses_change_with_tls(new_cluster):
@@ -42,6 +48,7 @@ def test_all_addresses_change_with_tls(new_cluster):
         # 2. The member list gets the new addresses.
         for name, url in urls.items():
             output_of("member", "update", name, "--peer-urls", url)
+        eventually(lambda: all(peer_urls(server) == urls for server in cluster), "new URLs at each server")
 
         # 3. Each server restarts without --peer-dial-urls.
         for server in cluster:
@@ -50,8 +57,4 @@ def test_all_addresses_change_with_tls(new_cluster):
             server.terminate()
             cluster.start()
         assert output_of("get", "key") == "key\nkept\n"
-        status = cluster["n1"].status()
-        assert (status.cluster_id, {each.name: each.peer_url for each in status.members}) == (
-            cluster_id,
-            urls,
-        )
+        assert (status_now(cluster["n1"]).cluster_id, peer_urls(cluster["n1"])) == (cluster_id, urls)

@@ -39,7 +39,8 @@ def no_outgoing_warning(name: str, url: str) -> str:
     return (
         f"member {name!r} is connected to this server, and has not been reached at {url} for {ALONE_S:g} s: nothing "
         "can be sent to it. Check that it listens there (--listen-peer-urls), or correct the address: `paxos-rsm "
-        f"member update {name} --peer-urls URL`"
+        f"member update {name} --peer-urls URL`. If this server has missed that update, restart it with "
+        f"--peer-dial-urls {name}=URL"
     )
 
 
