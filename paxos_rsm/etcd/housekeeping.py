@@ -2,7 +2,7 @@
 
 The leader proposes ``SetRules`` if the rules in the state differ from its settings, and ``Compact`` when automatic
 compaction is due. Two leaders in turn may propose them without harm. Every server frees memory that compactions and
-large deletions have left, while nothing is applied, and then returns it to the system.
+large deletions have left, in small steps, and then returns it to the system.
 
 A leader without ``--quota-backend-bytes`` keeps the quota in the state, even if that is "no limit". Only a new cluster
 gets a default (``default_quota.py``).
@@ -111,7 +111,6 @@ class Housekeeping:
         self._tidying: asyncio.TimerHandle | None = None
         self._pending: asyncio.Future[Any] | None = None
         self._installing = False
-        self._applied_slot = -1
         self._was_full = False
         self._forced_compaction = machine.forced_compaction
         """The revision of the latest compaction by a full store that this server has logged."""
@@ -154,9 +153,7 @@ class Housekeeping:
         status = self._replica.status()
         if self._installing:
             return
-        if status.applied_slot == self._applied_slot:  # nothing was applied since the last check
-            self._tidy()
-        self._applied_slot = status.applied_slot
+        self._tidy()
         self._track_memory(status.bytes_since_snapshot)
         self._log_changes()
         now_ms = int(self._loop.time() * 1000)
@@ -321,12 +318,7 @@ class Housekeeping:
             self._tidying.cancel()
             self._tidying = None
         if not self._installing and self._machine.tidy(TIDY_RECORDS):
-            self._tidying = self._loop.call_later(TIDY_S, self._tidy_if_idle)
-
-    def _tidy_if_idle(self) -> None:
-        self._tidying = None
-        if self._replica.status().applied_slot == self._applied_slot:
-            self._tidy()
+            self._tidying = self._loop.call_later(TIDY_S, self._tidy)
 
 
 def _same_settings(one: SetRules, other: SetRules) -> bool:

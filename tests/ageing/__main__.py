@@ -66,7 +66,9 @@ async def age(names, n):
             operation, measured = OPERATIONS[name], []
             times = max(1, n // operation.cost)
             for factor in (1, 10):
-                await repeat(site, operation, factor * times, numbers)
+                for _ in range(factor):
+                    await repeat(site, operation, times, numbers)
+                    await site.compact()  # history is live data, and its peak would stay in the RSS
                 measured.append(await site.measure())
             pairs = [[each.figures[figure] for each in measured] for figure in ALLOWANCES]
             print_row(

@@ -70,6 +70,10 @@ class Site:
         for line in lines:
             await calls.call(self._channels[at], line, token=token)
 
+    async def compact(self):
+        await self.client.put("filler", "")
+        await self.client.compact((await self.client.delete("filler")).revision)
+
     async def measure(self):
         await self._drop_the_past()
         lasting = self.cluster["n1"], self.cluster["n2"]
@@ -103,10 +107,10 @@ class Site:
         for _ in range(2):  # servers keep two snapshots
             for _ in range(5):
                 await kv.put("filler", bytes(SEGMENT_BYTES))
-            await kv.compact((await kv.delete("filler")).revision)
+            await self.compact()
             for at in range(2):
                 await self.administer("Admin/TakeSnapshot", at=at)
-        await asyncio.sleep(2.5)  # idle servers tidy up once a second
+        await asyncio.sleep(2.5)  # servers tidy up once a second
 
     async def _heap_of(self, pid):
         path = self._heaps / f"{pid}.json"

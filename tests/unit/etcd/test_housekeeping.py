@@ -1,8 +1,10 @@
 """Automatic compaction and quota of a store."""
 
 import asyncio
+import itertools
 import logging
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 
@@ -119,6 +121,21 @@ async def test_an_idle_server_drops_what_was_compacted():
         stage.machine.execute(Compact(stage.machine.revision))
         assert stage.machine._store.is_untidy
         await until(lambda: not stage.machine._store.is_untidy)
+
+
+async def test_slots_that_do_not_reach_the_store_do_not_delay_the_dropping(monkeypatch):
+    """Keep-alives of sessions and calls of objects are such slots."""
+    async with staged() as stage:
+        await stage.set_leader(False)
+        status, slots = stage.replica.status(), itertools.count(1)
+        monkeypatch.setattr(
+            type(stage.replica), "status", lambda _: replace(status, applied_slot=next(slots))
+        )
+        for _ in range(12 * TIDY_RECORDS):
+            stage.machine.execute(Put(b"k", b"v"))
+        stage.machine.execute(Compact(stage.machine.revision))
+        assert stage.machine.is_untidy
+        await until(lambda: not stage.machine.is_untidy)
 
 
 async def test_no_quota_is_proposed_during_a_snapshot_install_or_after_the_stop():
