@@ -158,11 +158,14 @@ async def _quota_problem(client: "AsyncClient", keys: Sequence[OldKey], revision
     free = min((each.quota_bytes - each.state_bytes for each in servers if each.quota_bytes), default=None)
     if free is None or needed < free:
         return ""
-    return (
+    problem = (
         f"the keys need {go_size(needed)}, and the quota has {go_size(max(free, 0))} left, so nothing was changed. "
-        f"Raise --quota-backend-bytes, choose a longer prefix, or run `paxos-rsm compaction {revision}`. A "
-        "compaction at a later revision would destroy the keys"
+        "Raise --quota-backend-bytes, or choose a longer prefix"
     )
+    other_history = max(each.old_bytes for each in servers) - needed
+    if needed < free + other_history:
+        problem += f". `paxos-rsm compaction {revision}` may also free enough; a later revision would destroy the keys"
+    return problem
 
 
 async def _restore(undeletion: Undeletion, keys: Sequence[OldKey]) -> str:

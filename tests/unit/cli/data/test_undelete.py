@@ -183,9 +183,23 @@ def test_does_not_fill_the_quota(store):
     asyncio.run(until(lambda: store.server.machine.quota_bytes))
     store.put(a="x" * 60_000)
     asyncio.run(store.client.delete(prefix="app/"))
-    assert "Raise --quota-backend-bytes" in store.undelete("app/", "--yes", code=1)
+    refusal = store.undelete("app/", "--yes", code=1)
+    assert "--quota-backend-bytes" in refusal
+    assert "compaction" not in refusal
     store.put(b="1")
     assert store.values() == {"b": "1"}
+
+
+@pytest.mark.parametrize("store", [{"quota_backend_bytes": 100_000}], indirect=True)
+def test_suggests_a_compaction_that_frees_enough(store):
+    asyncio.run(until(lambda: store.server.machine.quota_bytes))
+    for letter in "xy":
+        store.put(a=letter * 40_000)
+    asyncio.run(store.client.delete(prefix="app/"))
+    assert "compaction 3" in store.undelete("app/", "--yes", code=1)
+    asyncio.run(store.client.compact(3))
+    store.undelete("app/", "--yes")
+    assert store.values() == {"a": "y" * 40_000}
 
 
 def test_control_characters_in_keys_are_escaped(store):
