@@ -16,9 +16,9 @@ repos:
         language: system
         types_or: [python, pyi]
         pass_filenames: false
-      - id: floors
+      - id: layers
         name: imports point down only
-        entry: make floors
+        entry: make layers
         language: system
         types_or: [python]
         pass_filenames: false

@@ -47,7 +47,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help setup demo test test-slow campaigns nightly check fmt gen docs bench bench-peers build release clean \
         test-unit test-integration test-manual test-upgrades test-etcd test-redis test-cases test-long test-long-servers \
         test-browser test-lowest test-pythons test-interop test-kubernetes test-windows sim worlds exhaustive model fuzz mutants \
-        crash-images ageing chaos lint types floors check-gen hooks pins distclean
+        crash-images ageing chaos lint types layers floors check-gen hooks pins distclean
 
 # ---- the targets of `make help` ---------------------------------------------------------------------------------
 
@@ -85,7 +85,7 @@ campaigns: $(STAMP) ## the campaigns of CI, with fixed seeds: fuzzing, both simu
 nightly: $(STAMP) ## everything that CI leaves out, with new seeds; takes hours (PARTS='sim mutants', SEED=4711)
 	@$(BIN)/python -m tools.nightly $(PARTS) $(if $(SEED),--seed $(SEED))
 
-check: lint types floors check-gen ## format, lint, types, layers and generated code
+check: lint types layers check-gen ## format, lint, types, layers and generated code
 
 fmt: $(STAMP) ## format, and fix what lint can fix
 	$(BIN)/ruff check --fix $(CODE)
@@ -134,8 +134,11 @@ types: $(STAMP)
 	$(call mypy_for,darwin) paxos_rsm --exclude '/$(LINUX_ONLY)\.py'
 	$(call mypy_for,win32) $(addprefix paxos_rsm/,$(ON_WINDOWS)) --exclude '/($(LINUX_ONLY)|$(NOT_ON_WINDOWS))\.py'
 
-floors: $(STAMP)
+layers: $(STAMP)
 	$(BIN)/lint-imports --no-cache
+
+# An alias, for existing scripts.
+floors: layers
 
 check-gen: $(STAMP)
 	$(BIN)/python tools/gen_protos.py --check
