@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 ENVIRONMENT_PREFIX = "PAXOS_RSM"
 
 WRITE_OUT = ("simple", "json", "fields", "table")
+TUNING_SECTION = "Tuning (the same on every member)"
 GLOBAL_SECTION = "Global options"
 NEW_LEASE_DIGITS = 14
 """Maximum hexadecimal digits in the ID of a new lease, without leading zeros."""
@@ -296,7 +297,7 @@ def _plain_flags(args: list[str], flags: set[str]) -> Iterator[str]:
 
 
 class SectionCommand(click.Command):
-    """A command whose help is a docstring. The part from "Examples:" on is shown after the options."""
+    """A command whose help is a docstring. The part from "Examples:" on follows all but the tuning options."""
 
     def __init__(
         self, name: str | None = None, *, help: str | None = None, epilog: str | None = None, **more: Any
@@ -331,6 +332,13 @@ class SectionCommand(click.Command):
             raise click.UsageError(f"{error.message}; an argument with blanks needs quotes", ctx) from None
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        self._format_sections(ctx, formatter, tuning=False)
+
+    def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        super().format_epilog(ctx, formatter)
+        self._format_sections(ctx, formatter, tuning=True)
+
+    def _format_sections(self, ctx: click.Context, formatter: click.HelpFormatter, *, tuning: bool) -> None:
         sections: dict[str, list[tuple[str, str]]] = {"Options": []}
         for param in self.get_params(ctx):
             record = param.get_help_record(ctx)
@@ -340,7 +348,7 @@ class SectionCommand(click.Command):
                 sections.setdefault(section, []).append(record)
         # Sorts the global options to the end.
         for section in sorted(sections, key=lambda name: name == GLOBAL_SECTION):
-            if sections[section]:
+            if sections[section] and (section == TUNING_SECTION) == tuning:
                 with formatter.section(section):
                     formatter.write_dl(sections[section])
 

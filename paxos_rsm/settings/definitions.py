@@ -485,7 +485,7 @@ class ServerConfig:
         True, bool, "return free heap memory to the system after compactions and bursts (glibc only)"
     )
     peer_transport: str = setting(
-        "builtin", OneOf("builtin", "grpcio"), "gRPC library for peer connections: `builtin` or `grpcio`"
+        "builtin", OneOf("builtin", "grpcio"), "the gRPC library for peer connections: `builtin` or `grpcio`"
     )
 
     def validate(self) -> None:

@@ -16,7 +16,7 @@ import click
 from paxos_rsm.cli.admin.etcd_options import OPTIONAL_VALUE, EtcdCommand, by_flag, show_versions
 from paxos_rsm.cli.failures import Failure
 from paxos_rsm.cli.files import InputPath
-from paxos_rsm.cli.options import F, ListOption, SectionOption, WholeRange, option, subcommand
+from paxos_rsm.cli.options import TUNING_SECTION, F, ListOption, SectionOption, WholeRange, option, subcommand
 from paxos_rsm.cli.output import warn
 from paxos_rsm.cli.service import as_owner, repair_config
 from paxos_rsm.cli.variables import misspelled_for_etcd
@@ -24,7 +24,6 @@ from paxos_rsm.config import OPTIONS, Option, ServerConfig, load_config
 from paxos_rsm.errors import ConfigError, DirectoryLocked
 from paxos_rsm.settings.definitions import IDENTITY
 
-TUNING_SECTION = "Tuning (the same on every member)"
 TLS_SECTION = "TLS"
 OWN_LISTS = ("objects", "listen_http_urls", "peer_dial_urls")
 """Lists that accumulate if their flag is repeated. etcd's flags keep the last value, as in etcd."""

@@ -38,6 +38,13 @@ def test_every_help_text_has_examples():
         assert f"paxos-rsm {name}" in result.stdout
 
 
+def test_tuning_flags_follow_everyday_flags_and_examples():
+    everyday, _, rest = run("cluster", "--help").stdout.partition("Examples:")
+    assert "--peer-transport" in everyday
+    assert "--tick-ms" not in everyday
+    assert "--tick-ms" in rest
+
+
 @pytest.fixture
 def failing(monkeypatch):
     """Adds a subcommand `fail`, which raises the first error in the returned list."""
