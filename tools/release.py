@@ -7,6 +7,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 VERSION_FILE, CHANGELOG = Path("paxos_rsm/_version.py"), Path("CHANGELOG.md")
+EXAMPLE_PAGES = Path("docs/build/testing.md"), Path("docs/integrate/kubernetes.md")
+"""Pages whose examples show the current version. They must not mention it for any other reason."""
 LAST_RELEASE = re.compile(r'^RELEASE = "(.*)"$', re.MULTILINE)
 UNRELEASED = "## [Unreleased]\n"
 
@@ -38,6 +40,9 @@ def release(version: str) -> None:
     heading = f"{UNRELEASED}\n## [{version}] - {datetime.now(UTC):%Y-%m-%d}\n"
     CHANGELOG.write_text(changelog.replace(UNRELEASED, heading, 1), encoding="utf-8")
     VERSION_FILE.write_text(LAST_RELEASE.sub(f'RELEASE = "{version}"', source), encoding="utf-8")
+    last_alone = re.compile(rf"(?<![\d.]){re.escape(last)}(?!\.?\d)")  # not a part of an IP address
+    for page in EXAMPLE_PAGES:
+        page.write_text(last_alone.sub(version, page.read_text(encoding="utf-8")), encoding="utf-8")
     git("commit", "--all", "--message", f"Release {version}")
     git("tag", "--annotate", f"v{version}", "--message", f"Release {version}")
 

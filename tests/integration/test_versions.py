@@ -1,6 +1,7 @@
 """The version follows from the commit, however the source arrives. A small repository has the files that decide it."""
 
 import os
+import re
 import runpy
 import shutil
 import subprocess
@@ -15,6 +16,7 @@ from packaging.version import Version
 from paxos_rsm._version import RELEASE, source_of
 from tests.compatibility.record import unpack
 from tests.integration.conftest import ROOT
+from tools.release import EXAMPLE_PAGES
 
 FILES = (
     *("pyproject.toml", ".gitignore", "LICENSE", "README.md"),
@@ -31,7 +33,7 @@ class Repository:
 
     def __init__(self, folder):
         self.folder = folder
-        for name in (*FILES, ".gitattributes"):
+        for name in (*FILES, *EXAMPLE_PAGES, ".gitattributes"):
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, folder / name)
         (folder / "CHANGELOG.md").write_text("# Changelog\n\n## [Unreleased]\n\n- Something.\n")
@@ -156,6 +158,9 @@ def test_a_release_has_its_number_and_later_commits_follow_it_without_the_tag(re
     assert repository.release("90.0.0").returncode == 0
     assert version_of(repository.folder) == version_of(repository.archive(tmp_path / "archive")) == "90.0.0"
     assert "## [Unreleased]\n\n## [90.0.0] - " in (repository.folder / "CHANGELOG.md").read_text()
+    for page in EXAMPLE_PAGES:
+        text = (repository.folder / page).read_text(encoding="utf-8")
+        assert set(re.findall(r"(?:etcd:|imageTag: |paxos_rsm )(\d[\d.]+)", text)) == {"90.0.0"}
     assert "has nothing under ## [Unreleased]" in repository.release("90.0.1").stderr
     later = repository.commit(NOON + 1)
     assert are_upgrades(before, "90.0.0", later)

@@ -8,6 +8,7 @@ from contextlib import ExitStack, closing
 import pytest
 import yaml
 
+from paxos_rsm._version import RELEASE
 from paxos_rsm.lab.local.errors import FaultUnavailable
 from tests.etcd.real_etcd import HOW_TO_INSTALL, etcd_path, etcd_version
 from tests.integration.namespaces import Network
@@ -225,12 +226,14 @@ def test_a_cluster_moves_from_etcd_and_is_then_upgraded(nodes):
     create(first, "after")
 
     # The upgrade writes a manifest whose --initial-cluster names only this member.
+    major, minor, _ = RELEASE.split(".")
+    later = f"{major}.{int(minor) + 1}.0"
     first.type(
-        "kubectl -n kube-system get configmap kubeadm-config -o yaml | sed s/0.3.0/0.4.0/ | kubectl replace -f -"
+        f"kubectl -n kube-system get configmap kubeadm-config -o yaml | sed s/{RELEASE}/{later}/ | kubectl replace -f -"
     )
     for node in nodes:
         upgrade(node)
-        assert node.container("etcd")["image"] == "registry.example/paxos-rsm/etcd:0.4.0"
+        assert node.container("etcd")["image"] == f"registry.example/paxos-rsm/etcd:{later}"
     wait_for_control_plane(nodes)
     assert voters(first) == ["n1", "n2", "n3"]
     assert sorted(config_maps(first)) == ["after", "before"]
