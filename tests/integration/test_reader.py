@@ -88,10 +88,11 @@ class Reader(Terminal):
             else:
                 lines.append(line)
         if lines:
-            self.type(*lines)
+            self.printed += self.type(*lines)
 
     def python(self, block):
         """Runs the block as ``python -m asyncio`` does. It prints what its comments say."""
+        self.printed = ""
         used = USED_CLASS.search(block)
         if used and used[1] in self.classes and f"{used[2]}=" not in self.served:
             self.start_cluster(f"paxos-rsm cluster --object {used[2]}={self.classes[used[1]]}:{used[1]}")

@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import closing
 from importlib.metadata import Distribution, distribution
 from pathlib import Path
 
@@ -13,8 +14,10 @@ from packaging.requirements import Requirement
 
 from paxos_rsm._version import RELEASE, __version__
 from paxos_rsm.lab.local.cluster import LocalCluster
+from paxos_rsm.testing import PortHolder
 from tests.forms import long_only
 from tests.integration.conftest import ROOT
+from tests.integration.test_reader import Reader
 
 
 def run(*command, cwd):
@@ -37,6 +40,14 @@ def required(by, extra=""):
                 yield from required(found, each)
 
 
+def link_into(packages, names):
+    for name in names:
+        for file in distribution(name).files or ():
+            if ".." not in file.parts:  # a command
+                (packages / file).parent.mkdir(parents=True, exist_ok=True)
+                (packages / file).symlink_to(file.locate())
+
+
 def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
     """The requirements are linked from the environment of this test. Installing them would take most of the time."""
     pytest.importorskip("versioningit", reason="the build needs it: make setup")
@@ -51,11 +62,8 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
     run(*install, "--disable-pip-version-check", wheel, cwd=tmp_path)
     (packages,) = tmp_path.glob("venv/lib/python*/site-packages")
     (installed,) = Distribution.discover(name="paxos-rsm", path=[str(packages)])
-    for each in {each.name: each for each in required(installed, "cli")}.values():
-        for file in each.files or ():
-            if ".." not in file.parts:  # a command
-                (packages / file).parent.mkdir(parents=True, exist_ok=True)
-                (packages / file).symlink_to(file.locate())
+    for_cli = {each.name for each in required(installed, "cli")}
+    link_into(packages, for_cli)
 
     # The installed package is complete, and runs a server.
     found = run(
@@ -70,6 +78,16 @@ def test_the_wheel_works_with_nothing_but_its_requirements(tmp_path):
         assert run(command, "put", "greeting", "hello", "--endpoints", endpoint, cwd=tmp_path) == "OK\n"
         assert run(command, "get", "greeting", "--endpoints", endpoint, cwd=tmp_path) == "greeting\nhello\n"
         assert cluster.terminate() == {"n1": 0}
+
+    # With the extra `objects`, it runs the README's examples.
+    link_into(packages, {each.name for each in required(installed, "objects")} - for_cli)
+    (tmp_path / "reader").mkdir()
+    with PortHolder() as holder, closing(Reader(tmp_path / "reader", holder.take_row(6)[0])) as reader:
+        reader.environment["PATH"] = f"{python.parent}:{reader.environment['PATH']}"
+        assert reader.type("command -v python paxos-rsm") == f"{python}\n{command}\n"
+        reader.read("README.md")
+        assert reader.printed == "OK\ngreeting\nhello\nb'blue'\n3\n"
+        assert reader.type("python shop.py") == "6\n"
 
 
 @long_only
