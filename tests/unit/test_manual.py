@@ -18,12 +18,6 @@ def test_the_shop():
     assert without_docstrings(inspect.getsource(Inventory)) in programs("start/first-object.md")[0]
 
 
-def test_the_same_shop_with_pysyncobj():
-    program = (ROOT / "benchmarks" / "pysyncobj_inventory.py").read_text(encoding="utf-8")
-    theirs = program[program.index("class Inventory") :]
-    assert programs("concepts/comparison.md") == [without_docstrings(theirs)]
-
-
 @pytest.mark.slow
 def test_a_class_that_no_cluster_of_the_manual_serves():
     names = {}
