@@ -125,10 +125,12 @@ class LockState(ContenderState):
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
         """Gives up the caller's hold or wait at once. Returns the pending removal of its key, if there is one."""
-        hold = self.current()
-        if hold and (self._pinned() or (hold in (self._holds.inherited() or ()) and not is_plain(hold))):
+        hold, caller, inherited = self.current(), this_caller(), self._holds.inherited() or ()
+        # A task that may have been handed a plain acquire must not end its parent's next wait or block.
+        within_reach = self._holds.of(caller) if any(map(is_plain, inherited)) else inherited
+        if hold and (self._pinned() or (hold in within_reach and not is_plain(hold))):
             return hold.abandon()
-        return _last([hold.abandon() for hold in self._holds.to_release(this_caller()) or ()])
+        return _last([hold.abandon() for hold in self._holds.to_release(caller) or ()])
 
     def attempt(self) -> tuple[HoldCaller, HoldDriver]:
         """Creates the hold for a new attempt, and records it for the current caller. Returns both."""

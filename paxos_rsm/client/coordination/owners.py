@@ -59,13 +59,13 @@ _lineage: ContextVar[tuple[HoldCaller, ...]] = ContextVar("paxos_rsm callers", d
 
 
 def this_caller() -> HoldCaller:
-    """Returns the current task or thread, and records it in its context. A loop's callback counts as its scheduler."""
+    """Returns the current task, thread or callback of an event loop, and records it in its context."""
     lineage = _lineage.get()
     try:
         identity: object = (task := asyncio.current_task()) and ref(task)
     except RuntimeError:  # no event loop runs in this thread
         identity = threading.get_ident()
-    if not lineage or identity not in (None, lineage[0].identity):
+    if not lineage or identity != lineage[0].identity:
         _lineage.set(lineage := (HoldCaller(identity), *lineage[: ANCESTORS_MAX - 1]))
     return lineage[0]
 

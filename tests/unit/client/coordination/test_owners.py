@@ -527,3 +527,45 @@ async def test_the_target_of_a_block_never_shows_a_stale_task_the_next_hold(kv, 
     assert await again.guard(token_of(again)) == token
     await asyncio.wait_for(again.release(), 5)
     assert not keys(stage)
+
+
+@simulated
+async def test_the_callback_of_an_overdue_job_does_not_end_the_next_hold(kv, stage):
+    def give_up(_):
+        with suppress(InvalidArgument):
+            lock.abandon()
+
+    lock, first, second = kv.lock("l"), asyncio.Future(), asyncio.Future()
+    await lock.acquire()
+    first.add_done_callback(give_up)
+    await kv.delete(lock.key)
+    await lock.lost.wait()
+    await lock.acquire()
+    second.add_done_callback(give_up)
+
+    first.set_result(None)
+    await settle()
+    assert lock.held
+    second.set_result(None)
+    await settle()
+    assert not keys(stage)
+
+
+@simulated
+@pytest.mark.parametrize("form", ["wait", "block"])
+async def test_an_overdue_job_abandons_its_lost_hold_and_not_the_next_attempt(kv, form):
+    async def job():
+        await asyncio.sleep(1)
+        lock.abandon()
+        rival.abandon()
+
+    lock, rival = kv.lock("l"), kv.lock("l")
+    await lock.acquire()
+    overdue = asyncio.create_task(job())
+    await kv.delete(lock.key)
+    await lock.lost.wait()
+    if form == "wait":
+        await rival.acquire()
+    async with lock:
+        await overdue
+        assert lock.held
