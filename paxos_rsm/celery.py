@@ -167,11 +167,13 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
 
     def apply_entry(self, entry: beat.ScheduleEntry, producer: Any = None) -> None:
         """Records a run and sends its task. If the broker fails, the run stays due."""
-        self._record(entry)
         self._sender.may_have_sent, self._sender.has_sent = self.app.conf.task_always_eager, False
-        self._sending = entry
-        super().apply_entry(entry, producer=producer)
-        failure, self._failure, self._sending = self._failure, None, None
+        self._sending, self._failure = entry, None  # from here on, ``close`` can take the record back
+        try:
+            self._record(entry)
+            super().apply_entry(entry, producer=producer)
+        finally:
+            failure, self._sending = self._failure, None
         if _is_outage(failure):
             self._sender.close()
             if not self._sender.has_sent:
@@ -201,7 +203,7 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
         if (entry := self._sending) is not None and not self._sender.may_have_sent:
             still_due = Op.put(f"{LAST_RUN}{entry.name}", entry.last_run_at.isoformat())
             with suppress(*TRANSIENT):
-                self._store.txn([self._still_leads], [still_due])
+                self._store.txn([self._still_leads], [still_due], timeout_s=RETRY_S)
         self._client.close()
         super().close()
 

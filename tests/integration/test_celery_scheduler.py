@@ -314,6 +314,21 @@ def test_a_shutdown_before_the_task_is_published_leaves_the_run_due(shop):
     assert shop.run_once({"a": 10}) == ["a"]
 
 
+def test_a_shutdown_while_the_run_is_being_recorded_leaves_it_due(shop):
+    def interrupted(*arguments):
+        record(*arguments)
+        scheduler.close()
+        raise SystemExit  # as Celery's signal handler does
+
+    scheduler = shop.beat({"a": 10})
+    shop.run(scheduler)
+    record, scheduler._record = scheduler._record, interrupted
+    shop.now += timedelta(seconds=10)
+    with pytest.raises(SystemExit):
+        scheduler.tick()
+    assert shop.run_once({"a": 10}) == ["a"]
+
+
 class RedisServer:
     """A real Redis on a free port."""
 
