@@ -3,6 +3,9 @@
 They take ``HALVE_ON_WRITE`` for a number of revisions, so their replay would refuse acknowledged writes. A server marks
 before it votes for that rule, so a quorum has the mark when the rule is decided. The formats of objects need no mark,
 because a server stops at an edition that it does not know.
+
+Installing a snapshot writes to the log, and so marks, too. If a server crashes just before that, an earlier release
+opens its directory. It then finds no quorum, and stops when a peer refuses its protocol level.
 """
 
 from collections.abc import Sequence

@@ -7,7 +7,7 @@ import pytest
 from paxos_rsm.core.api.identity import SERVER
 from paxos_rsm.core.codec.frames import commands_frame
 from paxos_rsm.core.codec.kv import encode_command
-from paxos_rsm.core.paxos.ready import WriteAccepted, WriteDecided
+from paxos_rsm.core.paxos.ready import WriteAccepted, WriteCompacted, WriteDecided
 from paxos_rsm.core.paxos.types import Ballot, Batch, join_frames
 from paxos_rsm.errors import LogIOError
 from paxos_rsm.lab.engine.memory import MemoryFiles
@@ -40,6 +40,13 @@ def test_only_the_new_rule_marks_a_directory_and_a_restart_keeps_the_mark(rule, 
         mark_if_needed(directory, store(kept_revisions=rule), [write])
     with opened(files) as directory:
         assert directory.identity.format_version == version
+
+
+def test_the_compaction_after_an_installed_snapshot_marks_the_directory():
+    with opened(MemoryFiles()) as directory:
+        directory.log.before_append = partial(mark_if_needed, directory, store(kept_revisions=HALVE_ON_WRITE))
+        directory.log.append([WriteCompacted(9)])
+        assert directory.identity.format_version == 3
 
 
 def test_the_rule_is_not_logged_if_the_mark_fails(monkeypatch):
