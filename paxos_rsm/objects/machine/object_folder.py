@@ -210,10 +210,10 @@ class ObjectFolder(ObjectMachine):
 
     # ---- dump, load and delete -----------------------------------------------------------------------------
 
-    def _document(self, name: str) -> dict[str, Any] | None:
+    def document(self, name: str) -> dict[str, Any] | None:
         """Returns the dump of an object, or None if it does not exist. An empty name dumps the whole folder."""
         if not name:
-            objects = {each: self._document(each) for each in self._in_order}
+            objects = {each: self.document(each) for each in self._in_order}
             return {"objects": objects, "timers_made": vars(self.object)[TIMERS_MADE]}
         entry: FolderEntry | None = self._objects.get(name)
         return None if entry is None else state_to_json(self._rules, entry.object)
@@ -388,3 +388,8 @@ class _Timers(TrackedDict):
     def __delitem__(self, timer: int) -> None:
         super().__delitem__(timer)
         del self._all[timer]
+
+    def clear(self) -> None:
+        for timer in self:
+            del self._all[timer]
+        super().clear()

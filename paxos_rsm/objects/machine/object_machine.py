@@ -27,7 +27,7 @@ from paxos_rsm.machines.base import (
 from paxos_rsm.machines.effects import StateVersion, Work
 from paxos_rsm.objects.codec.node import NotAgreed
 from paxos_rsm.objects.codec.scalars import MissingZone
-from paxos_rsm.objects.json_state import LEASES, TIMERS, state_to_json
+from paxos_rsm.objects.json_state import LEASES, TIMERS, TIMERS_MADE, state_to_json
 from paxos_rsm.objects.machine.calls import failure
 from paxos_rsm.objects.machine.executor import SHARED, Job, JobKind
 from paxos_rsm.objects.machine.forms import FIRST_VERSION
@@ -309,26 +309,51 @@ class ObjectMachine(StoredObject, RunsRounds):
         journal, name = self._journal, effect.name
         mark, checksum = journal.begin_from_log(), journal.checksum
         if name in self.quarantined and (effect.replaces or effect.deletes):
-            others = {each: since for each, since in self.quarantined.items() if each != name}
-            journal.assign(self, "quarantined", others)
-        if name in self.quarantined:
-            effect.patches = []
-        elif self._lacking:
-            effect.patches = _without(self._lacking, effect.patches)
+            journal.assign(self, "quarantined", _all_but(name, self.quarantined))
+            journal.assign(self, "_missed", _all_but(name, self._missed))
+        if name not in self.quarantined:
+            try:
+                self._patch(effect)
+                return
+            except Exception as error:
+                if self._stops_server(error):
+                    raise
+                journal.end(mark, undo=True)
+                if name not in self.quarantined:  # otherwise a load has failed
+                    journal.assign(self, "quarantined", {name: slot} | self.quarantined)
+                    journal.assign(self, "_missed", {name: []} | self._missed)
+                journal.checksum, self.uncopied = crc32(self._quarantine_bytes(), checksum), None
+                fields = {"object": self.name + name, "slot": slot, "error": type(error).__name__}
+                log.error("a logged change does not fit an object, which is now quarantined", extra=fields)
+        if effect.patches and name in self._missed:
+            journal.record(self._missed[name].pop)  # its transaction may still fail
+            self._missed[name].append(effect.patches)
+        self._patch(msgspec.structs.replace(effect, patches=[]))  # a folder still counts its timers
+
+    def _stops_server(self, error: Exception) -> bool:
+        """Whether an effect has failed for lack of memory, or perhaps because of a class that is being deployed."""
+        if isinstance(error, MemoryError) or self._rules.lacking_members:
+            return True
+        return not (self._rules.is_own or isinstance(error, LookupError | MissingZone))
+
+    def apply_missed(self) -> list[str]:
+        missed = self._missed.items()
+        return [name for name, effects in missed if all(self._try_patches(name, each) for each in effects)]
+
+    def _try_patches(self, name: str, patches: list[Patch]) -> bool:
+        """Applies the patches of one effect, or none of them. Returns whether they fit."""
+        mark = self.begin()
         try:
-            self._patch(effect)
+            self._patch(Effect(RETURNED, patches, [], name, timers_made=vars(self.object)[TIMERS_MADE]))
+        except MemoryError:
+            raise
         except Exception as error:
-            may_be_class = self._rules.lacking_members or not (
-                self._rules.is_own or isinstance(error, LookupError)
-            )
-            if may_be_class or isinstance(error, MemoryError | MissingZone):
-                raise  # The cause is this server or its class, and the state must survive that.
-            journal.end(mark, undo=True)
-            journal.assign(self, "quarantined", {name: slot} | self.quarantined)
-            journal.checksum, self.uncopied = crc32(self._quarantine_bytes(), checksum), None
-            fields = {"object": self.name + name, "slot": slot, "error": type(error).__name__}
-            log.error("a logged change does not fit an object, which is now quarantined", extra=fields)
-            self._patch(msgspec.structs.replace(effect, patches=[]))  # a folder still counts its timers
+            self.end(mark, undo=True)
+            fields = {"object": self.name + name, "error": type(error).__name__}
+            log.error("a logged change still does not fit; it and all later ones are left out", extra=fields)
+            return False
+        self.end(mark, undo=False)
+        return True
 
     def _quarantine_failure(self, name: str) -> bytes:
         return failure(
@@ -337,7 +362,8 @@ class ObjectMachine(StoredObject, RunsRounds):
         )
 
     def _patch(self, effect: Effect) -> None:
-        apply_patches(vars(self.object), self._rules.shapes, effect.patches)
+        patches = _without(self._lacking, effect.patches) if self._lacking else effect.patches
+        apply_patches(vars(self.object), self._rules.shapes, patches)
         self._caches.clear(self.object)
 
     # ---- dump, load and delete (operations.py) -------------------------------------------------------------
@@ -345,12 +371,22 @@ class ObjectMachine(StoredObject, RunsRounds):
     def _dump(self, name: str) -> bytes:
         """Answers the DUMP query with JSON. It has no time limit, so that an object of any size can be repaired."""
         try:
-            document = None if self.is_deleted else self._document(name)
+            document = None if self.is_deleted else self._latest_document(name)
             return refusal(MISSING) if document is None else RETURNED + json.dumps(document).encode()
         except Exception as error:
             return failure(f"the dump raised {type(error).__name__}: {error}")
 
-    def _document(self, _name: str) -> dict[str, Any] | None:
+    def _latest_document(self, name: str) -> dict[str, Any] | None:
+        """Includes the missed effects that fit now. A copy takes them, because only the log may change the state."""
+        if not any(name in ("", each) for each in self._missed):
+            return self.document(name)
+        copy = type(self)(type(self.object)())
+        copy.name, copy.may_drop_data = self.name, True
+        copy.restore(self.snapshot())
+        copy.apply_missed()
+        return copy.document(name)
+
+    def document(self, _name: str) -> dict[str, Any] | None:
         return state_to_json(self._rules, self.object)
 
     def _run_operation(self, name: str, call: bytes) -> Effect:
@@ -488,6 +524,10 @@ def _attributes_changed_by(effect: Effect) -> set[Any]:
     """Returns the names of the attributes that an effect changes in place or replaces."""
     patches = chain(effect.patches, *(each.patches for each in effect.steps))
     return {name for patch in patches for name in patch.path[:1] or [key for _, key, _ in patch.steps]}
+
+
+def _all_but(name: str, by_name: Mapping[str, object]) -> dict[str, object]:
+    return {each: value for each, value in by_name.items() if each != name}
 
 
 def _without(attributes: Collection[bytes], patches: Iterable[Patch]) -> list[Patch]:

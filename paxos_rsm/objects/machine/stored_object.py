@@ -4,6 +4,7 @@ A *form* is the types and constants of a class, on which all servers must agree.
 """
 
 import logging
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from decimal import getcontext
 from functools import partial
@@ -27,6 +28,7 @@ from paxos_rsm.objects.replicated import Replicated
 from paxos_rsm.objects.state.constants import with_constants
 from paxos_rsm.objects.state.containers import ENCODE
 from paxos_rsm.objects.state.editions import NEWEST
+from paxos_rsm.objects.state.effects import Patch
 from paxos_rsm.objects.state.journal import Journal, View
 from paxos_rsm.objects.state.loans import store_loans
 from paxos_rsm.objects.state.shapes import encodable, encoded, with_variant
@@ -47,7 +49,7 @@ T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 
-class StoredObject:
+class StoredObject(ABC):
     """The base of ObjectMachine. The state has only the attributes and fields of the logged form.
 
     The form also decides the rules by which values are stored and commands run (``rules.py``).
@@ -198,6 +200,11 @@ class StoredObject:
         self.state_version = 0, 0, 0
         self.parts: list[EffectPart] = []
         """The first parts of a large effect or form."""
+        self._missed: dict[str, list[list[Patch]]] = {}
+        """For a quarantined object: the patches of each effect that it lacks, in the encoding of this form.
+
+        The cause may be a bug in the class, and then they fit again after a fix. So snapshots keep them.
+        """
         self._forms_begun = forms_begun
         """Number of forms that the log has begun. A NewForm counts only if it has the next number."""
         self._is_current = form == self._own.content
@@ -252,7 +259,9 @@ class StoredObject:
             return
         old, existed = self._rules, self.exists
         old_variants = {} if self._form is None else self._form.variants
+        caught_up = self.apply_missed()  # the last chance, because the encoding changes
         self._activate(form.version, form, number)
+        self._missed = {name: [] for name in caught_up}
         rules, journal = self._rules, self._journal
         if existed and self.has_effects:
             self.changed_form_at = slot
@@ -284,6 +293,10 @@ class StoredObject:
         if before != (rules.shapes, rules.edition, rules.constants, form.variants):
             self._seen, self._queries_changed = None, number
         log.info("the servers agree on a class", extra={"class": self._name, "number": number})
+
+    @abstractmethod
+    def apply_missed(self) -> list[str]:
+        """Applies the effects that quarantined objects lack, as far as they fit. Returns the objects that took all."""
 
     def _convert(self, conversions: Conversions) -> None:
         state = vars(self.object)
@@ -318,7 +331,7 @@ class StoredObject:
         """
         if self.is_deleted or (self.has_effects and not is_alone):
             version = NO_VERSION  # a deposed leader's notice must not create a deleted object again
-        if self._is_current or self.is_deleted:
+        if self._is_current or self.is_deleted or self._missed:  # missed effects need their form
             return Timeout(timer, version)
         hashes = set(others()[timer])
         is_first = not self.exists and NO_FORM not in hashes
@@ -393,6 +406,7 @@ class StoredObject:
             header |= {"state_version": self.state_version, "lacking": sorted(self._lacking)}
         if self.quarantined:  # Releases that know no quarantine refuse a header without the version.
             header["quarantine"] = {"state_version": header.pop("state_version"), "slots": self.quarantined}
+            header["missed"] = {name: [*effects] for name, effects in sorted(self._missed.items())}
         if self._form is not None:
             header |= {"version": FORMED + self._log_version, "form": self._form, "number": self._forms_begun}
         return header
@@ -462,6 +476,7 @@ class StoredObject:
         self._has_strict_notice = "strict" in header
         header |= header.get("quarantine", {})
         self.parts = msgspec.convert(header.get("parts", []), list[EffectPart])
+        self._missed = msgspec.convert(header.get("missed", {}), dict[str, list[list[Patch]]])
         if self._form is None:
             self._check_lacking(set(header["attributes"]) - self._shapes.keys())
         elif self.has_effects:

@@ -611,8 +611,9 @@ def _of_objects(answering: Sequence[pb.ServerOverview]) -> Iterator[tuple[str, .
             f"the object {each!r} is quarantined on {members}, because a logged change did not fit its state"
         )
         remedy = (
-            "Dump the object, correct the file and load it, or delete the object. That change and all later calls are "
-            "missing from the dump (docs/operate/runbook.md#repair-or-remove-an-object)"
+            "If the cause is a bug in the class or a missing time zone, first fix it on all servers. Otherwise that "
+            "change and all later calls are missing from the dump. Then dump the object and load it, or delete it "
+            "(docs/operate/runbook.md#repair-or-remove-an-object)"
         )
         yield "PaxosObjectsFail", "", text, remedy
     for server in answering:

@@ -158,7 +158,7 @@ EFFECTS = (
     Mutant(
         name="a-bad-effect-stops-the-server",
         at=PATCH,
-        old="isinstance(error, MemoryError | MissingZone)",
+        old="self._stops_server(error)",
         new="True",
         tests=(QUARANTINE_TESTS,),
         rule=QUARANTINE,
@@ -181,5 +181,14 @@ EFFECTS = (
         tests=(QUARANTINE_TESTS,),
         rule=QUARANTINE,
         why="a restarted server answers from a state that lacks later calls",
+    ),
+    Mutant(
+        name="a-snapshot-drops-missed-effects",
+        at="objects.machine.stored_object:StoredObject._header",
+        old="[*effects]",
+        new="[]",
+        tests=(QUARANTINE_TESTS,),
+        rule=QUARANTINE,
+        why="acknowledged calls are gone when the bug in the class is fixed",
     ),
 )

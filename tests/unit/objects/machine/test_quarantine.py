@@ -10,9 +10,11 @@ from paxos_rsm.machines.base import Timeout
 from paxos_rsm.machines.kv.types import Put
 from paxos_rsm.objects.codec.scalars import MissingZone
 from paxos_rsm.objects.machine.operations import DELETE, DUMP, load_calls
+from tests.unit.objects.machine.buggy_class import BUG, Sales
 from tests.unit.objects.machine.stores import (
     Shelf,
     addressed,
+    empty_store,
     new_store,
     request,
     restarted,
@@ -102,13 +104,93 @@ class Deployed(Shelf):
     sold: int = 0
 
 
-@pytest.mark.parametrize(("cls", "error"), [(Deployed, NameError("a bug")), (Shelf, MissingZone("a zone"))])
-def test_a_bug_in_a_new_class_or_a_missing_time_zone_stops_the_server_instead(cls, error):
+def follower_after(error, cls):
+    """Returns a store in which one effect has raised an error."""
     leader = new_store()
     follower = restarted(leader, cls)
-    with (
-        mock.patch.object(follower.objects["shelf"], "_patch", side_effect=[error, None]),
-        pytest.raises(type(error)),
-    ):
+    with mock.patch.object(follower.objects["shelf"], "_patch", side_effect=[error, None]):
         lead(leader, follower, request("shelf", "add", "top"))
-    assert not follower.objects["shelf"].quarantined
+    return follower
+
+
+def test_a_bug_in_a_new_class_stops_the_server_instead():
+    with pytest.raises(NameError):
+        follower_after(NameError("a bug"), Deployed)
+
+
+@pytest.mark.parametrize("cls", [Shelf, Deployed])
+def test_a_missing_time_zone_stops_only_the_object_and_loses_nothing(cls):
+    follower = restarted(follower_after(MissingZone("a zone"), cls), cls)
+    assert follower.objects["shelf"].quarantined
+    assert count_in(follower, "shelf") == 1
+
+
+# ---- a bug in the class, which is fixed later ------------------------------------------------------------
+
+
+class WiderSales(Sales):
+    count: int | None = 0
+
+
+def count_in(store, name):
+    return json.loads(dump(store, name))["state"]["count"]
+
+
+@pytest.fixture
+def replayed(name, monkeypatch):
+    """A healthy store, and one that has replayed its log with a bug. The bug is still there."""
+    healthy, buggy = (forms_begun(empty_store(Sales)) for _ in range(2))
+    undone = transaction([request(name, "add", "undone"), request(name, "drop", "no such method")])
+    later = [request(each, "add_later", "d") for each in (name, "shelves/b")]
+    for command in [*(request(name, "add", row) for row in "abc"), undone, *later]:
+        monkeypatch.setenv(BUG, "")
+        effects = effects_of(healthy, [command])
+        answers = healthy.apply_effects(None, [command], effects, AT)
+        monkeypatch.setenv(BUG, "b")
+        assert buggy.apply_effects(None, [command], effects, AT) == answers
+    return healthy, buggy
+
+
+@pytest.mark.parametrize("is_whole_folder", [False, True])
+def test_a_dump_and_a_load_recover_all_calls_after_the_fix(replayed, name, monkeypatch, is_whole_folder):
+    store = restarted(replayed[1], Sales)
+    assert count_in(store, name) == 1
+    monkeypatch.delenv(BUG)
+    before, dumped = b"".join(store.snapshot()), name.removesuffix("a") if is_whole_folder else name
+    text = dump(store, dumped)
+    assert b"".join(store.snapshot()) == before
+
+    execute(store, [addressed(dumped, call) for call in load_calls(text)])
+    time_out(store, list({Timeout(each.timer, each.armed) for each in store.take_timers()}))
+    assert count_in(store, name) == 4
+    assert result(*execute(store, [request(name, "add", "e")])) == 5
+
+
+def test_a_deployment_waits_for_the_repair(replayed, name, monkeypatch):
+    store = forms_begun(restarted(replayed[1], WiderSales))
+    monkeypatch.delenv(BUG)
+    assert count_in(store, name) == 3
+
+
+def test_the_form_of_a_healthy_leader_keeps_the_missed_calls(replayed, name, monkeypatch):
+    monkeypatch.delenv(BUG)
+    leader, follower = (restarted(each, WiderSales) for each in replayed)
+    notices = leader.announcements(leader.versions, lambda: dict.fromkeys(leader.versions, ()))
+    for store in (leader, follower):
+        store.time_out(notices, AT)
+    lead(leader, follower, request(name, "add", "e"))
+    assert dump(follower, name) == dump(leader, name)
+
+
+@pytest.mark.parametrize("is_leader_healthy", [False, True])
+def test_a_load_gives_the_same_timers_with_and_without_the_quarantine(
+    replayed, name, monkeypatch, is_leader_healthy
+):
+    """A later replay of the log may or may not hit the bug."""
+    healthy, buggy = replayed
+    text = dump(buggy, name)
+    monkeypatch.delenv(BUG)
+    stores = (healthy, buggy) if is_leader_healthy else (buggy, healthy)
+    lead(*stores, *(addressed(name, call) for call in load_calls(text)))
+    assert healthy.digest() == buggy.digest()
+    assert len({sum(each.timer_count() for each in store.objects.values()) for store in stores}) == 1
