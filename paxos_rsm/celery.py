@@ -168,12 +168,12 @@ class Scheduler(beat.Scheduler):  # type: ignore[misc]  # Celery has no types
     def apply_entry(self, entry: beat.ScheduleEntry, producer: Any = None) -> None:
         """Records a run and sends its task. If the broker fails, the run stays due."""
         self._sender.may_have_sent, self._sender.has_sent = self.app.conf.task_always_eager, False
-        self._sending, self._failure = entry, None  # from here on, ``close`` can take the record back
+        self._sending = entry  # from here on, ``close`` can take the record back
         try:
             self._record(entry)
             super().apply_entry(entry, producer=producer)
         finally:
-            failure, self._sending = self._failure, None
+            failure, self._failure, self._sending = self._failure, None, None
         if _is_outage(failure):
             self._sender.close()
             if not self._sender.has_sent:
