@@ -203,7 +203,7 @@ class Stage:
     @property
     def reads(self):
         """Number of read indexes requested since the test began. The reads of one turn share one."""
-        return self.loop.replica._next_read - self._reads_at_start
+        return self.loop.replica.reads._last_id - self._reads_at_start
 
     # ---- what the services learn about the cluster, without the members to cause it ------------------------
 

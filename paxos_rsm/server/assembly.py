@@ -92,7 +92,7 @@ async def make_replica(
             on_peer_up=loop.on_peer_up,
             on_peer_alive=loop.on_peer_alive,
             on_peer_down=loop.on_peer_down,
-            late_s=loop.late_s if host.has_threads else None,
+            late_s=loop.ticker.late_s if host.has_threads else None,
             on_refused=loop.on_refused,
             on_failed=loop.on_failed,
             compare_logs=lambda theirs: loop.replica.log_samples.refusal(theirs),

@@ -501,8 +501,7 @@ class SessionCall:
                 f"{SESSION_TIMEOUT_MS_MIN}..{SESSION_TIMEOUT_MS_MAX}; omit it to use the server's default"
             )
         self._handle = self._replica.attach(self, message.session, timeout_ms, caller)
-        self._handle.on_slow = self._report_slow
-        self._handle.is_clients = True
+        self._handle.assign_to_client(self._report_slow)
 
     def _check_cluster(self, cluster_id: int) -> None:
         if cluster_id not in (0, self._service.cluster_id):

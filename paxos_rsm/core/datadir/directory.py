@@ -190,6 +190,9 @@ class DataDirectory:
         with contextlib.closing(self._lock):
             self.log.close()
 
+    def report_to(self, on_lost: Callable[[Sequence[str]], None], on_repaired: Callable[[], None]) -> None:
+        self.on_lost, self.on_repaired = on_lost, on_repaired
+
     def check(self) -> None:
         """Looks for lost files, and blocks until the log is repaired. Runs on the log's thread; raises its errors."""
         snapshots = self.snapshots.infos()

@@ -53,9 +53,9 @@ class LeaderElection:
         self.max_round = 0
         """The highest round of any known ballot."""
         self.disk_is_slow = False
-        """Whether this node's votes have lately waited long for its disk. Set by the driver."""
+        """Whether this node's votes have lately waited long for its disk."""
         self.disk_is_stuck = False
-        """Whether this node's log cannot be written at present. Set by the driver."""
+        """Whether this node's log cannot be written at present."""
         self._led_since: int | None = None
         self.has_news = False
         """Whether a heartbeat brought new information since the last turn. The next turn resets this."""
@@ -123,6 +123,9 @@ class LeaderElection:
         if peer is not None and peer.alive_at == peer.heard_at:
             del self.peers[node]
         self._known_at = NEVER
+
+    def note_disk(self, *, is_slow: bool, is_stuck: bool) -> None:
+        self.disk_is_slow, self.disk_is_stuck = is_slow, is_stuck
 
     def note_round(self, ballot: Ballot) -> None:
         """Makes the next candidacy use a higher round than ``ballot``."""

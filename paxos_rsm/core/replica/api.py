@@ -77,7 +77,7 @@ class ReplicaHandle:
     @property
     def has_caught_up(self) -> bool:
         """Whether a linearizable read has succeeded since the start. Until then the state may be very old."""
-        return self._replica.has_caught_up
+        return self._replica.reads.has_caught_up
 
     def require_state(self) -> None:
         """Raises Unavailable while the local state is being replaced. Call it before each query."""
@@ -94,8 +94,8 @@ class ReplicaHandle:
             if (before is None) != (route is None):
                 changed(route is not None)
 
-        self._loop.route_watchers.append(route_changed)
-        changed(self._loop.route is not None)
+        self._loop.roster.route_watchers.append(route_changed)
+        changed(self._loop.roster.route is not None)
 
     def watch_applied(self, applied: Callable[[], None]) -> None:
         """Calls ``applied()`` after every turn that applied slots, before anything else runs."""
@@ -114,7 +114,7 @@ class ReplicaHandle:
     @property
     def ballot(self) -> Ballot:
         """Same as ``status().ballot``, but cheap enough for every response."""
-        route = self._loop.route
+        route = self._loop.roster.route
         return route.ballot if route else self._replica.node.acceptor.promised
 
     @property
@@ -139,18 +139,18 @@ class ReplicaHandle:
             election_timeout_ms=node.rtts.election_ticks * replica.settings.tick_ms,
             farthest_ms=node.rtts.farthest_ticks * replica.settings.tick_ms,
             log_bytes=loop.directory.log.bytes_on_disk,
-            bytes_since_snapshot=replica.bytes_since_snapshot,
+            bytes_since_snapshot=replica.snapshot_policy.bytes_since_snapshot,
             sessions=replica.machine.session_count,
             configuration=node.configuration,
             reachable=node.election.reach(),
-            divergent=replica.divergent,
+            divergent=replica.comparison.divergent,
             is_held_up=node.is_held_up,
-            disk_full=loop.disk_full,
+            disk_full=loop.file_watch.disk_full,
             file_lost_at=loop.file_watch.lost_at,
             lost_file=loop.file_watch.lost_path,
             repair_error=loop.directory.log.blocked_by,
-            leader_changes=loop.leader_changes,
-            failovers=loop.failovers,
+            leader_changes=loop.roster.leader_changes,
+            failovers=loop.roster.failovers,
             read_waits=loop.read_waits,
             syncs=loop.writer.syncs,
             syncing_s=loop.writer.syncing_s,
@@ -171,14 +171,13 @@ class StateView(Protocol):
 class FramesView(Protocol):
     """The frames of the attached sessions: see :class:`~paxos_rsm.core.replica.local_sessions.LocalSessions`."""
 
-    slow_s: float
-
     @property
     def pending_bytes(self) -> int: ...
     @property
     def executed(self) -> int: ...
     @property
     def waits(self) -> Histogram: ...
+    def report_slow_from(self, seconds: float) -> None: ...
     def pending_frames(self) -> int: ...
     def oldest_wait_s(self) -> float: ...
 
@@ -266,7 +265,7 @@ class ReplicaAdmin:
         own_ballot = node.proposer.ballot
         loop.ask_turn()
         route_changed = asyncio.Event()
-        loop.route_watchers.append(watcher := lambda before, route: route_changed.set())
+        loop.roster.route_watchers.append(watcher := lambda before, route: route_changed.set())
         try:
             async with asyncio.timeout(2 * node.rtts.election_ticks * loop.clock.tick):
                 # A peer's last heartbeat may still name the leader before this one.
@@ -276,12 +275,12 @@ class ReplicaAdmin:
         except TimeoutError:
             return None
         finally:
-            loop.route_watchers.remove(watcher)
+            loop.roster.route_watchers.remove(watcher)
         return leader[0]
 
     def state_shrank(self, freed_bytes: int) -> None:
         """Reports that the next snapshot will be smaller than the last one, so that it is due earlier."""
-        self._replica.snapshot_bytes = max(0, self._replica.snapshot_bytes - freed_bytes)
+        self._replica.snapshot_policy.state_shrank(freed_bytes)
 
     async def take_snapshot(self) -> tuple[Slot, int]:
         """Takes a snapshot. Returns its slot and its size in bytes once it is durable.

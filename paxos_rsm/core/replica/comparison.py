@@ -65,6 +65,18 @@ class Comparison:
         self.standing = EQUAL
         """The last reported result."""
 
+    @property
+    def divergent(self) -> frozenset[NodeId]:
+        """Incarnations whose state differs from a majority's; without a majority, all that differ."""
+        result = self.standing
+        match result.verdict:
+            case StateVerdict.MINORITY:
+                return frozenset({self._me})
+            case StateVerdict.UNDECIDED:
+                return frozenset({self._me, *result.others})
+            case _:
+                return frozenset(result.others)
+
     def observe(self, digests: Sequence[tuple[Slot, bytes]]) -> None:
         """Stores this server's digests, which are listed oldest first."""
         if not digests:

@@ -20,6 +20,7 @@ from paxos_rsm.core.paxos.proposer import Proposer
 from paxos_rsm.core.paxos.types import NO_BALLOT, Slot
 from paxos_rsm.machines.frames import Expire, Frame
 from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.util.structs import record
 
 
 class Backlog:
@@ -56,6 +57,12 @@ class Backlog:
         return now - self._applied_until
 
 
+@record
+class _LastActivity:
+    slot: Slot
+    tick: int
+
+
 class Expiry:
     """The leader's timeouts of all sessions."""
 
@@ -63,8 +70,7 @@ class Expiry:
         self.ticks = ticks
         self._tick_ms = tick_ms
         self._every_ticks = max(1, 1000 // tick_ms)
-        self._seen: dict[int, tuple[int, int]] = {}
-        """By session: its last active slot, and the tick since which it has been silent."""
+        self._seen: dict[int, _LastActivity] = {}
         self._next_at = 0
 
     def dropped(self, frames: Iterable[bytes]) -> None:
@@ -93,15 +99,15 @@ class Expiry:
         if now < self._next_at:
             return []
         self._next_at = now + self._every_ticks
-        seen: dict[int, tuple[int, int]] = {}
+        seen: dict[int, _LastActivity] = {}
         frames: list[bytes] = []
         for info in machine.sessions():
-            seen_slot, since = self._seen.get(info.session, (-1, 0))  # -1 matches no slot: a new session
-            if seen_slot != info.last_active_slot or info.session in attached or info.session in held:
-                since = now
-            elif (now - lag_ticks - since) * self._tick_ms >= info.timeout_ms:
+            last, slot = self._seen.get(info.session), info.last_active_slot
+            if last is None or last.slot != slot or info.session in attached or info.session in held:
+                last = _LastActivity(slot, now)
+            elif (now - lag_ticks - last.tick) * self._tick_ms >= info.timeout_ms:
                 frames.append(encode_frame(Frame(expire=Expire(info.session, info.last_seq))))
-                since = now
-            seen[info.session] = info.last_active_slot, since
+                last = _LastActivity(slot, now)
+            seen[info.session] = last
         self._seen = seen
         return frames

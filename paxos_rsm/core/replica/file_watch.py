@@ -1,4 +1,4 @@
-"""Detects that another program has deleted or changed files of the data directory, and logs it.
+"""Handles faults of the data directory: deleted or changed files, a full disk, and a refusal by the cluster.
 
 Once a second, and before a server stops, the storage thread checks the log and the small files, and then the snapshot
 thread checks the snapshots. Each thread writes its deleted files again. Compaction runs on the same threads, so it is
@@ -14,6 +14,8 @@ from functools import partial
 from paxos_rsm.core.datadir.directory import DataDirectory
 from paxos_rsm.core.replica.snapshot_keeper import SnapshotKeeper
 from paxos_rsm.core.wal.base import LogWriter
+from paxos_rsm.core.wal.files import SMALL_DISK
+from paxos_rsm.errors import StorageError
 
 log = logging.getLogger(__name__)
 
@@ -39,17 +41,17 @@ class FileWatch:
         self._failed = failed
         self._task: asyncio.Task[None] | None = None
         self._running_checks: set[asyncio.Future[None]] = set()
-        self._log_waits = False
-        self.interval_s = CHECK_INTERVAL_S
+        self.is_log_waiting = self.disk_full = False
+        self._marking: asyncio.Task[None] | None = None
+        """Records in the data directory that it was refused as a copy, or that its log has forked."""
         self.lost_at = 0.0
         """When a file was last found lost, in seconds since 1970; 0: not since the start."""
         self.lost_path = ""
         """The first of the files that were lost then."""
-        directory.on_lost = partial(from_thread, self.lost)
-        directory.on_repaired = partial(from_thread, self._repaired)
+        directory.report_to(partial(from_thread, self.lost), partial(from_thread, self._repaired))
 
-    def start(self) -> None:
-        self._task = asyncio.create_task(self._run())
+    def start(self, interval_s: float) -> None:
+        self._task = asyncio.create_task(self._run(interval_s))
 
     async def stop(self) -> None:
         """Stops after a last check, so that the next start finds all files."""
@@ -58,14 +60,14 @@ class FileWatch:
             await self.check()
             self._task = None
 
-    async def _run(self) -> None:
+    async def _run(self, interval_s: float) -> None:
         while not self._failed.done():
-            await asyncio.sleep(self.interval_s)
+            await asyncio.sleep(interval_s)
             await self.check()
 
     async def check(self) -> None:
         """Checks the files, and waits until lost ones are rewritten, the replica fails or the log has to wait."""
-        if self._task is None or self._failed.done() or self._log_waits:
+        if self._task is None or self._failed.done() or self.is_log_waiting:
             return
         checked: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
@@ -86,7 +88,7 @@ class FileWatch:
 
     def log_waits(self, waits: bool) -> None:
         """Called when the log starts or stops waiting for space or a writable directory. A wait ends running checks."""
-        self._log_waits = waits
+        self.is_log_waiting = waits
         for checked in self._running_checks if waits else ():
             checked.cancel()
         if waits and self._directory.log.blocked_by:
@@ -95,8 +97,31 @@ class FileWatch:
                 "`paxos-rsm snapshot save` against this server before you stop it",
                 self._directory.log.blocked_by,
             )
+        was_full, self.disk_full = self.disk_full, waits and not self._directory.log.blocked_by
+        if was_full and not waits:
+            log.info("there is disk space for the log again; this server votes as before")
+        if self.disk_full:
+            log.error(
+                "no space left for the log: this server neither votes nor leads until you free some space on its "
+                f"disk. It then continues automatically. On a small disk, restart it with {SMALL_DISK}"
+            )
 
     def _repaired(self) -> None:
         """Called when lost files are durable again, before any later batch is reported as durable."""
         log.warning("the log is complete again", extra={"data_dir": self._directory.path})
         self._snapshots.check_after_loss(has_initial_state=bool(self._directory.identity.restored_from))
+
+    def mark_refused_once(self, why: str) -> None:
+        """Starts to record in the data directory that no server may use it again."""
+        if self._marking is None:
+            self._marking = asyncio.create_task(self._mark_refused(why))
+
+    async def _mark_refused(self, why: str) -> None:
+        try:
+            await asyncio.to_thread(self._directory.mark_refused, why)
+        except StorageError as error:
+            log.error("%s. Do not start a server on this directory again", error)
+
+    async def finish_marking(self) -> None:
+        if self._marking is not None:
+            await self._marking

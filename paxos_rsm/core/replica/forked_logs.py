@@ -6,7 +6,7 @@ of different ages, and the older ones elect a leader first. Two facts prove a fo
 1. Two members have different decided entries in a slot. Each Hello has checksums of some, and members that differ
    refuse each other. So neither adds the other's entries to its own log.
 2. A read index is below a slot that was decided before the read began (rule 8). This needs no entry that both members
-   still have. ``Replica`` checks it until its first read has succeeded.
+   still have. ``PendingReads`` checks it until its first read has succeeded.
 
 The member that is cut off from the cluster stops. It keeps its files, because they may have acknowledged writes.
 """

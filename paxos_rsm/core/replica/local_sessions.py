@@ -23,11 +23,12 @@ from typing import Any, Protocol
 
 from paxos_rsm.core.codec.frames import encode_frame, expire_frame, register_frame
 from paxos_rsm.core.paxos.core import Ticks
+from paxos_rsm.core.paxos.types import Slot
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.errors import InvalidArgument, PaxosRsmError, ResourceExhausted, SessionExpired, Unavailable
 from paxos_rsm.machines.base import Caller
 from paxos_rsm.machines.frames import Executed, Expired, Frame, FrameOutcome, Gap, Overloaded, Registered
-from paxos_rsm.machines.sessions import registration_slot
+from paxos_rsm.machines.sessions import SessionMachine, registration_slot
 from paxos_rsm.util.histogram import WAIT_SECONDS, Histogram
 from paxos_rsm.util.structs import record
 
@@ -103,6 +104,9 @@ class Attachment:
         """Called with each frame that took at least ``LocalSessions.slow_s``, in the step that has applied it."""
         self.closed = False
 
+    def assign_to_client(self, on_slow: Callable[[Pending], None]) -> None:
+        self.is_clients, self.on_slow = True, on_slow
+
     def submit(self, frame: bytes, first_seq: int, count: int) -> None:
         """Sends a serialized Frame with ``count`` commands to the leader, and repeats it until it is applied here.
 
@@ -165,8 +169,8 @@ class LocalSessions:
         self.pending_bytes = 0
         self.sent_bytes = 0
         """Total size of the pending frames that are not postponed."""
-        self._waiting: tuple[dict[Attachment, None], dict[Attachment, None]] = {}, {}
-        """Sessions with postponed frames, in the order of their turns: those of the server, and those of clients."""
+        self._waiting: dict[bool, dict[Attachment, None]] = {False: {}, True: {}}
+        """Sessions with postponed frames, in the order of their turns, by ``is_clients``."""
         self._is_clients_turn = False
         self.stopping = False
         self.clock = clock
@@ -176,6 +180,9 @@ class LocalSessions:
         self.executed = 0
         """Number of commands in these frames."""
         self.slow_s = math.inf
+
+    def report_slow_from(self, seconds: float) -> None:
+        self.slow_s = seconds
 
     def stop(self) -> None:
         self.stopping = True
@@ -223,6 +230,21 @@ class LocalSessions:
         self._by_number[number] = session
         return session
 
+    def finish_resume(self, handle: Attachment, applied: Slot | None, machine: SessionMachine) -> None:
+        """Opens a resumed session once the state is up to date, or fails it if it has expired or there is no leader."""
+        if handle.closed:
+            return
+        if applied is None:
+            error = Unavailable("there is no leader; open the session again, on this server or another one")
+            self.fail(handle, error)
+            return
+        info = machine.session(handle.session)
+        if info is None:
+            self.fail(handle, SessionExpired(expired_message(handle.session)))
+        else:
+            handle.last_seq, handle.timeout_ms = info.last_seq, info.timeout_ms
+            handle.sink.opened(handle.session, info.last_seq + 1)
+
     def detach(self, session: Attachment) -> None:
         """Forgets a session and its frames. Sent frames may still be executed."""
         session.closed = True
@@ -260,6 +282,9 @@ class LocalSessions:
         self.outgoing.append(frame)
         self._ask_turn()
 
+    def dequeue(self, count: int) -> None:
+        del self.outgoing[:count]
+
     def postpone(self, session: Attachment) -> None:
         """Holds back the newest frame of ``session`` until fewer bytes are in flight."""
         session.postponed += 1
@@ -267,7 +292,7 @@ class LocalSessions:
 
     def _send_postponed(self) -> None:
         """Sends postponed frames while they fit, alternating between the server's sessions and those of clients."""
-        while any(self._waiting):
+        while any(self._waiting.values()):
             sessions = self._waiting[self._is_clients_turn] or self._waiting[not self._is_clients_turn]
             session = next(iter(sessions))
             frame = session.pending[-session.postponed].frame
@@ -405,7 +430,7 @@ class LocalSessions:
             if waited_s >= self.slow_s and session.on_slow is not None:
                 session.on_slow(head)
             self.executed += head.end_seq - head.first_seq
-        if any(self._waiting):
+        if self._waiting[True] or self._waiting[False]:
             self._send_postponed()
         if results:
             session.sink.results(first_seq, results)

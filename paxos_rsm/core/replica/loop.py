@@ -18,7 +18,6 @@ An error in an input or a turn stops the replica, and ``failed`` has the error.
 
 import asyncio
 import logging
-import math
 from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
@@ -31,13 +30,14 @@ from paxos_rsm.core.paxos.membership import Member
 from paxos_rsm.core.paxos.messages import Message
 from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.ready import Write
-from paxos_rsm.core.paxos.types import NO_BALLOT, NodeId, Route, Slot
+from paxos_rsm.core.paxos.types import NodeId, Slot
 from paxos_rsm.core.replica.comparison import Difference, StateVerdict, describe_difference
 from paxos_rsm.core.replica.entry_times import EntryTimes
-from paxos_rsm.core.replica.file_watch import FileWatch
+from paxos_rsm.core.replica.file_watch import CHECK_INTERVAL_S, FileWatch
 from paxos_rsm.core.replica.forked_logs import LogForked, fork_against
 from paxos_rsm.core.replica.notices import Notices
-from paxos_rsm.core.replica.replica import Effects, ReadDone, Replica
+from paxos_rsm.core.replica.pending_reads import ReadDone
+from paxos_rsm.core.replica.replica import Effects, Replica
 from paxos_rsm.core.replica.replica_settings import ReplicaSettings
 from paxos_rsm.core.replica.roster import InitialCluster, Roster
 from paxos_rsm.core.replica.snapshot_keeper import Outcome, SnapshotKeeper
@@ -46,8 +46,7 @@ from paxos_rsm.core.replica.surroundings import Clock
 from paxos_rsm.core.replica.ticker import Ticker
 from paxos_rsm.core.transport.handshake import Hello, Refusal, RefusalReason
 from paxos_rsm.core.wal.base import LogWriter
-from paxos_rsm.core.wal.files import SMALL_DISK
-from paxos_rsm.errors import MachineFailed, RefusedByCluster, StorageError
+from paxos_rsm.errors import MachineFailed, RefusedByCluster
 from paxos_rsm.machines.base import StateMachine
 from paxos_rsm.machines.sessions import SessionMachine
 from paxos_rsm.util.futures import settle
@@ -75,6 +74,8 @@ class ReplicaLoop:
     and ``open_log`` the writer of the log. Both call the ``on_...`` methods, but not before :meth:`start`.
     """
 
+    file_check_s = CHECK_INTERVAL_S
+
     def __init__(
         self,
         directory: DataDirectory,
@@ -96,14 +97,14 @@ class ReplicaLoop:
         self.directory = directory
         self._initial = initial
         self.clock = clock = clock or Clock(settings.tick_ms)
+        self.ticker = Ticker(node, clock, self._loop.call_at, self._wake)
         self.network = connect(self)
         self.writer = open_log(self)
         self._notices = Notices(machine, self.network, clock, settings.tick_ms)
         notices = self._notices if self._notices.versions else None
         sessions = SessionMachine(machine, decode_frame, digest_slots=settings.digest_slots)
         self.replica = Replica(node, sessions, settings, self.network, clock.now, self.ask_turn, notices)
-        self.ticker = Ticker(node, clock)
-        self._roster = Roster(node, self.network, initial, settings.tick_ms)
+        self.roster = Roster(node, self.network, initial, settings.tick_ms)
         self._files = SnapshotThread(self.ask_turn, self.on_failed)
         self.work_on_files, self.cut = self._files.work_on_files, self._files.cut
         self.snapshots = SnapshotKeeper(self.replica, directory.snapshots, initial.cluster_id, self)
@@ -116,28 +117,12 @@ class ReplicaLoop:
         self._is_timing_reads = False
         self.held_batch = 0
         """The last durable batch whose messages wait until a lost state is on disk again; 0: none."""
-        self._unconfirmed = 0
-        """A poll for reads that only some members were asked to confirm (``Reads.unconfirmed``)."""
-        self._polls_all_at = math.inf
-        """When all members are asked to confirm that poll, if it is still in progress."""
-        self._timer: asyncio.TimerHandle | None = None
-        self._timer_at = 0.0
-        self._timer_has_fired = False
-        self._marking: asyncio.Task[None] | None = None
-        """Records in the data directory that it was refused as a copy, or that its log has forked."""
 
         # What others may observe, mostly through ``api.py``.
-        self.route: Route | None = None
-        """The way to the leader, as of the last turn."""
-        self.route_watchers: list[Callable[[Route | None, Route | None], None]] = []
-        """Called with the old and the new route."""
         self.applied_watchers: list[Callable[[], None]] = []
         self.install_watchers: list[Callable[[bool], None]] = []
         self.times = EntryTimes()
         self.read_waits = Histogram(WAIT_SECONDS)
-        self.leader_changes = self.failovers = 0
-        self._last_leader_ballot = NO_BALLOT
-        self.disk_full = False
         self.rebuilds = 0
         """Times that the state of this server was found to be wrong."""
 
@@ -148,21 +133,21 @@ class ReplicaLoop:
 
         ``has_new_code``: the code of the state machine has changed, so peers must not fetch older entries from here.
         """
-        if has_new_code:
-            self.replica.compact_all()
+        if has_new_code and not self.replica.node.log.waits_for_state:
+            self.replica.log_samples.keep()
+            self.replica.snapshot_policy.compact_all()
         await asyncio.to_thread(self._restore)
         self.snapshots.resume()
         effects = self.replica.turn(self.clock.read_us())
-        decided, effects.decided = effects.decided, []
-        for first in range(0, len(decided), REPLAY_SLOTS):
-            self._apply(Effects(decided=decided[first : first + REPLAY_SLOTS]))
+        for first in range(0, len(effects.decided), REPLAY_SLOTS):
+            self._apply(Effects(decided=effects.decided[first : first + REPLAY_SLOTS]))
             await asyncio.sleep(0)
         self._perform(effects)
-        self.ticker.ticked_at = self.clock.now()
-        self._roster.update_network()
-        self._roster.meet(self._initial.me)  # it may be the only initial member
+        self.ticker.start()
+        self.roster.update_network()
+        self.roster.meet(self._initial.me)  # it may be the only initial member
         self.is_running = True
-        self.file_watch.start()
+        self.file_watch.start(self.file_check_s)
         await self.network.start()
         self.ask_turn()
 
@@ -201,21 +186,17 @@ class ReplicaLoop:
         async with AsyncExitStack() as steps:  # they run from the last to the first, also after an error
             steps.callback(self.failed.cancel)
             steps.push_async_callback(in_thread, self.writer.close)
-            steps.push_async_callback(self._leave_peers)
+            steps.push_async_callback(self.file_watch.finish_marking)
+            steps.push_async_callback(self.network.close)
             steps.callback(self.snapshots.close)
             steps.push_async_callback(self._files.close)
             await self.file_watch.stop()
-
-    async def _leave_peers(self) -> None:
-        await self.network.close()
-        if self._marking is not None:
-            await self._marking
 
     def on_failed(self, error: BaseException) -> None:
         """Stops the replica, and sets the error on ``failed``."""
         self._halt()
         if isinstance(error, LogForked):
-            self._record_refusal_once(str(error))
+            self.file_watch.mark_refused_once(str(error))
         if not self.failed.done():
             self.failed.set_exception(error)
             # Marks the exception as retrieved, or asyncio would warn if nothing awaits the future.
@@ -223,9 +204,7 @@ class ReplicaLoop:
 
     def _halt(self) -> None:
         self.is_running = False
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self.ticker.cancel_timer()
 
     # ---- the turn --------------------------------------------------------------------------------------------
 
@@ -255,10 +234,8 @@ class ReplicaLoop:
             if self.held_batch and not self.snapshots.saving:
                 replica.durable(self.held_batch)
                 self.held_batch = 0
-            if ticker.now >= self._polls_all_at:
-                self._polls_all_at = math.inf
-                if node.reads.unconfirmed == self._unconfirmed:
-                    node.poll_all()
+            if ticker.now >= ticker.polls_all_at:
+                ticker.widen_poll()
 
             # 3. The replica turns all inputs into effects. It requests one read index for all reads so far (rule 8).
             effects = replica.turn(self.clock.read_us() if node.acceptor.holds.need_clock else None)
@@ -268,24 +245,25 @@ class ReplicaLoop:
             self._perform(effects)
 
             # 5. The state machine executes the decided entries. Sessions and reads get their answers.
-            if effects.decided or replica.granted:
+            if effects.decided or replica.reads.granted:
                 self._apply(effects)
             if effects.decided:
-                self._roster.update_network()
+                self.roster.update_network()
 
             # 6. Nothing was due in the remaining ticks, so their work comes last. After a vote it waits for the next
             # turn or the timer, because the storage thread needs the interpreter lock now.
             if ticker.passed and not effects.sync:
                 self._tick()
-            self._set_timer(has_ticked=ticks > 0 and not ticker.passed)
+            ticker.set_timer(replica, has_ticked=ticks > 0 and not ticker.passed)
         except Exception as error:
             self.on_failed(error)
             return
         if replica.needs_turn:
             self.ask_turn()
         route = node.route
-        if route is not self.route:
-            self._change_route(route)
+        if route is not self.roster.route:
+            self._stop_if_forked()
+            self.roster.change_route(route)
 
     def _perform(self, effects: Effects) -> None:
         """Hands the messages to the network, the writes to the log, and the snapshot tasks to the keeper."""
@@ -303,10 +281,9 @@ class ReplicaLoop:
 
     def _apply(self, effects: Effects) -> None:
         """Applies the decided entries, serves the reads that waited for them, and notifies the watchers."""
-        times = self.times
-        times.applied_at, times.is_applying = self.ticker.now, True
+        self.times.begin_applying(self.ticker.now)
         self.replica.apply(effects)
-        times.is_applying = False
+        self.times.end_applying()
         if effects.decided:
             for applied in self.applied_watchers:
                 applied()
@@ -315,16 +292,16 @@ class ReplicaLoop:
         replica, node = self.replica, self.replica.node
         rtts_ms = self.network.rtts_ms()
         if rtts_ms or node.rtts.farthest_ticks:
-            self._roster.fit_time_outs(rtts_ms)
-        replica.tick(self.ticker.take())
+            self.roster.fit_time_outs(rtts_ms)
+        replica.tick(self.ticker.take(), self.file_watch.is_log_waiting)
         if node.removed:
             raise RefusedByCluster(
                 "this server was removed from the cluster, which no longer accepts its data directory. After "
                 "`paxos-rsm member replace`, just start it again. Otherwise add it as a new member and start it with "
                 "an empty data directory"
             )
-        differences, replica.differences = replica.differences, []
-        for difference in differences:
+        while replica.differences:
+            difference = replica.differences.pop(0)
             self._report_difference(difference)
             self.rebuilds += difference.verdict is StateVerdict.MINORITY
             if self.rebuilds > REBUILDS_MAX:
@@ -344,46 +321,10 @@ class ReplicaLoop:
         is_over = difference.verdict is StateVerdict.EQUAL
         log.log(logging.INFO if is_over else logging.ERROR, "%s", describe_difference(difference, names))
 
-    def _change_route(self, route: Route | None) -> None:
-        before, self.route = self.route, route
-        self._stop_if_forked()
-        if route is not None and (before is None or before.leader != route.leader):
-            self.leader_changes += 1
-            self.failovers += self._last_leader_ballot > self.replica.node.acceptor.holds.given_up
-        if route is not None:
-            self._last_leader_ballot = route.ballot
-        for changed in self.route_watchers:
-            changed(before, route)
-
-    # ---- the timer -------------------------------------------------------------------------------------------
-
-    def _set_timer(self, *, has_ticked: bool) -> None:
-        """Sets the one timer to the next tick with work, or to the time at which all members are polled."""
-        replica, reads, ticker = self.replica, self.replica.node.reads, self.ticker
-        if has_ticked:
-            ticker.idle = replica.idle_ticks
-        elif ticker.idle > ticker.passed + 1 and replica.idle_ticks == 1:
-            ticker.idle = ticker.passed + 1
-        if reads.polls and self._polls_all_at == math.inf and reads.unconfirmed:
-            self._unconfirmed = reads.unconfirmed
-            self._polls_all_at = ticker.now + replica.settings.confirm_delay_s
-        due = min(ticker.ticked_at + ticker.idle * self.clock.tick, self._polls_all_at)
-        # A timer may fire slightly before its time, and must then be set to the same time again.
-        if due != self._timer_at or self._timer_has_fired:
-            if self._timer is not None:
-                self._timer.cancel()
-            self._timer = self._loop.call_at(due, self._wake)
-            self._timer_at, self._timer_has_fired = due, False
-
     def _wake(self) -> None:
         """Called by the timer. The event loop runs timers after sockets, so all input has been read."""
-        self._timer_has_fired = True
         if not self._turn_due:
             self._turn()
-
-    def late_s(self) -> float:
-        """Returns by how many seconds the event loop is late for its timer. Any thread may call this."""
-        return self._loop.time() - self._timer_at if self._timer is not None else 0.0
 
     # ---- inputs of the network and the storage thread --------------------------------------------------------
 
@@ -404,7 +345,7 @@ class ReplicaLoop:
     def _answer(self, needs_turn: bool) -> bool:
         """Sends the messages and serves the reads that an input has released. Returns whether a turn must follow."""
         replica = self.replica
-        if replica.granted and not needs_turn:
+        if replica.reads.granted and not needs_turn:
             self._apply(NOTHING)
             needs_turn = replica.needs_turn  # for what the callers of the reads do next
         if replica.released:
@@ -448,17 +389,8 @@ class ReplicaLoop:
         self._from_thread(self._set_storage_full, is_full)
 
     def _set_storage_full(self, is_full: bool) -> None:
-        """Logs that the log has started or stopped waiting for the disk. A leader resigns while it waits."""
-        was_full, self.disk_full = self.disk_full, is_full and not self.directory.log.blocked_by
+        """Notes that the log has started or stopped waiting for the disk. A leader resigns while it waits."""
         self.file_watch.log_waits(is_full)
-        self.replica.log_waits = is_full
-        if was_full and not is_full:
-            log.info("there is disk space for the log again; this server votes as before")
-        if self.disk_full:
-            log.error(
-                "no space left for the log: this server neither votes nor leads until you free some space on its "
-                f"disk. It then continues automatically. On a small disk, restart it with {SMALL_DISK}"
-            )
         if is_full and self.is_running:
             self.replica.node.resign()
             self.ask_turn()
@@ -471,7 +403,7 @@ class ReplicaLoop:
             self._initial.cluster_id,
             self._initial.me,
             identity.boot_count,
-            self.replica.durable_promise,
+            self.replica.barrier.durable_promise,
             formed,
             process=identity.boots[-1].process,
             joining=identity.joined and not formed,
@@ -489,7 +421,7 @@ class ReplicaLoop:
         self._feed(self._peer_up, member)
 
     def _peer_up(self, member: Member) -> None:
-        self._roster.meet(member)
+        self.roster.meet(member)
         self.replica.peer_up(member.incarnation)
 
     def on_peer_alive(self, node: NodeId) -> None:
@@ -505,7 +437,7 @@ class ReplicaLoop:
         if refusal.fatal:
             self.on_failed(RefusedByCluster(refusal.message))
         if refusal.reason is RefusalReason.ROLLED_BACK:
-            self._record_refusal_once(refusal.message)
+            self.file_watch.mark_refused_once(refusal.message)
         self._stop_if_forked()
 
     def _stop_if_forked(self) -> None:
@@ -513,17 +445,6 @@ class ReplicaLoop:
         forked = self.network.forked_members()
         if forked and (error := fork_against(self.replica.node, forked)):
             self.on_failed(error)
-
-    def _record_refusal_once(self, why: str) -> None:
-        """Starts to record in the data directory that no server may use it again."""
-        if self._marking is None:
-            self._marking = self._loop.create_task(self._mark_refused(why))
-
-    async def _mark_refused(self, why: str) -> None:
-        try:
-            await asyncio.to_thread(self.directory.mark_refused, why)
-        except StorageError as error:
-            log.error("%s. Do not start a server on this directory again", error)
 
     # ---- inputs of the clients -------------------------------------------------------------------------------
 
@@ -538,7 +459,7 @@ class ReplicaLoop:
     def when_readable(self, done: ReadDone, *, serializable: bool = False) -> None:
         """Calls ``done`` once the state is new enough for a read. See ``ReplicaHandle.when_readable``."""
         replica = self.replica
-        if serializable and replica.has_caught_up:
+        if serializable and replica.reads.has_caught_up:
             if self._turn_due:
                 self._loop.call_soon(done, replica.machine.applied_slot)
             else:
@@ -546,8 +467,8 @@ class ReplicaLoop:
             return
         if not self._is_timing_reads:  # one measurement covers all reads of a turn
             self._is_timing_reads = True
-            replica.read(partial(self._time_reads, self._loop.time()))
-        replica.read(done)
+            replica.reads.add(partial(self._time_reads, self._loop.time()))
+        replica.reads.add(done)
         self.ask_turn()
 
     def _time_reads(self, asked_at: float, applied: Slot | None) -> None:
@@ -563,7 +484,7 @@ class ReplicaLoop:
         if not begins:
             for applied in self.applied_watchers:
                 applied()
-            self._roster.update_network()
+            self.roster.update_network()
 
     def report(self, event: str, detail: SnapshotInfo | Exception | None = None) -> None:
         if isinstance(detail, Exception):

@@ -2,13 +2,13 @@
 
 import logging
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 
 from paxos_rsm.core.paxos.membership import Configuration, Member
 from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.quorum import QuorumSizes
-from paxos_rsm.core.paxos.types import NodeId
+from paxos_rsm.core.paxos.types import NO_BALLOT, Ballot, NodeId, Route
 from paxos_rsm.core.replica.surroundings import Peers
 from paxos_rsm.core.transport.handshake import how_to_replace
 from paxos_rsm.errors import RefusedByCluster
@@ -29,7 +29,7 @@ class InitialCluster:
 
 @mutable
 class Roster:
-    """Passes the founding members to the node, and each later configuration to the network."""
+    """Passes the founding members to the node, and each later configuration to the network. Tracks the leader."""
 
     _node: Node
     _peers: Peers
@@ -38,6 +38,13 @@ class Roster:
     _founders: dict[int, Member] = field(default_factory=dict)
     _configuration: Configuration | None = None
     """The members that the network was given last."""
+    route: Route | None = None
+    """The way to the leader, as of the last turn."""
+    route_watchers: list[Callable[[Route | None, Route | None], None]] = field(default_factory=list)
+    """Called with the old and the new route."""
+    leader_changes: int = 0
+    failovers: int = 0
+    _last_leader_ballot: Ballot = NO_BALLOT
 
     def meet(self, member: Member) -> None:
         """Notes a connected member. Forms the cluster once all founders are known: slot 1 names them (rule 9)."""
@@ -49,6 +56,16 @@ class Roster:
             sizes = QuorumSizes.flexible(count, phase2) if phase2 else QuorumSizes.majority(count)
             members = tuple(founders[member_id] for member_id in sorted(founders))
             self._node.set_genesis(Configuration(initial.cluster_id, members, sizes))
+
+    def change_route(self, route: Route | None) -> None:
+        before, self.route = self.route, route
+        if route is not None and (before is None or before.leader != route.leader):
+            self.leader_changes += 1
+            self.failovers += self._last_leader_ballot > self._node.acceptor.holds.given_up
+        if route is not None:
+            self._last_leader_ballot = route.ballot
+        for changed in self.route_watchers:
+            changed(before, route)
 
     def update_network(self) -> None:
         """Passes changed members to the network.

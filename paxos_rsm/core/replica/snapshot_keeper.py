@@ -100,7 +100,7 @@ class SnapshotKeeper:
             return
         size = next(info.bytes for info in self._store.infos() if info.slot == slot)
         self._replica.machine.restore(self._store.read(slot, was_checked=True)[1])
-        self._replica.transfer.newest, self._replica.snapshot_bytes = slot, size
+        self._replica.snapshot_policy.restored(slot, size)
 
     def resume(self) -> None:
         fetched = self._store.partial()
@@ -110,7 +110,7 @@ class SnapshotKeeper:
 
     def tick(self) -> None:
         """Takes a snapshot if one is due. Called at most once per tick."""
-        if self._replica.node.ticks.now >= self._retry_at and self._replica.snapshot_is_due:
+        if self._replica.node.ticks.now >= self._retry_at and self._replica.snapshot_policy.is_due:
             self.take()
 
     def take(self, done: Callable[[Outcome], None] = lambda outcome: None) -> None:
@@ -128,7 +128,7 @@ class SnapshotKeeper:
         """Writes a snapshot piece by piece, and reports the outcome to all who wait for it."""
         replica = self._replica
         outcome: Outcome = None
-        base, slices = replica.begin_snapshot()
+        base, slices = replica.snapshot_policy.begin()
         pieces = self._host.cut(slices)
         meta = SnapshotMeta(self._cluster_id, base.slot, base.changed_in, base.configuration)
         try:
@@ -146,7 +146,7 @@ class SnapshotKeeper:
             # If the state was found to be wrong meanwhile, the snapshot is wrong, too.
             if not self.installing:
                 outcome = info
-                replica.snapshot_taken(info.slot, info.bytes)
+                replica.snapshot_policy.taken(info.slot, info.bytes)
                 self._host.report("took a snapshot", info)
         self.taking = False
         until_taken, self._until_taken = self._until_taken, []
@@ -177,7 +177,7 @@ class SnapshotKeeper:
             lost_slot = min(replica.transfer.newest, replica.node.log.released_through)
             self._needed_slot = max(self._needed_slot, lost_slot)
             self._retry_at = 0
-            replica.snapshot_lost(newest)
+            replica.snapshot_policy.lost(newest)
         if self._can_save() and replica.node.ticks.now >= self._retry_at:
             self.saving += 1
             outcome = await _Pause(self.take)
@@ -320,7 +320,7 @@ class SnapshotKeeper:
             self._replica.transfer.damaged()
         else:
             # A leader has not installed the snapshot, but it is on disk, where it may have replaced an older one.
-            self._replica.transfer.newest = max(self._replica.transfer.newest, info.slot)
+            self._replica.transfer.offer(info.slot)
         self._replica.transfer.finished()
 
     def _finish_fetch(self, task: FinishFetch) -> SnapshotInfo:

@@ -1,7 +1,11 @@
-"""Converts the time of a server into the ticks of its node."""
+"""Converts the time of a server into the ticks of its node, and wakes its loop when work is due."""
+
+import math
+from collections.abc import Callable
+from typing import Any
 
 from paxos_rsm.core.paxos.node import Node
-from paxos_rsm.core.replica.replica import TICKS_AT_ONCE_MAX
+from paxos_rsm.core.replica.replica import TICKS_AT_ONCE_MAX, Replica
 from paxos_rsm.core.replica.surroundings import Clock
 
 PAUSE_TICKS_MIN = 12
@@ -14,9 +18,12 @@ NO_AGE_MS = (1 << 32) - 1
 class Ticker:
     """Counts the ticks that pass. The node learns of a tick before the next input, but its work may follow later."""
 
-    def __init__(self, node: Node, clock: Clock) -> None:
+    def __init__(
+        self, node: Node, clock: Clock, call_at: Callable[..., Any], wake: Callable[[], None]
+    ) -> None:
         self._node = node
         self._clock = clock
+        self._call_at, self._wake = call_at, wake
         self.now = 0.0
         """Time of the last input."""
         self.ticked_at = self._noticed_at = clock.now()
@@ -27,6 +34,16 @@ class Ticker:
         """Ticks that the timer waits for: nothing is due before the last of them."""
         self._paused_s = 0.0
         self._resumed_at = 0.0
+        self._unconfirmed = 0
+        """A poll for reads that only some members were asked to confirm (``Reads.unconfirmed``)."""
+        self.polls_all_at = math.inf
+        """When all members are asked to confirm that poll, if it is still in progress."""
+        self._timer: Any = None
+        self._timer_at = 0.0
+        self._timer_has_fired = False
+
+    def start(self) -> None:
+        self.ticked_at = self._clock.now()
 
     def catch_up(self) -> None:
         """Tells the node how many ticks have passed, and notes whether the process was paused.
@@ -56,6 +73,42 @@ class Ticker:
         ticks, self.passed = self.passed, 0
         self.ticked_at += ticks * self._clock.tick
         return ticks
+
+    def set_timer(self, replica: Replica, *, has_ticked: bool) -> None:
+        """Sets the one timer to the next tick with work, or to the time at which all members are polled."""
+        reads = self._node.reads
+        if has_ticked:
+            self.idle = replica.idle_ticks
+        elif self.idle > self.passed + 1 and replica.idle_ticks == 1:
+            self.idle = self.passed + 1
+        if reads.polls and self.polls_all_at == math.inf and reads.unconfirmed:
+            self._unconfirmed = reads.unconfirmed
+            self.polls_all_at = self.now + replica.settings.confirm_delay_s
+        due = min(self.ticked_at + self.idle * self._clock.tick, self.polls_all_at)
+        # A timer may fire slightly before its time, and must then be set to the same time again.
+        if due != self._timer_at or self._timer_has_fired:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = self._call_at(due, self._fire)
+            self._timer_at, self._timer_has_fired = due, False
+
+    def _fire(self) -> None:
+        self._timer_has_fired = True
+        self._wake()
+
+    def cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def widen_poll(self) -> None:
+        self.polls_all_at = math.inf
+        if self._node.reads.unconfirmed == self._unconfirmed:
+            self._node.poll_all()
+
+    def late_s(self) -> float:
+        """Returns by how many seconds the event loop is late for its timer. Any thread may call this."""
+        return self._clock.now() - self._timer_at if self._timer is not None else 0.0
 
     def leader_age_ms(self) -> int:
         """Returns the milliseconds since the leader's last message, or NO_AGE_MS. A recent pause counts, too.

@@ -15,15 +15,17 @@ these messages, because it measures the timers by the log alone.
 """
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, TypeAlias
+from dataclasses import field
+from typing import TypeAlias
 
 from paxos_rsm.core.paxos.messages import Envelope, TimerReply, TimerRequest
+from paxos_rsm.core.paxos.node import Node
 from paxos_rsm.core.paxos.types import Ballot, NodeId, Slot
+from paxos_rsm.core.replica.pending_reads import PendingReads
 from paxos_rsm.core.replica.surroundings import Peers
-from paxos_rsm.util.structs import record
-
-if TYPE_CHECKING:
-    from paxos_rsm.core.replica.replica import Replica
+from paxos_rsm.core.replica.timers import Timers
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.util.structs import mutable, record
 
 TimersAnswered: TypeAlias = Callable[[Sequence[int] | None], None]
 """Called with the remaining milliseconds of each timer, once this server's state is as new as the request. A timer with
@@ -37,15 +39,19 @@ class _SentTimerRequest:
     done: TimersAnswered
 
 
+@mutable
 class TimerRequests:
     """Sends this server's timer requests to the leader, and answers those of other servers."""
 
-    def __init__(self, replica: "Replica", peers: Peers) -> None:
-        self._replica = replica
-        self._peers = peers
-        self._asked: dict[int, _SentTimerRequest] = {}
-        """Requests to the leader, by number."""
-        self._next_id = 0
+    _node: Node
+    _machine: SessionMachine
+    _timers: Timers
+    _reads: PendingReads
+    _peers: Peers
+    _send: Callable[[Envelope], None]
+    _asked: dict[int, _SentTimerRequest] = field(default_factory=dict)
+    """Requests to the leader, by number."""
+    _next_id: int = 0
 
     def are_known(self) -> bool:
         return self._peers.all_know(TimerRequest)
@@ -56,24 +62,23 @@ class TimerRequests:
 
     def ask(self, timers: Sequence[int], done: TimersAnswered, *, restarts: bool, hops: int = 0) -> None:
         """Asks the leader for the remaining time of timers, after restarting them if ``restarts``."""
-        route = self._replica.node.route
+        route = self._node.route
         if route is None or not self.are_known():
             done(None)
             return
-        if route.leader == self._replica.node.me:
+        if route.leader == self._node.me:
             self._serve(timers, restarts, lambda _, remaining_ms: done(remaining_ms))
         else:
             # Starts at random, so that an answer to the process before a restart is not taken for a later one.
-            self._next_id = self._next_id + 1 if self._next_id else self._replica.node.draw_nonce()
-            self._asked[self._next_id] = _SentTimerRequest(route.ballot, self._replica.node.ticks.now, done)
+            self._next_id = self._next_id + 1 if self._next_id else self._node.draw_nonce()
+            self._asked[self._next_id] = _SentTimerRequest(route.ballot, self._node.ticks.now, done)
             message = TimerRequest(self._next_id, tuple(timers), restarts, hops)
-            self._replica.send(Envelope(route.next_hop, message))
+            self._send(Envelope(route.next_hop, message))
 
-    def tick(self) -> None:
+    def tick(self, resend_ticks: int) -> None:
         """Fails the requests that have timed out, or that were sent to a former leader."""
         if self._asked:
-            node = self._replica.node
-            leader, overdue_tick = node.leader, node.ticks.now - self._replica.resend_ticks
+            leader, overdue_tick = self._node.leader, self._node.ticks.now - resend_ticks
             ballot = None if leader is None else leader[1]
             failed = [
                 n for n, sent in self._asked.items() if sent.ballot != ballot or sent.asked_at <= overdue_tick
@@ -86,12 +91,12 @@ class TimerRequests:
 
         def answer(slot: Slot, remaining_ms: Sequence[int] | None) -> None:
             reply = TimerReply(message.request_id, slot, tuple(remaining_ms or ()))
-            self._replica.send(Envelope(sender, reply))
+            self._send(Envelope(sender, reply))
 
         def relay(remaining_ms: Sequence[int] | None) -> None:
-            answer(0 if remaining_ms is None else self._replica.machine.applied_slot, remaining_ms)
+            answer(0 if remaining_ms is None else self._machine.applied_slot, remaining_ms)
 
-        if self._replica.node.proposer.leading and self.are_known():
+        if self._node.proposer.leading and self.are_known():
             self._serve(message.timers, message.restarts, answer)
         elif message.hops == 0:
             self.ask(message.timers, relay, restarts=message.restarts, hops=1)
@@ -105,10 +110,9 @@ class TimerRequests:
 
         The answer is the applied slot and the remaining times, or ``(0, None)`` if this server no longer leads.
         """
-        replica = self._replica
-        proposer, local_timers = replica.node.proposer, replica.timers
+        proposer = self._node.proposer
         ballot = proposer.ballot
-        restarted = [local_timers.restart(timer, ballot) for timer in timers] if restarts else None
+        restarted = [self._timers.restart(timer, ballot) for timer in timers] if restarts else None
 
         def confirmed(applied: Slot | None) -> None:
             # Another leader may have confirmed the read, if this one has lost the leadership meanwhile.
@@ -117,9 +121,9 @@ class TimerRequests:
             elif restarted is not None:
                 answer(applied, restarted)
             else:
-                answer(applied, [local_timers.remaining_ms(timer, replica.machine) for timer in timers])
+                answer(applied, [self._timers.remaining_ms(timer, self._machine) for timer in timers])
 
-        replica.read(confirmed)
+        self._reads.add(confirmed)
 
     def answered(self, message: TimerReply) -> None:
         """Handles the leader's reply. The caller gets it once this server has applied the slot in the reply."""
@@ -127,6 +131,6 @@ class TimerRequests:
         if asked is None:
             return
         if message.index:
-            self._replica.granted.append((message.index, [lambda _slot: asked.done(message.remaining_ms)]))
+            self._reads.add_granted(message.index, lambda _slot: asked.done(message.remaining_ms))
         else:
             asked.done(None)

@@ -76,6 +76,12 @@ class DropSnapshots:
 SnapshotTask: TypeAlias = ReadPart | WritePart | FinishFetch | DropSnapshots
 
 
+@record
+class _SentPart:
+    slot: Slot
+    tick: int
+
+
 @mutable
 class _Fetch:
     """The progress of fetching one snapshot. Invariant: ``written <= received <= asked``, all offsets in the file."""
@@ -127,14 +133,14 @@ class Transfer:
         self._partial: tuple[Slot, int, int] | None = None
         """Slot, size and written bytes of an unfinished fetch."""
         # sending
-        self._requests: dict[NodeId, deque[tuple[Slot, int]]] = {}
+        self._requests: dict[NodeId, deque[ReadPart]] = {}
         self._budget = 0
         self.newest: Slot = 0
         """Slot of the newest durable snapshot on this server; 0 if there is none."""
         self.wanted_from: Slot = 0
         """The last request of a peer for a snapshot that does not exist yet: of this slot or a later one."""
-        self._sent: dict[NodeId, tuple[Slot, int]] = {}
-        """By peer: the slot of the snapshot that it last got a part of, and the tick at which it did."""
+        self._sent: dict[NodeId, _SentPart] = {}
+        """The last part that each peer got."""
 
         self._messages: list[Envelope] = []
         self._tasks: list[SnapshotTask] = []
@@ -142,10 +148,7 @@ class Transfer:
     def take(self) -> tuple[list[Envelope], list[SnapshotTask]]:
         """Returns the messages to send and the tasks to perform, once."""
         messages, tasks = self._messages, self._tasks
-        if messages:
-            self._messages = []
-        if tasks:
-            self._tasks = []
+        self._messages, self._tasks = [], []
         return messages, tasks
 
     @property
@@ -177,7 +180,7 @@ class Transfer:
         budget_max = max(self._rate, WINDOW_PARTS * self._part_bytes)
         self._budget = min(self._budget + ticks * self._rate, budget_max)
         self._serve()
-        for node in [n for n, (_, sent_at) in self._sent.items() if now - sent_at > 20 * self._timeout_ticks]:
+        for node in [n for n, sent in self._sent.items() if now - sent.tick > 20 * self._timeout_ticks]:
             del self._sent[node]
 
     @property
@@ -335,7 +338,13 @@ class Transfer:
     def sending(self) -> bool:
         """Whether a peer has recently requested a part of a snapshot."""
         since = self.ticks.now - 2 * self._timeout_ticks
-        return bool(self._requests) or any(at > since for _, at in self._sent.values())
+        return bool(self._requests) or any(sent.tick > since for sent in self._sent.values())
+
+    def offer(self, durable_slot: Slot) -> None:
+        self.newest = max(self.newest, durable_slot)
+
+    def fall_back_to(self, older_slot: Slot) -> None:
+        self.newest = older_slot
 
     def asked(self, sender: NodeId, message: FetchSnapshot) -> None:
         """Handles a peer's request for a part."""
@@ -346,9 +355,9 @@ class Transfer:
             # The peer repeats its request, and by then there may be such a snapshot.
             self.wanted_from = slot
             return
-        requests = self._requests.setdefault(sender, deque())
-        if len(requests) < PEER_REQUESTS_MAX and (slot, message.offset) not in requests:
-            requests.append((slot, message.offset))
+        requests, part = self._requests.setdefault(sender, deque()), ReadPart(sender, slot, message.offset)
+        if len(requests) < PEER_REQUESTS_MAX and part not in requests:
+            requests.append(part)
             self._serve()
 
     def _serve(self) -> None:
@@ -356,12 +365,12 @@ class Transfer:
         while self._budget > 0 and self._requests:
             to = next(iter(self._requests))
             requests = self._requests.pop(to)
-            slot, offset = requests.popleft()
+            part = requests.popleft()
             if requests:
                 self._requests[to] = requests
             self._budget -= self._part_bytes
-            self._sent[to] = slot, self.ticks.now
-            self._tasks.append(ReadPart(to, slot, offset))
+            self._sent[to] = _SentPart(part.slot, self.ticks.now)
+            self._tasks.append(part)
 
     def send_part(self, to: NodeId, slot: Slot, size: int, offset: int, data: bytes) -> None:
         """Sends a part that was read. It is empty if there is no such snapshot any more."""
@@ -369,7 +378,7 @@ class Transfer:
 
     def keep_above(self) -> Slot | None:
         """Returns the lowest slot of the snapshots recently sent to peers, which need the log after it next."""
-        return min((slot for slot, _ in self._sent.values()), default=None)
+        return min((sent.slot for sent in self._sent.values()), default=None)
 
     def _send(self, to: NodeId, message: FetchSnapshot | SnapshotChunk) -> None:
         self._messages.append(Envelope(to, message))

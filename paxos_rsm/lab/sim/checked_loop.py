@@ -99,8 +99,9 @@ class CheckedLoop(ReplicaLoop):
         net = cast("Transport", peers)
         super().__init__(directory, node, machine, initial, settings, lambda _: net, lambda _: writer, clock)
         self.work_on_files, self.cut = self._work_on_files, self._cut
-        self.file_watch.interval_s = FILE_CHECK_S
-        self.files_lost = directory.on_lost = self._expect_lost
+        self.file_check_s = FILE_CHECK_S
+        self.files_lost = self._expect_lost
+        directory.report_to(self._expect_lost, directory.on_repaired)
 
     def on_failed(self, error: BaseException) -> None:
         super().on_failed(error)

@@ -78,7 +78,7 @@ class SlowRequests:
         """Explains the unary calls of a server, and the frames of sessions."""
         from_s = self._threshold_s if self.tracing is None else 0.0
         clients.on_ended, clients.report_from_s = self._ended, from_s
-        self._replica.frames.slow_s = from_s
+        self._replica.frames.report_slow_from(from_s)
 
     def latest(self) -> list[admin_pb2.SlowRequest]:
         """Returns the latest slow requests, the newest first."""

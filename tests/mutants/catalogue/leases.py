@@ -91,8 +91,8 @@ LEASES = (
     Mutant(
         name="renewal-without-a-poll",
         at="core.replica.timer_requests:TimerRequests._serve",
-        old="replica.read(confirmed)",
-        new="confirmed(replica.machine.applied_slot)",
+        old="self._reads.add(confirmed)",
+        new="confirmed(self._machine.applied_slot)",
         rule="a renewed lease lives",
         why="a leader that was replaced acknowledges the renewal of a lease that has expired",
         tests=(

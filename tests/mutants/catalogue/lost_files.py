@@ -62,7 +62,7 @@ LOST_FILES = (
     _Mutant(
         name="deleted-snapshot-not-replaced",
         at="core.replica.snapshot_keeper:SnapshotKeeper._check_files",
-        old="replica.snapshot_lost(newest)",
+        old="replica.snapshot_policy.lost(newest)",
         new="pass",
         why="the compacted slots are only in memory",
     ),

@@ -61,38 +61,44 @@ PROMISES = (
     ),
     Mutant(
         name="reply-before-the-write",
-        at="core.replica.replica:Replica.turn",
+        at="core.replica.durability:DurabilityBarrier.hold",
         old="self._must_be_durable,",
         new="0,",
-        also=(Edit("core.replica.replica:Replica.turn", "self._must_be_durable <= self._durable", "True"),),
+        also=(
+            Edit(
+                "core.replica.durability:DurabilityBarrier.hold",
+                "self._must_be_durable <= self.durable_batch",
+                "True",
+            ),
+        ),
         rule="rule 4",
         why="messages that must wait for a write are sent at once",
     ),
     Mutant(
         name="reply-one-batch-early",
-        at="core.replica.replica:Replica.turn",
-        old="self._must_be_durable, self.ticks.now",
-        new="self._must_be_durable - 1, self.ticks.now",
+        at="core.replica.durability:DurabilityBarrier.hold",
+        old="self._must_be_durable, now",
+        new="self._must_be_durable - 1, now",
         rule="rule 4",
         why="off by one: a reply waits for the previous batch instead of its own",
     ),
     Mutant(
         name="leader-counts-its-vote-before-durable",
         at="core.replica.replica:Replica.turn",
-        old="if ready.messages_after_writes:",
+        old="if ready.messages_after_writes and",
         new="""
             for own in [e for e in ready.messages_after_writes if e.to == node.me]:
                 ready.messages_after_writes.remove(own)
                 node.step(node.me, own.message)
                 self._wants_turn = True
-            if ready.messages_after_writes:
+            if ready.messages_after_writes and
         """,
         rule="rule 4",
         why="a server counts its own Promise and Accepted before they are on its disk",
     ),
     Mutant(
         name="vote-not-synced",
-        at="core.replica.replica:Replica.turn",
+        at="core.replica.durability:DurabilityBarrier.add_batch",
         old="not _UNSYNCED.issuperset(map(type, ready.writes))",
         new="any(hasattr(w, 'ballot') and not hasattr(w, 'slot') for w in ready.writes)",
         rule="rule 4",

@@ -104,8 +104,8 @@ SESSIONS = (
     Mutant(
         name="resumed-from-a-stale-state",
         at="core.replica.replica:Replica.attach",
-        old="self.read(lambda applied: self._resumed(handle, applied))",
-        new="self._resumed(handle, self.machine.applied_slot)",
+        old="self.reads.add(lambda applied: self.local.finish_resume(handle, applied, self.machine))",
+        new="self.local.finish_resume(handle, self.machine.applied_slot, self.machine)",
         rule="rule 11",
         why="a client is told that its session has expired, because the server does not know the session yet",
     ),
@@ -158,8 +158,8 @@ SESSIONS = (
     Mutant(
         name="backlog-counts-as-silence",
         at="core.replica.expiry:Expiry.tick",
-        old="now - lag_ticks - since",
-        new="now - since",
+        old="now - lag_ticks - last.tick",
+        new="now - last.tick",
         rule="a connected client keeps its session",
         why="a session expires while its signs of life wait in the leader's queue",
         tests=(

@@ -5,9 +5,9 @@ from tests.mutants.mutant import Mutant
 SNAPSHOTS = (
     Mutant(
         name="log-compacted-beyond-the-snapshot",
-        at="core.replica.replica:Replica.snapshot_taken",
+        at="core.replica.snapshot_policy:SnapshotPolicy.taken",
         old="self._compact_through(slot)",
-        new="self.node.log.released_through",
+        new="self._node.log.released_through",
         rule="rule 7",
         why="compaction removes slots that were applied after the snapshot was begun, so the snapshot lacks them",
     ),

@@ -64,7 +64,7 @@ async def start_cluster(request, make_machine, monkeypatch):
         replica = cluster["n1"]._server._replica_loop.replica
         await until(lambda: replica.node.may_lead)
         replica.node.start_election()  # instead of waiting for its time-out
-        await until(lambda: replica.has_caught_up)
+        await until(lambda: replica.reads.has_caught_up)
         return cluster["n1"]._server
 
     async with AsyncExitStack() as stack:

@@ -125,7 +125,7 @@ def test_nothing_is_applied_and_no_read_is_served_while_the_state_is_replaced():
     # While the snapshot is being written, a read waits and no slot is applied.
     replica.node.wait_for_state(True)
     answered = []
-    replica.read(answered.append)
+    replica.reads.add(answered.append)
     servers.turn(late)
     servers.run(3)
     assert answered == []
@@ -148,7 +148,7 @@ def test_a_snapshot_is_due_when_the_log_has_grown_and_not_again_at_once():
     servers.elect()
     client = servers.open(1)
     replica, seq = servers[1], 0
-    while not replica.snapshot_is_due:
+    while not replica.snapshot_policy.is_due:
         seq += 1
         client.submit(seq, bytes(100))
         servers.run()
@@ -156,7 +156,7 @@ def test_a_snapshot_is_due_when_the_log_has_grown_and_not_again_at_once():
 
     # The snapshot compacts the log.
     servers.servers[1].keeper.take()
-    assert not replica.snapshot_is_due
+    assert not replica.snapshot_policy.is_due
     assert replica.node.compacted_through > 0
     kept = sum(
         len(state.entry.data) for state in replica.node.log.slots.values() if hasattr(state.entry, "data")
@@ -167,12 +167,12 @@ def test_a_snapshot_is_due_when_the_log_has_grown_and_not_again_at_once():
     for more in range(seq + 1, 4 * seq):
         client.submit(more, bytes(100))
         servers.run()
-    assert replica.snapshot_is_due
+    assert replica.snapshot_policy.is_due
 
 
 def long_log(monkeypatch):
     """Returns a server with a log of about 40 slots that compacts two slots a turn."""
-    monkeypatch.setattr("paxos_rsm.core.replica.replica.COMPACT_SLOTS", 2)
+    monkeypatch.setattr("paxos_rsm.core.replica.snapshot_policy.COMPACT_SLOTS", 2)
     servers = Servers(1, snapshot_log_bytes=400)
     servers.elect()
     client = servers.open(1)
@@ -221,14 +221,14 @@ def test_a_large_state_is_written_when_the_log_has_a_quarter_of_its_size():
         client.submit(seq, bytes(100))
     servers.run()
     servers.servers[1].keeper.take()
-    size = servers[1].snapshot_bytes
+    size = servers[1].snapshot_policy.snapshot_bytes
     assert size > 5_000
 
-    while not servers[1].snapshot_is_due:
+    while not servers[1].snapshot_policy.is_due:
         seq += 1
         client.submit(seq, bytes(100))
         servers.run()
-    assert size // 4 <= servers[1].bytes_since_snapshot < size // 4 + 200
+    assert size // 4 <= servers[1].snapshot_policy.bytes_since_snapshot < size // 4 + 200
 
 
 def test_the_log_is_kept_for_a_silent_peer_only_if_all_that_it_lacks_fits():
@@ -259,7 +259,7 @@ def test_no_snapshot_is_due_while_one_is_sent_and_the_log_after_it_is_kept():
     for seq in range(1, 6):
         client.submit(seq, bytes(100))
         servers.run()
-    assert not replica.snapshot_is_due
+    assert not replica.snapshot_policy.is_due
 
     servers.servers[leader].keeper.take()
     assert replica.node.compacted_through <= newest
@@ -272,8 +272,8 @@ def test_a_peer_that_needs_a_newer_snapshot_makes_one_due():
     client = servers.open(leader)
     client.submit(1, b"x")
     servers.run()
-    assert not replica.snapshot_is_due
+    assert not replica.snapshot_policy.is_due
 
     replica.transfer.wanted_from = at_least
-    assert replica.snapshot_is_due
+    assert replica.snapshot_policy.is_due
     assert late

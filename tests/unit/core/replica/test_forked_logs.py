@@ -36,7 +36,8 @@ async def disks_of(stages, surplus, *, compacted=False):
             await put(stages[0], "lost", writes - written)
         if writes and compacted:
             await take_snapshot(stages[number].loop)
-            stages[number].loop.replica.compact_all()
+            stages[number].loop.replica.log_samples.keep()
+            stages[number].loop.replica.snapshot_policy.compact_all()
             await asyncio.sleep(0.5)
         disks[number], written = stages[number].host.files.clone(), writes
     return [(stage, disks[number]) for number, stage in enumerate(stages)]

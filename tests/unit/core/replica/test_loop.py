@@ -84,11 +84,11 @@ def test_an_event_loop_that_is_busy_knows_how_late_it_is(library, tmp_path):
     async def story():
         async with Server(Sandbox(tmp_path, ports).config()) as server:
             loop = server._replica_loop
-            await until(lambda: loop._timer is not None)
-            due_s = max(0, loop._timer_at - asyncio.get_running_loop().time())
+            await until(lambda: loop.ticker._timer is not None)
+            due_s = max(0, loop.ticker._timer_at - asyncio.get_running_loop().time())
             time.sleep(due_s + 0.03)  # noqa: ASYNC251 - keeps the loop busy; uvloop's clock counts whole milliseconds
-            assert loop.late_s() >= 0.02
-        assert loop.late_s() == 0
+            assert loop.ticker.late_s() >= 0.02
+        assert loop.ticker.late_s() == 0
 
     make_loop = pytest.importorskip(library, exc_type=ImportError).new_event_loop
     with PortHolder() as ports, asyncio.Runner(loop_factory=make_loop) as runner:
@@ -166,7 +166,7 @@ async def test_a_before_turn_callback_runs_once_even_after_the_stop(loop):
 
 
 async def test_a_serializable_read_waits_for_a_turn_only_if_one_is_due(loop):
-    await until(lambda: loop.replica.has_caught_up and not loop._turn_due)
+    await until(lambda: loop.replica.reads.has_caught_up and not loop._turn_due)
     order = []
     loop.when_readable(lambda _: order.append("no turn is due"), serializable=True)
     assert order == ["no turn is due"]
@@ -177,7 +177,7 @@ async def test_a_serializable_read_waits_for_a_turn_only_if_one_is_due(loop):
 
 
 async def test_a_serializable_read_needs_a_read_index_until_the_server_has_caught_up(stage):
-    stage.loop.replica.has_caught_up, served = False, []
+    stage.loop.replica.reads.has_caught_up, served = False, []
     stage.hold()
     stage.replica.when_readable(served.append, serializable=True)
     await settle()

@@ -45,7 +45,7 @@ def test_equal_states_give_no_verdict():
     servers.run(40)
     assert all(servers[n].comparison.standing.verdict is StateVerdict.EQUAL for n in servers.servers)
     assert not any(verdicts(servers).values())
-    assert not any(servers[number].divergent for number in servers.servers)
+    assert not any(servers[number].comparison.divergent for number in servers.servers)
 
 
 @pytest.mark.slow
@@ -72,7 +72,7 @@ def test_a_server_whose_state_went_wrong_takes_anothers():
         # The cluster has a leader, and the server gets a snapshot. No applied entry is undone.
         while servers[wrong].node.log.waits_for_state:
             for other in others:
-                if servers[other].snapshot_is_due:
+                if servers[other].snapshot_policy.is_due:
                     servers.servers[other].keeper.take()
             servers.run(8)
         load(servers, servers.elect(), 20)
@@ -80,7 +80,7 @@ def test_a_server_whose_state_went_wrong_takes_anothers():
         journals = [servers.journal(number) for number in servers.servers]
         assert journals[0] == journals[1] == journals[2]
         assert b"never said" not in journals[0]
-        assert not any(servers[number].divergent for number in servers.servers)
+        assert not any(servers[number].comparison.divergent for number in servers.servers)
         assert [each.verdict for each in servers[others[0]].differences][-1] is StateVerdict.EQUAL
 
 
@@ -91,7 +91,7 @@ def test_two_servers_that_differ_are_undecided_and_neither_rebuilds():
     servers.run(60)
     assert verdicts(servers) == {1: [StateVerdict.UNDECIDED], 2: [StateVerdict.UNDECIDED]}
     assert not any(servers[number].node.log.waits_for_state for number in servers.servers)
-    assert servers[1].divergent == servers[2].divergent == {1, 2}
+    assert servers[1].comparison.divergent == servers[2].comparison.divergent == {1, 2}
 
 
 def test_a_server_that_is_wrong_and_behind_waits_for_the_snapshot_that_is_coming():
@@ -117,7 +117,7 @@ def test_a_server_whose_rebuild_sources_were_removed_fetches_from_a_current_memb
     replica._rebuild_from = (98, 99)
     while servers[wrong].node.log.waits_for_state:
         for number in servers.servers:
-            if servers[number].snapshot_is_due:
+            if servers[number].snapshot_policy.is_due:
                 servers.servers[number].keeper.take()
         servers.run(8)
     assert b"never said" not in servers.journal(wrong)

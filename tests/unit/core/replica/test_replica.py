@@ -109,7 +109,7 @@ def test_a_read_needs_one_turn_of_the_leader_and_none_of_its_followers(servers):
     servers.deliver_all()
     number, other = servers.leader, servers.others[0]
     replica, served = servers[number], []
-    replica.read(served.append)
+    replica.reads.add(served.append)
     [poll, *_] = [e.message for e in replica.turn().messages if e.to == other]
     assert not servers[other].receive(number, [poll])
 
@@ -124,7 +124,7 @@ def test_a_read_with_a_long_round_trip_time_is_not_resent_too_early():
     leader = servers.elect()
     replica = servers[servers.others[0]]
     replica.node.rtts.update({leader: 5})
-    replica.read(lambda _: None)
+    replica.reads.add(lambda _: None)
     asked = []
     for _ in range(10):
         asked += [e for e in replica.turn().messages if type(e.message) is m.ReadRequest]
@@ -137,7 +137,7 @@ def test_reads_that_arrived_meanwhile_need_another_turn(servers):
     servers.deliver_all()
     number, other = servers.leader, servers.others[0]
     replica, served = servers[number], []
-    replica.read(served.append)
+    replica.reads.add(served.append)
     replica.turn()
     replica.receive(other, [m.ReadRequest(7)])
     assert replica.receive(other, [m.HeartbeatReply(replica.node.proposer.ballot, replica.node.reads.poll)])
@@ -151,17 +151,17 @@ def test_reads_that_arrived_meanwhile_need_another_turn(servers):
 def test_the_durable_promise_changes_only_after_the_sync(servers):
     number = servers.others[0]
     replica = servers[number]
-    before = replica.durable_promise
+    before = replica.barrier.durable_promise
     assert before == replica.node.acceptor.promised
 
     servers.slow_disks = {number}
     higher = Ballot(before.round + 1, servers.leader)
     replica.receive(higher.node, [m.Prepare(higher, 1)])
     servers.turn(number)
-    assert (replica.node.acceptor.promised, replica.durable_promise) == (higher, before)
+    assert (replica.node.acceptor.promised, replica.barrier.durable_promise) == (higher, before)
 
     servers.sync(number)
-    assert replica.durable_promise == higher
+    assert replica.barrier.durable_promise == higher
 
 
 def test_a_session_opened_again_elsewhere_is_known_there_even_when_apply_lags(servers):
@@ -193,7 +193,7 @@ def test_a_deposed_leader_answers_no_read_and_opens_no_session_again(servers):
     old = servers.leader
     servers.isolate(old)
     done = []
-    servers[old].read(done.append)
+    servers[old].reads.add(done.append)
     waiting, gone = (Client(servers, old, session << 16) for session in (7, 8))
     gone.handle.close()
     servers.turn(old)

@@ -200,7 +200,7 @@ async def test_a_fetched_snapshot_that_is_not_installed_is_offered_to_peers(part
     late.snapshots.perform([task])
     await until(lambda: late.replica.transfer.newest == slot)
     assert late.replica.machine.applied_slot < slot
-    assert not late.replica.snapshot_is_due
+    assert not late.replica.snapshot_policy.is_due
 
 
 async def test_no_snapshot_begins_while_an_install_waits_for_the_previous_one(parted):

@@ -48,9 +48,9 @@ class Stage:
             needs_turn=False,
             apply=lambda effects: self.done.append("applied"),
             differences=[],
-            tick=tick,
+            tick=lambda ticks, log_waits: tick(ticks),
             idle_ticks=idle_ticks,
-            granted=[],
+            reads=SimpleNamespace(granted=[]),
             turn=self.turn,
             durable=lambda batch: batch > 1,
             released=["a vote"],
@@ -144,7 +144,7 @@ def test_a_read_is_served_without_a_turn_but_what_its_caller_does_next_may_need_
     stage = Stage(lambda ticks: None)
     replica = stage.loop.replica
     replica.receive = lambda sender, messages: False
-    replica.granted = ["a read"]
+    replica.reads.granted = ["a read"]
     for needs_turn in (False, True):
         stage.done.clear()
         replica.needs_turn = needs_turn

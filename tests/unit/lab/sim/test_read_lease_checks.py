@@ -19,7 +19,7 @@ def test_a_lease_without_holds_and_a_broken_hold_are_reported(kind, name, wrong,
     """A hold is a follower's pledge to promise no other candidate. Each case plants a bug in one method."""
     simulation = busy(hold_ticks=ELECTION_TICKS)
     leader = the_leader(simulation)
-    leader.feed(lambda: leader.replica.read(lambda _: None))  # renews the lease
+    leader.feed(lambda: leader.replica.reads.add(lambda _: None))  # renews the lease
     play(simulation, 1)
     monkeypatch.setattr(kind, name, wrong)
     with broken("8", says):

@@ -1,0 +1,54 @@
+"""The durability barrier: a vote is synced before it is sent (rule 4)."""
+
+from collections import deque
+
+from paxos_rsm.core.paxos.messages import Envelope
+from paxos_rsm.core.paxos.ready import Ready, WriteCompacted, WriteDecidedThrough
+from paxos_rsm.core.paxos.types import Ballot
+from paxos_rsm.util.structs import record
+
+_UNSYNCED = frozenset([WriteDecidedThrough, WriteCompacted])
+"""Writes that need no sync, unless ``Ready.with_marks`` is set."""
+
+
+@record
+class _HeldMessages:
+    batch: int
+    since_tick: int
+    messages: list[Envelope]
+
+
+class DurabilityBarrier:
+    """Invariant: messages leave in order, and only when every earlier batch that needs a sync is durable."""
+
+    def __init__(self, promised: Ballot) -> None:
+        self.last_batch = self.durable_batch = self._must_be_durable = 0
+        self.held: deque[_HeldMessages] = deque()
+        self.durable_promise = self._written_promise = promised
+        """The acceptor's promise on disk. The one in memory may be newer."""
+        self._promise_by_batch: dict[int, Ballot] = {}
+
+    def add_batch(self, ready: Ready, promised: Ballot) -> bool:
+        """Numbers the writes of ``ready`` as ``last_batch``. Returns whether they need a sync."""
+        self.last_batch += 1
+        needs_sync = ready.with_marks or not _UNSYNCED.issuperset(map(type, ready.writes))
+        if needs_sync:
+            self._must_be_durable = self.last_batch
+            if promised != self._written_promise:
+                self._promise_by_batch[self.last_batch] = self._written_promise = promised
+        return needs_sync
+
+    def hold(self, messages: list[Envelope], now: int) -> bool:
+        """Queues messages behind the batches so far. Returns whether those are durable already."""
+        self.held.append(_HeldMessages(self._must_be_durable, now, messages))
+        return self._must_be_durable <= self.durable_batch
+
+    def release(self, batch: int) -> list[Envelope]:
+        """Notes that all batches up to ``batch`` are durable. Returns the messages that waited for them."""
+        self.durable_batch = batch if batch > self.durable_batch else self.durable_batch
+        while self._promise_by_batch and (oldest := min(self._promise_by_batch)) <= batch:
+            self.durable_promise = self._promise_by_batch.pop(oldest)
+        messages: list[Envelope] = []
+        while self.held and self.held[0].batch <= self.durable_batch:
+            messages += self.held.popleft().messages
+        return messages

@@ -1,0 +1,122 @@
+"""Decides when a snapshot is due, and how much of the log stays after it. ``snapshot_keeper.py`` writes the files."""
+
+from paxos_rsm.core.paxos.log import entry_bytes
+from paxos_rsm.core.paxos.membership import Base
+from paxos_rsm.core.paxos.node import Node
+from paxos_rsm.core.paxos.types import Entry, Slot
+from paxos_rsm.core.replica.transfer import Transfer
+from paxos_rsm.machines.sessions import SessionMachine
+from paxos_rsm.machines.slices import Slices
+
+STATE_SHARE = 4
+"""The snapshot threshold is at least 1/STATE_SHARE of the last snapshot.
+
+The log is in memory, so a larger threshold costs memory. A smaller one costs disk writes.
+"""
+TAIL_SHARE = 4
+"""The log keeps 1/TAIL_SHARE of the snapshot threshold, for peers that are slightly behind."""
+LATE_SHARE = 4
+"""For peers that are further behind or fetch a snapshot, the log keeps up to LATE_SHARE times ``snapshot_log_bytes``.
+
+With a large state, it keeps up to twice the snapshot threshold.
+"""
+COMPACT_SLOTS = 20_000
+"""Maximum slots that one turn removes from the log. This takes some milliseconds."""
+
+
+class SnapshotPolicy:
+    """Invariant (rule 7): compaction removes only slots that a durable snapshot covers."""
+
+    def __init__(self, node: Node, machine: SessionMachine, transfer: Transfer, log_bytes: int) -> None:
+        self._node, self._machine, self._transfer = node, machine, transfer
+        self._log_bytes = log_bytes
+        self.bytes_since_snapshot = 0
+        """Size of the entries applied since the last snapshot, which are still in memory."""
+        self.snapshot_bytes = self._bytes_at_snapshot = 0
+        self.compact_to: Slot = 0
+        """The slot up to which the turns have to compact the log, in steps; 0: there is nothing to compact."""
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the log has grown enough for a snapshot, or a peer needs a newer one."""
+        transfer, applied_slot = self._transfer, self._machine.applied_slot
+        if self._node.log.waits_for_state or transfer.fetching or applied_slot <= transfer.newest:
+            return False
+        if transfer.newest < self._snapshot_wanted or transfer.newest < transfer.wanted_from <= applied_slot:
+            return True
+        return self.bytes_since_snapshot >= (self._late_bytes if transfer.sending else self._threshold_bytes)
+
+    @property
+    def _snapshot_wanted(self) -> Slot:
+        """The slot that the state machine wants a snapshot to cover; 0 if it wants none."""
+        return 0 if self._machine.with_effects is None else self._machine.with_effects.snapshot_wanted
+
+    @property
+    def _threshold_bytes(self) -> int:
+        """Bytes of applied entries after which a snapshot is due."""
+        return max(self._log_bytes, self.snapshot_bytes // STATE_SHARE)
+
+    @property
+    def _late_bytes(self) -> int:
+        """Maximum bytes of log that are kept for lagging peers."""
+        return max(LATE_SHARE * self._log_bytes, 2 * self._threshold_bytes)
+
+    def applied(self, entry: Entry) -> None:
+        self.bytes_since_snapshot += entry_bytes(entry)
+
+    def state_shrank(self, freed_bytes: int) -> None:
+        self.snapshot_bytes = max(0, self.snapshot_bytes - freed_bytes)
+
+    def begin(self) -> tuple[Base, Slices]:
+        """Returns the base and the slices of a snapshot, which later slots do not change. Call it between turns."""
+        slices = self._machine.snapshot()
+        self._bytes_at_snapshot = self.bytes_since_snapshot
+        return self._node.base(self._machine.applied_slot), slices
+
+    def taken(self, slot: Slot, size: int) -> None:
+        """Notes that the snapshot of ``slot``, with ``size`` bytes, is durable, and starts to compact the log."""
+        self._transfer.offer(slot)
+        self.snapshot_bytes = size
+        self.bytes_since_snapshot -= self._bytes_at_snapshot
+        self.compact_to = max(self._compact_through(slot), min(self._snapshot_wanted, slot))
+        self.compact()
+
+    def restored(self, slot: Slot, size: int) -> None:
+        """Notes that the state is now that of the durable snapshot of ``slot``, with ``size`` bytes."""
+        self._transfer.offer(slot)
+        self.snapshot_bytes, self.bytes_since_snapshot = size, 0
+
+    def lost(self, newest: Slot) -> None:
+        """Notes that the newest snapshot was deleted or set aside. ``newest`` is the slot of the one left, or 0."""
+        self._transfer.fall_back_to(newest)
+        self.compact_to = 0
+
+    def compact_all(self) -> None:
+        """Removes the slots up to the snapshot with which this server started. Peers that need them get a snapshot."""
+        self.compact_to = self._node.log.released_through
+
+    def compact(self) -> None:
+        """Removes at most COMPACT_SLOTS slots from the log. Later turns continue up to ``compact_to``."""
+        through = min(self.compact_to, self._node.compacted_through + COMPACT_SLOTS)
+        self._node.compact(through)
+        if through == self.compact_to:
+            self.compact_to = 0
+
+    def _compact_through(self, slot: Slot) -> Slot:
+        """Returns the last slot to remove after a snapshot. Keeps a tail, and what lagging peers may need."""
+        log = self._node.log
+        peer_slots = {peer.decided_through for peer in self._node.election.peers.values()}
+        being_sent = self._transfer.keep_above()
+        if being_sent is not None:
+            peer_slots.add(being_sent)
+        slowest_peer_slot = min((each for each in peer_slots if each >= log.compacted_through), default=slot)
+        tail_bytes, bytes_max = self._threshold_bytes // TAIL_SHARE, self._late_bytes
+        size, kept_after = 0, min(slot, log.released_through)
+        for through in range(kept_after, log.compacted_through, -1):
+            size += entry_bytes(log.slots[through].entry)
+            if size > bytes_max or (size > tail_bytes and through <= slowest_peer_slot):
+                break
+            # Beyond the tail, keep all that a peer lacks or nothing, because a part would not help the peer.
+            if size <= tail_bytes or through - 1 in peer_slots:
+                kept_after = through - 1
+        return max(kept_after, log.compacted_through)

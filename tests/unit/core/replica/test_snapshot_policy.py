@@ -1,0 +1,71 @@
+"""When a snapshot is due, and which slots it removes from the log (rule 7)."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from paxos_rsm.core.paxos.log import entry_bytes
+from paxos_rsm.core.paxos.types import Batch
+from paxos_rsm.core.replica.snapshot_policy import SnapshotPolicy
+from paxos_rsm.core.replica.transfer import Transfer
+
+ENTRY = Batch(bytes(100))
+ENTRY_BYTES = entry_bytes(ENTRY)
+
+
+@pytest.fixture
+def node():
+    """Has applied 100 slots."""
+    slots = dict.fromkeys(range(1, 101), Mock(entry=ENTRY))
+    log = Mock(slots=slots, compacted_through=0, released_through=100, waits_for_state=False)
+    return Mock(log=log, compacted_through=0, election=Mock(peers={}))
+
+
+@pytest.fixture
+def policy(node):
+    """Has a threshold of 8 entries."""
+    machine = Mock(applied_slot=100, with_effects=None)
+    return SnapshotPolicy(node, machine, Transfer(Mock(now=0), 1, 1), 8 * ENTRY_BYTES)
+
+
+def entries_until_due(policy):
+    for count in range(100):
+        if policy.is_due:
+            return count
+        policy.applied(ENTRY)
+    return None
+
+
+@pytest.mark.parametrize(("state", "freed", "threshold"), [(1, 0, 8), (80, 0, 20), (80, 40, 10)])
+def test_the_threshold_follows_the_size_of_the_state(policy, state, freed, threshold):
+    policy.restored(1, state * ENTRY_BYTES)
+    policy.state_shrank(freed * ENTRY_BYTES)
+    assert entries_until_due(policy) == threshold
+
+
+def test_entries_applied_during_a_snapshot_count_for_the_next(policy):
+    entries_until_due(policy)
+    policy.begin()
+    policy.applied(ENTRY)
+    policy.taken(50, size=1)
+    assert entries_until_due(policy) == 7
+
+
+def test_no_snapshot_is_due_without_a_state(policy, node):
+    node.log.waits_for_state = True
+    assert entries_until_due(policy) is None
+
+
+@pytest.mark.parametrize(("peer_slot", "compacted"), [(100, 48), (18, 18), (17, 48)])
+def test_the_log_keeps_a_tail_or_all_that_a_peer_lacks(policy, node, peer_slot, compacted):
+    node.election.peers[2] = Mock(decided_through=peer_slot)
+    policy.taken(50, size=1)
+    node.compact.assert_called_once_with(compacted)
+
+
+def test_a_lost_snapshot_ends_its_compaction(policy, monkeypatch):
+    monkeypatch.setattr("paxos_rsm.core.replica.snapshot_policy.COMPACT_SLOTS", 10)
+    policy.taken(50, size=1)
+    assert policy.compact_to == 48
+    policy.lost(newest=0)
+    assert policy.compact_to == 0
