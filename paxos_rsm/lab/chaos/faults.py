@@ -303,7 +303,14 @@ class SyncError(Fault):
         self.victim.faults.sync_errors(0)
         has_failed = self.victim.faults.syncs_failed > self.failed_before
         if has_failed and self.victim.running and self.victim.pid == self.process:
-            self.problems.append(f"{self.victims[0]} is still running after a sync of its log has failed")
+            try:
+                self.victim.cont()  # another fault may have paused it
+                self.victim.wait()
+            except LocalClusterError:
+                if self.victim.returncode is None:
+                    self.problems.append(
+                        f"{self.victim.name} is still running after a sync of its log has failed"
+                    )
         _start_again(self.cluster, self.victims)
 
 

@@ -47,6 +47,10 @@ class FakeServer:
         self.running, self.returncode = False, self.ends_by_sigterm_with
         return self.ends_by_sigterm_with
 
+    def wait(self):
+        if self.running:
+            raise LocalClusterError(f"{self.name} is still running")
+
     def fill_disk(self):
         self._note("fill")
 

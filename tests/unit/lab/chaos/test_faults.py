@@ -66,3 +66,14 @@ def test_a_failed_sync_is_a_problem_only_if_the_server_keeps_running():
         fault.end()
         assert fault.problems == ["n2 is still running after a sync of its log has failed"] * goes_on
         assert cluster["n2"].running
+
+
+def test_a_server_may_take_time_to_stop_after_a_failed_sync():
+    cluster = FakeCluster()
+    fault = new_fault("sync-error", cluster, role="leader")
+    fault.begin()
+    cluster["n2"].faults.syncs_failed = 1
+    cluster["n2"].wait = cluster["n2"].kill
+    fault.end()
+    assert fault.problems == []
+    assert cluster.done[-3:] == ["cont n2", "kill n2", "start n2"]
