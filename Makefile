@@ -195,6 +195,10 @@ ageing: $(STAMP)
 chaos: $(STAMP)
 	$(BIN)/paxos-rsm chaos $(CHAOS_ARGS)
 
+.PHONY: trial
+trial: $(STAMP)
+	$(BIN)/python -m tests.trial $(TRIAL_ARGS)
+
 test-long-servers: $(STAMP)
 	PAXOS_RSM_LONG_TESTS=1 $(BIN)/pytest -q $(PYTEST_ARGS) $(TESTS) -m nightly_long_form
 

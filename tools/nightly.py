@@ -29,7 +29,7 @@ SKIPPED = re.compile(r"SKIPPED \[(\d+)\] \S+ (.*)")
 """A line of pytest's summary: the number of skipped tests, their place, and the reason."""
 PASSED = re.compile(r"\b\d+ passed\b")
 CHAOS_LACKS_TOOLS = 4
-"""Exit status of ``paxos-rsm chaos`` if it had to leave out faults."""
+"""Exit status of ``paxos-rsm chaos`` and of the trial if they had to leave out faults."""
 
 
 class Outcome(StrEnum):
@@ -72,6 +72,12 @@ def all_parts(seed: int) -> Iterator[Part]:
     yield Part(
         "chaos",
         (sys.executable, "-m", "paxos_rsm", "chaos", "--seed", str(seed)),
+        "" if sys.platform == "linux" else "needs Linux",
+        CHAOS_LACKS_TOOLS,
+    )
+    yield Part(
+        "trial",
+        (sys.executable, "-m", "tests.trial", "--seed", str(seed)),
         "" if sys.platform == "linux" else "needs Linux",
         CHAOS_LACKS_TOOLS,
     )

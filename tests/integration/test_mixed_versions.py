@@ -22,19 +22,17 @@ from paxos_rsm.client import Client
 from paxos_rsm.etcd.maintenance_service import ETCD_VERSION
 from paxos_rsm.lab.local.cluster import server_command
 from paxos_rsm.server.bootstrap.machine_loading import is_replicated
-from tests.compatibility.record import unpack_package
 from tests.integration.clients import DEADLINE_S, at_each_server, check_written, writer
 from tests.integration.conftest import ROOT
 from tests.integration.load import Load
 from tests.integration.raw import Calls
+from tests.integration.releases import RELEASE_VERSION, is_older, run_from, unpack_release
 from tests.integration.waiting import eventually, same_state, status_now
 
 pytestmark = pytest.mark.upgrade
 
 RELEASES = "6b8f794", "41cd1283", "69337e1c", "e9c379b2"
 """Commits of releases. Servers of the first one connect to each other with ``grpc.aio``."""
-RELEASE_VERSION = "a release"
-"""The version that its servers report here."""
 SHORT_LOG = {"snapshot-log-bytes": 256 << 10, "log-segment-bytes": 64 << 10}
 ALL_HISTORY = {"auto-compaction-retention": 0}
 
@@ -56,23 +54,7 @@ def older(release, tmp_path_factory):
             f"NO TEST OF MIXED VERSIONS: commit {release} is not in this clone, or there is no git; fetch the "
             "whole history (git fetch --unshallow) to run it"
         )
-    folder = tmp_path_factory.mktemp("older")
-    unpack_package(release, folder)
-    with (folder / "paxos_rsm" / "_version.py").open("a") as version:
-        version.write(f"__version__ = {RELEASE_VERSION!r}\n")
-    return folder
-
-
-def run_from(server, folder):
-    """Makes a server run the package in ``folder`` from its next start on. The other servers are forked."""
-    server._command = server_command()
-    # Python must not search the working directory first, because it has this version.
-    server.environment |= {"PYTHONPATH": str(folder), "PYTHONSAFEPATH": "1"}
-
-
-def is_older(server):
-    """Whether the running process is of the release."""
-    return status_now(server).version == RELEASE_VERSION
+    return unpack_release(release, tmp_path_factory.mktemp("older"))
 
 
 def api_version(server):

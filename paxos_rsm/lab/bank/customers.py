@@ -8,7 +8,7 @@ from typing import Any
 
 from paxos_rsm.client import AsyncClient, Compare, Op
 from paxos_rsm.client.txn import TxnResult
-from paxos_rsm.errors import CommandFailed, InvalidArgument
+from paxos_rsm.errors import CommandFailed, InvalidArgument, ResourceExhausted
 from paxos_rsm.lab.bank.accounts import ACCOUNTS, FIRST, VAULT, Account, Overdrawn, Posting
 from paxos_rsm.lab.bank.audit import BankBooks, Sighting
 from paxos_rsm.lab.bank.features import Feature
@@ -49,7 +49,7 @@ class Customers:
         books.orders[order] = None
         try:
             result, receipts = await _execute(client, order)
-        except (Overdrawn, CommandFailed, InvalidArgument) as error:
+        except (Overdrawn, CommandFailed, InvalidArgument, ResourceExhausted) as error:
             books.orders[order] = False
             if isinstance(error, Overdrawn):
                 raise CommandFailed("the account would be overdrawn") from error

@@ -8,9 +8,10 @@ import asyncio
 from collections.abc import Mapping
 
 from paxos_rsm._proto import admin_pb2
+from paxos_rsm.client.transport.calls import ask_one
+from paxos_rsm.client.transport.endpoints import open_channel
 from paxos_rsm.lab.chaos.recorder import RunRecorder
 from paxos_rsm.rpc.services import path_of
-from paxos_rsm.wire.channel import Channel
 from paxos_rsm.wire.codes import RpcError
 
 POLL_S = 0.08
@@ -32,7 +33,8 @@ class Observer:
     def __init__(self, endpoints: Mapping[str, str], recorder: RunRecorder) -> None:
         self._recorder = recorder
         self._tasks: list[asyncio.Task[None]] = []
-        self._channels = {name: Channel(endpoint) for name, endpoint in endpoints.items()}
+        self._endpoints = endpoints
+        self._channels = {name: open_channel(endpoint) for name, endpoint in endpoints.items()}
         self._rounds: dict[str, int] = {}
         """Round of the ballot of each server that reports to lead."""
         self.roles: dict[str, str] = dict.fromkeys(endpoints, DOWN)
@@ -56,10 +58,12 @@ class Observer:
 
     async def ask(self, name: str, *, digest: bool = False) -> admin_pb2.StatusResponse | None:
         """Returns the status of a server, or None if it does not answer in time."""
-        timeout_s = DIGEST_S if digest else ANSWER_S
-        request = admin_pb2.StatusRequest(digest=digest).SerializeToString()
+        request = admin_pb2.StatusRequest(digest=digest)
         try:
-            answer = await self._channels[name].unary(STATUS, request, timeout_s=timeout_s)
+            if digest:  # needs a login if access control is enabled
+                endpoint = self._endpoints[name]
+                return await ask_one(endpoint, STATUS, request, admin_pb2.StatusResponse, DIGEST_S)
+            answer = await self._channels[name].unary(STATUS, request.SerializeToString(), timeout_s=ANSWER_S)
         except RpcError:
             return None
         return admin_pb2.StatusResponse.FromString(answer)

@@ -105,6 +105,7 @@ class ChaosLoad:
         self._numbers = itertools.count()
         self._idle: list[int] = []  # process numbers that are free for reuse
         self._stopping = False
+        self._last_answers_s = LAST_ANSWERS_S
         self._running: asyncio.Task[None] | None = None
         self._callers: dict[str, list[_Caller]] = {}
         self.failure: BaseException | None = None
@@ -118,8 +119,9 @@ class ChaosLoad:
         """Tells the clients to make no further calls and to end after their last answers."""
         self._stopping = True
 
-    async def finish(self) -> None:
+    async def finish(self, last_answers_s: float = LAST_ANSWERS_S) -> None:
         """Stops the clients and waits until they have ended. Raises any unexpected exception of a client."""
+        self._last_answers_s = last_answers_s
         self.stop()
         if self._running is not None:
             await self._running
@@ -159,7 +161,7 @@ class ChaosLoad:
         try:
             await asyncio.gather(*work)
             if under_way := [task for caller in callers for task in caller.under_way]:
-                await asyncio.wait(under_way, timeout=LAST_ANSWERS_S)
+                await asyncio.wait(under_way, timeout=self._last_answers_s)
         finally:
             await asyncio.gather(*(caller.close() for caller in callers), return_exceptions=True)
 
