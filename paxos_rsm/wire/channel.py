@@ -384,6 +384,9 @@ class Channel:
             self._end = end
             self._first_write = first_write
             return end
+        finally:
+            if self._end is not end:  # a cancelled TLS connection would wait for the server's shutdown
+                end.abort("the attempt to connect was cancelled")
         raise self._unreachable(reason)
 
     async def _connect(self, end: SocketEnd) -> None:

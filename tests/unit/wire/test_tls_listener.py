@@ -15,6 +15,7 @@ from paxos_rsm.wire.codes import RpcError, TlsMismatch
 from paxos_rsm.wire.limits import Limits
 from paxos_rsm.wire.rpc_server import RpcServer
 from paxos_rsm.wire.server_call import ServerCalls
+from paxos_rsm.wire.socket_end import SocketEnd
 from paxos_rsm.wire.tls_listener import PortTls
 from tests.certificates import EXPIRED_DAYS, Authority
 from tests.unit.wire.helpers import service
@@ -267,3 +268,33 @@ async def test_too_many_connections_are_closed_before_their_handshake(authority)
         with suppress(ConnectionResetError):
             assert await port.said(b"") == b""
         assert port.refused == []
+
+
+async def test_a_channel_that_closes_as_its_handshake_ends_does_not_wait_for_the_server(
+    authority, monkeypatch
+):
+    made, sockets = SocketEnd.connection_made, []
+
+    def interrupt(end, transport):
+        made(end, transport)
+        if end.core.is_client:
+            sockets.append(transport.get_extra_info("socket"))
+            channel.abandon()
+
+    monkeypatch.setattr(SocketEnd, "connection_made", interrupt)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+
+        def shake_hands():
+            files, server = authority.server(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+            server.maximum_version = ssl.TLSVersion.TLSv1_2  # so that its handshake ends first
+            server.load_cert_chain(files.cert_file, files.key_file)
+            return server.wrap_socket(listener.accept()[0], server_side=True)
+
+        context = authority.client().for_client()
+        channel = Channel(f"127.0.0.1:{listener.getsockname()[1]}", ChannelOptions(tls=context))
+        silent_server = asyncio.create_task(asyncio.to_thread(shake_hands))
+        with pytest.raises(RpcError, match="closed"):
+            await channel.unary("/test.Service/Echo", b"")
+        await channel.close()
+        with await silent_server:
+            assert [each.fileno() for each in sockets] == [-1]
