@@ -192,9 +192,9 @@ def call_us(name: str, calls: int) -> float:
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:
             endpoint = f"{HOST}:{int(cast(IO[str], process.stdout).readline())}"
-            h2load(endpoint, METHOD, PUT, "-c1", f"-m{IN_FLIGHT}", f"-n{calls // 10}")
+            h2load(endpoint, f"KV/{METHOD}", PUT, "-c1", f"-m{IN_FLIGHT}", f"-n{calls // 10}")
             before = cpu_s(process.pid)
-            load = h2load(endpoint, METHOD, PUT, "-c1", f"-m{IN_FLIGHT}", f"-n{calls}")
+            load = h2load(endpoint, f"KV/{METHOD}", PUT, "-c1", f"-m{IN_FLIGHT}", f"-n{calls}")
             used = cpu_s(process.pid) - before
         finally:
             process.terminate()

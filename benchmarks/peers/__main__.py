@@ -1,6 +1,6 @@
 """Compares paxos_rsm with etcd and ZooKeeper on this machine, and prints a Markdown table.
 
-    make bench-peers ETCD=path                          # seven minutes; rewrites the table of the manual
+    make bench-peers ETCD=path                          # about nine minutes; writes the main rows into the manual
     python -m benchmarks.peers --only locks --rounds 1
 
 Each system has three servers that sync their logs to the same disk. All run at the same time and take turns.
@@ -19,7 +19,7 @@ from shutil import which
 
 import paxos_rsm
 from benchmarks.peers.locks import lock_rows
-from benchmarks.peers.table import Row, markdown, with_table
+from benchmarks.peers.table import Row, manual_rows, markdown, with_table
 from benchmarks.peers.unary import call_rows
 from benchmarks.peers.zookeeper import CLASSPATH, zookeeper_version
 from tests.etcd.real_etcd import etcd_path, etcd_version
@@ -66,7 +66,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=2.0, help="duration of each load (default: 2)")
     either = parser.add_mutually_exclusive_group()
     either.add_argument("--only", choices=PARTS, help="measure one part of the table")
-    either.add_argument("--page", type=Path, metavar="FILE", help="also replace the table in this page")
+    either.add_argument("--page", type=Path, metavar="FILE", help="also write the main rows into this page")
     given = parser.parse_args()
     if given.rounds < 1 or given.seconds < 0.1:
         parser.error("--rounds must be at least 1, and --seconds at least 0.1")
@@ -79,9 +79,9 @@ def main() -> None:
     for part in parts:
         print(f"measuring {part}", file=sys.stderr)
         rows += PARTS[part](given.rounds, given.seconds)
-    table = markdown(described, rows)
-    print(table)
+    print(markdown(described, rows))
     if given.page is not None:
+        table = markdown(described, manual_rows(rows))
         given.page.write_text(with_table(given.page.read_text(encoding="utf-8"), table), encoding="utf-8")
 
 

@@ -10,6 +10,21 @@ OURS, ETCD, ZOOKEEPER = SYSTEMS = "paxos-rsm", "etcd", "ZooKeeper"
 
 BEGIN, END = "<!-- begin of the output of make bench-peers -->", "<!-- end of the output -->"
 
+MANUAL_TITLES = (
+    "64 in flight, puts/s",
+    "64 in flight, transactions/s",
+    "64 in flight, 10 puts each, transactions/s",
+    "64 in flight, reads/s",
+    "sequential put, p50, ms",
+    "sequential transaction, p50, ms",
+    "sequential read, p50, ms",
+    "`Client` at the leader: free lock, p50, ms",
+    "`Client` at the follower: free lock, p50, ms",
+    "`Client` at the leader: contended lock, cycles/s",
+    "`Client` at the follower: contended lock, cycles/s",
+)
+"""The rows that the manual shows, in its order."""
+
 
 @dataclass(frozen=True)
 class Row:
@@ -41,6 +56,12 @@ def line(row: Row) -> str:
 def markdown(conditions: str, rows: Sequence[Row]) -> str:
     head = f"| | {' | '.join(SYSTEMS)} | ratio to the best peer |"
     return "\n".join([conditions, "", head, "|---|---|---|---|---|", *map(line, rows)])
+
+
+def manual_rows(rows: Sequence[Row]) -> list[Row]:
+    """Selects the rows of the manual. Raises KeyError if one is missing."""
+    by_title = {row.title: row for row in rows}
+    return [by_title[title] for title in MANUAL_TITLES]
 
 
 def with_table(page: str, table: str) -> str:
