@@ -8,7 +8,7 @@ created. A key range is ``[key, range_end)``. An empty ``range_end`` means only 
 """
 
 from enum import IntEnum
-from typing import NamedTuple, TypeAlias, Union
+from typing import NamedTuple, TypeAlias, Union, final
 
 from paxos_rsm.machines.kv.access_commands import AccessCommand
 
@@ -71,6 +71,7 @@ class KeyVersion(NamedTuple):
 # Fields with few values are plain integers, so that `check` can refuse numbers that this version does not know.
 
 
+@final
 class Range(NamedTuple):
     """Reads a key, or the keys of a range."""
 
@@ -92,6 +93,7 @@ class Range(NamedTuple):
     max_create_revision: int = 0
 
 
+@final
 class Put(NamedTuple):
     key: bytes
     value: bytes = b""
@@ -104,6 +106,7 @@ class Put(NamedTuple):
     """Whether to keep the lease. The key must exist."""
 
 
+@final
 class DeleteRange(NamedTuple):
     """Deletes a key, or the keys of a range."""
 
@@ -124,6 +127,7 @@ class KvCompare(NamedTuple):
     range_end: bytes = b""
 
 
+@final
 class Txn(NamedTuple):
     """Executes ``success`` if every condition holds, otherwise ``failure``, in one step."""
 
@@ -288,6 +292,7 @@ class AccessResult(NamedTuple):
     revision: int
 
 
+@final
 class KvError(NamedTuple):
     """The command was refused and has changed nothing."""
 

@@ -56,15 +56,15 @@ _COMPARE_TARGETS = len(CompareTarget)
 
 def check(command: Command, txn_ops_max: int = TXN_OPS_MAX) -> KvError | None:
     """Returns the error that refuses the command, or None. The state may still cause another error."""
-    if isinstance(command, Txn):
+    if type(command) is Txn:
         error = _check_shape(command, txn_ops_max, 1)  # 1: the nesting depth
-        if error is None and (_writes(command.success) is None or _writes(command.failure) is None):
+        if error is None and (_writes_twice(command.success) or _writes_twice(command.failure)):
             return DUPLICATE_KEY
         return error
-    if isinstance(command, LeaseGrant):
+    if type(command) is LeaseGrant:
         return None if command.id else LEASE_WITHOUT_ID
     if isinstance(command, Range | Put | DeleteRange):
-        return _check_operation(command, 0, 1)  # the limit and the depth only matter for a Txn
+        return _check_operations((command,), 0, 1)  # the limit and the depth only matter for a Txn
     return None
 
 
@@ -86,65 +86,76 @@ def _check_shape(txn: Txn, ops_max: int, depth: int) -> KvError | None:
     """Checks the depth, the number of operations, and each condition and operation of a transaction."""
     if depth > TXN_DEPTH_MAX:
         return TOO_DEEP
-    ops = max(len(txn.compare), len(txn.success), len(txn.failure))
+    conditions, success, failure = txn
+    ops = max(len(conditions), len(success), len(failure))
     if ops > ops_max:
         return TOO_MANY_OPS
-    for compare in txn.compare:
+    for compare in conditions:
         if not compare.key:
             return EMPTY_KEY
         if not 0 <= compare.target < _COMPARE_TARGETS or not 0 <= compare.result < _COMPARE_RESULTS:
             return INVALID_COMPARE
-    for operation in (*txn.success, *txn.failure):
-        error = _check_operation(operation, ops_max - ops, depth)
-        if error is not None:
-            return error
+    return _check_operations(success + failure, ops_max - ops, depth)
+
+
+def _check_operations(operations: tuple[Operation, ...], ops_max: int, depth: int) -> KvError | None:
+    """Returns the error of the first invalid operation, or None."""
+    for operation in operations:
+        if operation is None:
+            return KEY_NOT_FOUND  # etcd's error for a missing operation
+        if type(operation) is Txn:
+            if (error := _check_shape(operation, ops_max, depth + 1)) is not None:
+                return error
+        elif not operation.key:
+            return EMPTY_KEY
+        elif type(operation) is Put:
+            if operation.ignore_value and operation.value:
+                return VALUE_PROVIDED
+            if operation.ignore_lease and operation.lease:
+                return LEASE_PROVIDED
+        elif type(operation) is Range and not (
+            0 <= operation.sort_order < _SORT_ORDERS and 0 <= operation.sort_target < _SORT_TARGETS
+        ):
+            return INVALID_SORT
     return None
 
 
-def _check_operation(operation: Operation, ops_max: int, depth: int) -> KvError | None:
-    if isinstance(operation, Txn):
-        return _check_shape(operation, ops_max, depth + 1)
-    if operation is None:
-        # This is etcd's error for a missing operation.
-        return KEY_NOT_FOUND
-    if not operation.key:
-        return EMPTY_KEY
-    if isinstance(operation, Put):
-        if operation.ignore_value and operation.value:
-            return VALUE_PROVIDED
-        if operation.ignore_lease and operation.lease:
-            return LEASE_PROVIDED
-    elif isinstance(operation, Range) and not (
-        0 <= operation.sort_order < _SORT_ORDERS and 0 <= operation.sort_target < _SORT_TARGETS
-    ):
-        return INVALID_SORT
-    return None
+def _writes_twice(branch: tuple[Operation, ...]) -> bool:
+    """Whether a branch writes a key twice, which takes at least two operations."""
+    if not branch or (len(branch) == 1 and type(branch[0]) is not Txn):
+        return False
+    return _writes(branch) is None
 
 
 def _writes(branch: tuple[Operation, ...]) -> tuple[set[bytes], list[Span]] | None:
     """Returns the keys that a branch puts and the ranges that it deletes, or None if it writes a key twice."""
-    puts: set[bytes] = set()
-    deletes: list[Span] = [
-        (op.key, op.range_end or op.key + b"\0") for op in branch if isinstance(op, DeleteRange)
-    ]
+    own_puts: list[bytes] = []
+    deletes: list[Span] = []
+    nested: list[Txn] = []
+    for operation in branch:
+        if type(operation) is Put:
+            own_puts.append(operation.key)
+        elif type(operation) is DeleteRange:
+            deletes.append((operation.key, operation.range_end or operation.key + b"\0"))
+        elif type(operation) is Txn:
+            nested.append(operation)
+    puts = set(own_puts)
+    if len(puts) < len(own_puts):
+        return None
     if deletes:  # Most transactions delete nothing, and must be fast.
         deletes = joined(deletes)
-    for operation in branch:
-        if isinstance(operation, Txn):
-            # Only one of the branches is executed, so both may write the same key.
-            success, failure = _writes(operation.success), _writes(operation.failure)
-            if success is None or failure is None:
-                return None
-            (success_puts, success_deletes), (failure_puts, failure_deletes) = success, failure
-            either = success_puts | failure_puts
-            if not puts.isdisjoint(either) or (deletes and any(covers(deletes, span(key)) for key in either)):
-                return None
-            puts |= either
-            if success_deletes or failure_deletes:
-                deletes = joined([*deletes, *success_deletes, *failure_deletes])
-    for operation in branch:
-        if isinstance(operation, Put):
-            if operation.key in puts or (deletes and covers(deletes, span(operation.key))):
-                return None
-            puts.add(operation.key)
+    for txn in nested:
+        # Only one of the branches is executed, so both may write the same key.
+        success, failure = _writes(txn.success), _writes(txn.failure)
+        if success is None or failure is None:
+            return None
+        (success_puts, success_deletes), (failure_puts, failure_deletes) = success, failure
+        either = success_puts | failure_puts
+        if not puts.isdisjoint(either) or (deletes and any(covers(deletes, span(key)) for key in either)):
+            return None
+        puts |= either
+        if success_deletes or failure_deletes:
+            deletes = joined([*deletes, *success_deletes, *failure_deletes])
+    if deletes and any(covers(deletes, span(key)) for key in own_puts):
+        return None
     return puts, deletes
