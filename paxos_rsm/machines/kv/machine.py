@@ -209,7 +209,7 @@ class KeyValueMachine:
                 results.append(put(command))
                 if store.free_bytes <= 0:
                     self._drop_expired()
-            elif isinstance(command, KvError):
+            elif type(command) is KvError:
                 results.append(command)
             else:
                 results.append(execute(command))
@@ -283,14 +283,14 @@ class KeyValueMachine:
         """Executes a command that has passed all checks."""
         store = self._store
         match command:  # frequent ones come first
+            case Txn():
+                return execute_txn(store, command)
             case Put():
                 return store.put(command)
             case Range():
                 return store.range(command)
             case DeleteRange():
                 return store.delete_range(command)
-            case Txn():
-                return execute_txn(store, command)
             case t.LeaseKeepAlive(lease):
                 renewed = store.leases.renew(lease)
                 return t.LeaseKeepAliveResult(store.revision, lease, renewed.ttl_s if renewed else 0)

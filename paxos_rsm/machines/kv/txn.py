@@ -41,6 +41,8 @@ class _Plan:
     """The operations of the steps, including those of nested plans, in order."""
 
 
+_new: Callable[..., KvTxnResult] = tuple.__new__  # takes half the time of the constructor
+
 _BY_VALUE = int(CompareTarget.VALUE)
 
 _FIELDS: dict[int, int] = {
@@ -111,7 +113,7 @@ def _plan(store: MultiVersionStore, txn: Txn) -> _Plan:
     """Evaluates the conditions, including nested ones, and lists the operations of the chosen branches."""
     plan = _Plan(conditions_hold(store, txn), [], [])
     for operation in txn.success if plan.succeeded else txn.failure:
-        if isinstance(operation, Txn):
+        if type(operation) is Txn:
             nested = _plan(store, operation)
             plan.steps.append(nested)
             plan.leaves.extend(nested.leaves)
@@ -151,35 +153,25 @@ def conditions_hold(store: MultiVersionStore, txn: Txn) -> bool:
 
 def _error(store: MultiVersionStore, plan: _Plan) -> KvError | None:
     """Returns the error that refuses the transaction. As in etcd, all puts are checked before all ranges."""
-    return _put_error(store, plan.leaves) or _range_error(store, plan.leaves)
-
-
-def _put_error(store: MultiVersionStore, leaves: list[Range | Put | DeleteRange]) -> KvError | None:
+    range_error: KvError | None = None
     # `check` refuses transactions that put a key after deleting it, except for deletes without an end (etcd's rule, see
     # validation.py). If such a put keeps the old value, that value is missing. etcd itself crashes then.
     deleted_from: bytes | None = None
-    for step in leaves:
-        if isinstance(step, Put):
-            error = store.put_error(step, in_txn=True)
+    for step in plan.leaves:
+        if type(step) is Put:
             keeps = step.ignore_value or step.ignore_lease
-            if error is None and keeps and deleted_from is not None and step.key >= deleted_from:
-                error = KEY_NOT_FOUND
-            if error is not None:
+            if (keeps or step.lease) and (error := store.put_error(step, in_txn=True)) is not None:
                 return error
-        elif isinstance(step, DeleteRange) and step.range_end == ALL_FROM:
+            if keeps and deleted_from is not None and step.key >= deleted_from:
+                return KEY_NOT_FOUND
+        elif type(step) is Range:
+            if step.revision and range_error is None:
+                # Inside a transaction, etcd compares even negative revisions.
+                is_compacted = step.revision < min(0, store.compacted_revision)
+                range_error = COMPACTED if is_compacted else store.revision_error(step.revision)
+        elif step.range_end == ALL_FROM:
             deleted_from = step.key if deleted_from is None else min(step.key, deleted_from)
-    return None
-
-
-def _range_error(store: MultiVersionStore, leaves: list[Range | Put | DeleteRange]) -> KvError | None:
-    for step in leaves:
-        if isinstance(step, Range):
-            # Inside a transaction, etcd compares even negative revisions.
-            below = step.revision < 0 and step.revision < store.compacted_revision
-            error = COMPACTED if below else store.revision_error(step.revision)
-            if error is not None:
-                return error
-    return None
+    return range_error
 
 
 def _run(store: MultiVersionStore, plan: _Plan, revision: int) -> KvTxnResult:
@@ -187,17 +179,17 @@ def _run(store: MultiVersionStore, plan: _Plan, revision: int) -> KvTxnResult:
     responses: list[OperationResult] = []
     for step in plan.steps:
         response: OperationResult | KvError
-        if isinstance(step, Put):
+        if type(step) is Put:
             response = store.put(step, revision)
-        elif isinstance(step, Range):
+        elif type(step) is Range:
             response = store.range(step)
-        elif isinstance(step, DeleteRange):
+        elif type(step) is DeleteRange:
             response = store.delete_range(step, revision)
         else:
             response = _run(store, step, revision)
-        if isinstance(response, KvError):
+        if type(response) is KvError:
             raise InvariantViolation(
                 f"a partly executed transaction was refused ({response.message}): a bug in paxos_rsm, stop this server"
             )
         responses.append(response)
-    return KvTxnResult(store.revision, plan.succeeded, tuple(responses))
+    return _new(KvTxnResult, (store.revision, plan.succeeded, tuple(responses)))
