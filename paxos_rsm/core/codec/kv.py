@@ -370,11 +370,16 @@ def _encode_kvs(field: int, kvs: Iterable[KeyVersion]) -> Iterator[bytes]:
     copied, bytes_left = holder(), LARGE_BYTES
     add = getattr(copied, name).add
     for kv in kvs:
-        bytes_left -= len(kv.key) + KEY_BYTES
-        is_shared = len(kv.value) > SHARED_VALUE_BYTES
+        key, create, mod, version, value, lease = kv
+        bytes_left -= len(key) + KEY_BYTES
+        is_shared = len(value) > SHARED_VALUE_BYTES
         if not is_shared:
-            fill_kv(add(), kv)
-            bytes_left -= len(kv.value)
+            item = add()  # fill_kv, inlined
+            item.key, item.value = key, value
+            item.create_revision, item.mod_revision, item.version = create, mod, version
+            if lease:
+                item.lease = lease
+            bytes_left -= len(value)
         if is_shared or bytes_left < 0:
             yield from _filled(copied)
             copied = holder()

@@ -1,9 +1,12 @@
 """The record of one version of a key: a plain tuple, because the garbage collector always tracks named ones."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from itertools import repeat
 from operator import itemgetter
 from struct import Struct
 from typing import Final, TypeAlias
+
+from paxos_rsm.machines.kv.types import KeyVersion
 
 Record: TypeAlias = tuple[bytes, int, int, int, bytes, int]
 """(key, create_revision, mod_revision, version, value, lease), as in KeyValue. A deletion has version 0."""
@@ -34,6 +37,11 @@ def packed(records: Iterable[Record]) -> bytes:
     for key, create, mod, version, value, lease in records:
         parts += (pack(len(key), len(value), create, mod, version, lease), key, value)
     return b"".join(parts)
+
+
+def key_versions(records: Iterable[Record]) -> Iterator[KeyVersion]:
+    """Converts records for a result, without calling a Python function for each."""
+    return map(tuple.__new__, repeat(KeyVersion), records)
 
 
 def deletion(key: bytes, revision: int) -> Record:

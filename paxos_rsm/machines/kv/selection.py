@@ -4,7 +4,7 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Any
 
-from paxos_rsm.machines.kv.records import CREATE, KEY, MOD, VALUE, VERSION, Record
+from paxos_rsm.machines.kv.records import CREATE, KEY, MOD, VALUE, VERSION, Record, key_versions
 from paxos_rsm.machines.kv.types import KeyVersion, KvRangeResult, Range, SortOrder, SortTarget
 
 SORT_FIELDS: dict[int, int] = {
@@ -43,7 +43,7 @@ def selected(command: Range, revision: int, found: list[Record]) -> KvRangeResul
     count = len(found)
     if command.count_only:
         return KvRangeResult(revision, (), False, count)
-    kvs = list(map(KeyVersion._make, found))
+    kvs = list(key_versions(found))
     kvs = filtered(command, kvs)
     if not _is_by_key(command):
         del kvs[first_keys(command) or count :]

@@ -46,6 +46,7 @@ from paxos_rsm.machines.kv.records import (
     Record,
     bytes_of,
     deletion,
+    key_versions,
     mod_of,
 )
 from paxos_rsm.machines.kv.selection import is_in_order, is_reversed, selected
@@ -448,7 +449,7 @@ class MultiVersionStore:
         at = at if at > 0 else self.revision
         count, view = self._count_at(key, range_end, at), self.view()
         batches = view.range(key, None if range_end == ALL_FROM else range_end, at)
-        kvs = (list(map(KeyVersion._make, records)) for records in batches)
+        kvs = (list(key_versions(records)) for records in batches)
         return LargeRange(command, self.revision, count, kvs, closing(view))
 
     def _page(self, command: Range, records: Iterator[Record], at: int) -> KvRangeResult:
@@ -456,7 +457,7 @@ class MultiVersionStore:
         limit = command.limit
         found = list(islice(records, limit))
         count = len(found) if len(found) < limit else self._count_at(command.key, command.range_end, at)
-        kvs = tuple(map(KeyVersion._make, found))
+        kvs = tuple(key_versions(found))
         if command.keys_only:
             kvs = tuple(kv._replace(value=b"") for kv in kvs)
         return KvRangeResult(self.revision, kvs, count > limit, count)
