@@ -14,9 +14,11 @@ from functools import partial
 from typing import Any
 
 from paxos_rsm._proto import kv_pb2, lease_pb2
+from paxos_rsm.core.api.rpc import parse
 from paxos_rsm.core.codec.kv import command_from_request
 from paxos_rsm.core.replica.api import ReplicaHandle
 from paxos_rsm.etcd.keep_alives import LATE_SHARE, KeepAlives
+from paxos_rsm.etcd.rights import checked
 from paxos_rsm.etcd.service_calls import EtcdCalls
 from paxos_rsm.locking.lease_ids import new_lease_id
 from paxos_rsm.machines.kv.machine import KeyValueMachine
@@ -35,9 +37,9 @@ class LeaseService:
         self._keep_alives = KeepAlives(replica, machine, calls, self._renew)
         self.clients = self._keep_alives.clients
 
-    def streams(self) -> dict[str, Callable[[ServerCall], None]]:
+    def methods(self) -> dict[str, Callable[[ServerCall], None]]:
         """Returns the methods without a task, by name."""
-        return {"LeaseKeepAlive": self._keep_alives.begin}
+        return {"LeaseGrant": checked(self._calls, self._grant), "LeaseKeepAlive": self._keep_alives.begin}
 
     async def _change(self, request: Any, call: ServerCall) -> Any:
         self._calls.refuse(None, request.ByteSize())
@@ -45,13 +47,21 @@ class LeaseService:
 
     LeaseRevoke = _change
 
-    async def LeaseGrant(self, request: kv_pb2.LeaseGrantRequest, call: ServerCall) -> Any:
+    def _grant(self, call: ServerCall) -> None:
+        request = parse(kv_pb2.LeaseGrantRequest, call.request)
         if not request.ID:
             # Drawn here, because the log must determine the state.
             request.ID = new_lease_id(lambda number: self._machine.lease(number) is not None)
-        response = await self._change(request, call)
-        self.clients.used(request.ID, self._calls.identities.client_of(call))
-        return response
+        self._calls.refuse(None, request.ByteSize())
+        self._calls.change(command_from_request(request), call, self._answer_grant)
+
+    def _answer_grant(self, call: ServerCall, result: Any) -> None:
+        try:
+            response: Any = self._calls.response(result)
+            self.clients.used(response.ID, self._calls.identities.client_of(call))
+            call.answer(response.SerializeToString())
+        except Exception as error:
+            self._calls.fail(call, error)
 
     async def _renew(self, lease: int, call: ServerCall) -> bytes:
         """Renews a lease by a command in the log. If that took long, confirms that the lease still exists."""

@@ -7,6 +7,8 @@ up with the others once. Only what a server reports about itself (:data:`REPORTS
 etcd, only logging in and asking whether that is necessary need no user.
 """
 
+from collections.abc import Callable
+
 from paxos_rsm._proto import maintenance_pb2
 from paxos_rsm.core.api.rights import ANYBODY, CHECKED, ROOT, USER, Need, RightsTable, check_rights
 from paxos_rsm.core.api.rpc import parse
@@ -60,3 +62,19 @@ async def check_call(calls: EtcdCalls, call: ServerCall) -> None:
     if call.path.rpartition(".")[2] not in REPORTS:
         await calls.catch_up(call)
     await check_rights(RIGHTS, calls.identities, calls.caller, call)
+
+
+def checked(calls: EtcdCalls, begin: Callable[[ServerCall], None]) -> Callable[[ServerCall], None]:
+    """Returns a method that calls ``begin`` after :func:`check_call`. It has a task only if the check may wait."""
+
+    async def check_and_begin(call: ServerCall) -> None:
+        await check_call(calls, call)
+        begin(call)
+
+    def method(call: ServerCall) -> None:
+        if calls.identities.is_on or not calls.replica.has_caught_up:
+            call.run(check_and_begin)
+        else:
+            begin(call)
+
+    return method

@@ -44,6 +44,8 @@ TOO_MANY_REQUESTS = KvError(StatusCode.RESOURCE_EXHAUSTED, "etcdserver: too many
 
 Read: TypeAlias = tuple[Callable[[Any], Any], Any, ServerCall]
 """A query, its request, and the call to answer."""
+Responder: TypeAlias = Callable[[ServerCall, Any], None]
+"""Ends a call with the result of its command. Must not raise."""
 
 
 class Streamed(NamedTuple):
@@ -56,11 +58,12 @@ class Streamed(NamedTuple):
 class _Change:
     """A call that waits for the result of its command. Implements Waiter and Expiring."""
 
-    __slots__ = ("_call", "_calls", "_has_timed_out")
+    __slots__ = ("_call", "_calls", "_has_timed_out", "_respond")
 
-    def __init__(self, call: ServerCall, calls: "EtcdCalls") -> None:
+    def __init__(self, call: ServerCall, calls: "EtcdCalls", respond: Responder) -> None:
         self._call = call
         self._calls = calls
+        self._respond = respond
         self._has_timed_out = False
 
     def done(self) -> bool:
@@ -68,7 +71,7 @@ class _Change:
 
     def set_result(self, result: Any) -> None:
         self._calls.deadlines.discard(self)
-        self._calls.answer(self._call, result)
+        self._respond(self._call, result)
 
     def set_exception(self, error: BaseException) -> None:
         self._calls.deadlines.discard(self)
@@ -138,16 +141,18 @@ class EtcdCalls:
 
     # ---- unary calls without tasks: these methods do not raise -------------------------------------------------
 
-    def change(self, command: bytes, call: ServerCall, *, has_waited: bool = False) -> None:
+    def change(
+        self, command: bytes, call: ServerCall, respond: Responder | None = None, *, has_waited: bool = False
+    ) -> None:
         """Sends a KvCommand through the log and answers ``call``. An unknown token first waits for one read index."""
         if not self._leadership.has_leader:
-            self._when_leader_known(call, partial(self.change, command, call))
+            self._when_leader_known(call, partial(self.change, command, call, respond))
             return
         has_callers = self.identities.is_on
         if has_callers and not has_waited and self.identities.is_unknown(claim_of(call)):
-            self.replica.when_readable(lambda _: self.change(command, call, has_waited=True))
+            self.replica.when_readable(lambda _: self.change(command, call, respond, has_waited=True))
             return
-        waiter = _Change(call, self)
+        waiter = _Change(call, self, respond or self.answer)
         try:
             self._own.send(command, waiter, self.identities.caller(call) if has_callers else None)
         except (PaxosRsmError, StatusError) as error:

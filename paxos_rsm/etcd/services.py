@@ -85,7 +85,7 @@ class EtcdServices:
         self.methods |= {
             **by_path(names_of("KV"), KvService(store, calls).methods()),
             **methods_of(names_of("Lease"), leases, check),
-            **by_path(names_of("Lease"), leases.streams()),
+            **by_path(names_of("Lease"), leases.methods()),
             **methods_of(names_of("Watch"), self._watches, check),
             **methods_of(names_of("Lock"), LockService(kv, callers), check),
             **methods_of(names_of("Election"), ElectionService(kv, callers), check),
