@@ -35,9 +35,9 @@ class Row:
 
 
 def significant(value: float) -> str:
-    """Rounds a positive number to three significant digits."""
+    """Rounds a sample to three significant digits. A round in which a system has stalled gives 0."""
     rounded = float(f"{value:.3g}")
-    return f"{rounded:,.{max(0, 2 - math.floor(math.log10(rounded)))}f}"
+    return f"{rounded:,.{max(0, 2 - math.floor(math.log10(rounded or 1)))}f}"
 
 
 def line(row: Row) -> str:

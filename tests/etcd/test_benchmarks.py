@@ -13,7 +13,7 @@ from benchmarks.peers.table import MANUAL_TITLES
 def test_each_row_has_a_figure_for_each_system(part, rows, systems):
     if commands := missing([part]):
         pytest.skip(f"needs: {' && '.join(commands)}")
-    options = "--only", part, "--rounds", "1", "--seconds", "0.5" if part == "locks" else "0.2"
+    options = "--only", part, "--rounds", "1", "--seconds", "0.5"
     printed = subprocess.check_output([sys.executable, "-m", "benchmarks.peers", *options], text=True)
     lines = [line for line in printed.splitlines() if line.startswith("| ")][1:]
     assert [line.count("(") for line in lines] == [systems] * rows  # each figure has one parenthesis
