@@ -14,7 +14,7 @@ from inspect import signature
 from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
 
 from paxos_rsm.errors import ClientError, Unavailable, UnknownOutcome
-from paxos_rsm.util.forks import after_fork, close_in_children, this_process
+from paxos_rsm.util.forks import after_fork, close_in_children, reset_if_forked, this_process
 from paxos_rsm.util.process import after_exit_handlers, at_end_of_worker, reserve_standard_descriptors
 
 P = ParamSpec("P")
@@ -208,7 +208,7 @@ class Background:
 
     def soon(self, call: Callable[[], object]) -> None:
         """Calls ``call`` on the loop, without waiting for it. Does nothing if there is no loop."""
-        this_process()
+        reset_if_forked()
         if self._loops:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loops[0].call_soon_threadsafe(call)
@@ -279,7 +279,7 @@ class Background:
 
     def stop_unless(self, is_needed: Callable[[], bool]) -> None:
         """Stops a garbage-collected Client once ``is_needed()`` is false, so that no held lock is freed silently."""
-        this_process()
+        reset_if_forked()
         if is_needed():
             self.soon(lambda: self._loops[0].call_later(POLL_INTERVAL_S, self.stop_unless, is_needed))
         else:
@@ -287,7 +287,7 @@ class Background:
 
     def stop(self) -> None:
         """Closes the client and ends the thread. Called by ``close``, or at the end of the process."""
-        this_process()
+        reset_if_forked()
         if not self.may_stop():
             return
         with self._lock:
@@ -335,7 +335,7 @@ _forking: dict[int, threading.Event] = {}
 
 def _before_fork() -> None:
     """Pauses all loops and waits for running imports, so that the child inherits none of their locks."""
-    this_process()
+    reset_if_forked()
     is_over = _forking[threading.get_ident()] = threading.Event()
     for background in list(_started):
         background.pause(is_over)

@@ -3,8 +3,8 @@
 A child must not close an inherited socket or event loop in the usual way. That would write to the parent's connection,
 and remove it from the epoll object that both share. So the child replaces the descriptors by the null device.
 
-Python reports most forks at once. The others, as in a web server that is written in C, are noticed by the next call
-of :func:`this_process`.
+Python reports most forks at once. A web server that is written in C may fork without a report, so call
+:func:`reset_if_forked` before you use state that a child must not inherit.
 """
 
 import os
@@ -32,13 +32,12 @@ def this_process() -> int:
     Store the number when you start something, such as a task. If a later call returns another number, the process has
     forked, and the task runs only in the parent. The child can then start it again.
     """
-    if os.getpid() != _pid:
-        _handle_fork()
+    reset_if_forked()
     return _forks
 
 
 def after_fork(owner: T, call: Callable[[T], object]) -> None:
-    """Calls ``call(owner)`` in each child while ``owner`` exists, before :func:`this_process` returns there.
+    """Calls ``call(owner)`` in each child while ``owner`` exists, before :func:`reset_if_forked` returns there.
 
     ``call`` should only replace inherited state. Most children never use it, so it must not start threads or connect.
     """
@@ -58,10 +57,11 @@ def close_in_children(socket: Any) -> None:
         _sockets[descriptor] = os.fstat(descriptor)
 
 
-def _handle_fork() -> None:
+def reset_if_forked() -> None:
     """Drops the inherited sockets and runs the :func:`after_fork` callbacks, once in each child."""
     global _pid, _handled_pid, _forks
-    pid = os.getpid()
+    if (pid := os.getpid()) == _pid:
+        return
     with _fork_locks.setdefault(pid, threading.RLock()):
         if _handled_pid == pid:
             return
@@ -86,4 +86,4 @@ def _close_sockets() -> None:
 
 
 if hasattr(os, "register_at_fork"):  # Windows has no forks
-    os.register_at_fork(after_in_child=this_process)
+    os.register_at_fork(after_in_child=reset_if_forked)

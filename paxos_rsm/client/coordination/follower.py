@@ -29,7 +29,7 @@ from paxos_rsm.client.watch import AsyncWatch
 from paxos_rsm.errors import ClientError, Compacted, DeadlineExceeded, Unavailable
 from paxos_rsm.locking.queue_entries import shown
 from paxos_rsm.util.arguments import checked_wait
-from paxos_rsm.util.forks import after_fork, this_process
+from paxos_rsm.util.forks import after_fork, reset_if_forked
 from paxos_rsm.util.steady_clock import steady_s
 
 E = TypeVar("E")
@@ -103,7 +103,7 @@ class Follower(Generic[E]):
         self._task.add_done_callback(lambda done: self.stop() if done is self._task else None)
 
     def stop(self) -> None:
-        this_process()
+        reset_if_forked()
         self.is_stopped, self._is_inherited = True, False
         self._client.core.closers.pop(self.stop, None)
         if self._task is not None:
@@ -112,7 +112,7 @@ class Follower(Generic[E]):
 
     def soon(self, call: Callable[[], None]) -> None:
         """Calls ``call`` on the event loop that follows the prefix, if there is one. Thread-safe."""
-        this_process()
+        reset_if_forked()
         if self._task is not None:
             with suppress(RuntimeError):  # the loop is closed
                 self._task.get_loop().call_soon_threadsafe(call)
@@ -150,7 +150,7 @@ class Follower(Generic[E]):
     @property
     def is_inherited(self) -> bool:
         """Whether the copy is still that of the parent process."""
-        this_process()
+        reset_if_forked()
         return self._is_inherited
 
     def resume(self) -> None:

@@ -23,7 +23,7 @@ from paxos_rsm.client.coordination.hold_request import HoldRequest
 from paxos_rsm.client.leases import AsyncLease
 from paxos_rsm.errors import ClientError, InvalidArgument, LeaseLost, Unavailable
 from paxos_rsm.locking.kept_alive import LossEvent, guarded
-from paxos_rsm.util.forks import set_inherited, this_process
+from paxos_rsm.util.forks import reset_if_forked, set_inherited
 
 T = TypeVar("T")
 ErrorFor = Callable[[ClientError | None], ClientError | None]
@@ -124,7 +124,7 @@ class HoldDriver:
 
     @property
     def is_released(self) -> bool:
-        this_process()
+        reset_if_forked()
         return self._machine.state in RELEASED
 
     @property
@@ -202,7 +202,7 @@ class HoldDriver:
 
     def abandon(self) -> "asyncio.Future[bytes] | None":
         """Releases the hold without waiting. Returns the pending removal of its key, or None if there is none."""
-        this_process()
+        reset_if_forked()
         key = self._key if self._machine.state in REMOVED_BY_RELEASE else None
         self._detach()
         if self in self.core.holds:
@@ -223,7 +223,7 @@ class HoldDriver:
         """Releases the hold at once. The result is ready when the key is removed, or after ``timeout_s``."""
         released: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         timeout_s, lease = self.claim.client.timeout(timeout_s), self.claim.lease
-        this_process()  # detects a fork
+        reset_if_forked()
         if self._machine.state in REMOVED_BY_RELEASE and (lease is None or lease.alive):
             self._key.await_removal(timeout_s, lambda failure: settle(released, None, error_for(failure)))
         else:

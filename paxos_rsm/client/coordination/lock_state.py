@@ -20,7 +20,7 @@ from paxos_rsm.client.types import StrOrBytes
 from paxos_rsm.errors import Busy, InvalidArgument, LeaseLost
 from paxos_rsm.locking.admission import Admission
 from paxos_rsm.util.arguments import checked_flag
-from paxos_rsm.util.forks import this_process
+from paxos_rsm.util.forks import reset_if_forked
 
 T = TypeVar("T")
 
@@ -114,7 +114,7 @@ class LockState(ContenderState):
 
     def _pinned(self) -> HoldDriver | None:
         """Returns the hold for which this copy stands, unless the caller has acquired again; see :meth:`entered`."""
-        this_process()  # detects a fork
+        reset_if_forked()
         return None if self in _unpinned.get() else self._pinned_hold
 
     def current(self) -> HoldDriver | None:
