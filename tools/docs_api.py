@@ -4,6 +4,7 @@ import inspect
 import re
 import textwrap
 from contextlib import suppress
+from copy import copy
 from typing import Any
 
 import griffe
@@ -29,6 +30,19 @@ def as_markdown(text: str, scope: griffe.Object) -> str:
 
 
 class ApiExtension(griffe.Extension):
+    def on_package(self, *, pkg: griffe.Module, **_: Any) -> None:
+        """Shows the methods of AsyncClient's internal base classes as its own, one subject after another."""
+        client = pkg["client.async_client.AsyncClient"]
+        bases, client.bases = {base.module.name: base for base in client.mro()}, []
+        for subject in ("store", "recipes", "machine", "cluster"):
+            for name, member in bases[subject].members.items():
+                client.endlineno += 1  # members are sorted by line
+                shown = copy(member)
+                shown.lineno = client.endlineno
+                if member.docstring:
+                    shown.docstring = griffe.Docstring(member.docstring.value, parent=shown, parser="sphinx")
+                client.set_member(name, shown)
+
     def on_class(self, *, cls: griffe.Class, **_: Any) -> None:
         """Adds what the blocking classes only get at run time: the methods and texts of their asynchronous twins."""
         if not cls.path.startswith("paxos_rsm.client.") or isinstance(cls.parent, griffe.Function):

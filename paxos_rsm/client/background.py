@@ -416,7 +416,7 @@ def _delegating(
         return run(self, partial(getattr(self._async, method.__name__), *args, **kwargs))
 
     delegate.__doc__ = _blocking_docstring(method)
-    delegate.__qualname__ = method.__qualname__.removeprefix("Async")
+    delegate.__qualname__ = re.sub(r"^\w+Methods", "Client", method.__qualname__).removeprefix("Async")
     delegate.__annotations__ = {**method.__annotations__, "return": result}
     vars(delegate)["__signature__"] = signature(method).replace(return_annotation=result)
     return delegate

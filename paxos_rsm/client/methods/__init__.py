@@ -1,0 +1,1 @@
+"""The public methods of AsyncClient, in one base class for each subject."""

@@ -1,0 +1,118 @@
+"""The methods for any state machine, and for replicated objects."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, TypeVar
+
+from paxos_rsm.client.core import ClientCore
+from paxos_rsm.client.methods.base import ClientBase
+from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.util.arguments import checked_flag, is_seconds
+
+if TYPE_CHECKING:  # methods import these when they need them
+    import asyncio
+
+    from paxos_rsm.client.transport.reads import Answer
+    from paxos_rsm.objects.remote import AsyncObject
+
+T = TypeVar("T")
+
+WAIT_S_MAX = 60
+"""Seconds after which servers answer a query that waits."""
+
+log = logging.getLogger("paxos_rsm.client.async_client")  # programs may filter by this name
+
+
+class MachineMethods(ClientBase):
+    async def submit(self, command: bytes, *, timeout_s: float | None = None) -> bytes:
+        """Executes a command on the servers' state machine, exactly once, and returns its result."""
+        return await self._session.submit(_checked_bytes(command), self._timeout(timeout_s))
+
+    async def query(
+        self, request: bytes, *, serializable: bool = False, wait_s: float = 0, timeout_s: float | None = None
+    ) -> bytes:
+        """Queries the servers' state machine without changing it. See :meth:`get` for ``serializable``.
+
+        With ``wait_s``, the server waits up to that many seconds (at most 60) for a non-empty answer; see
+        ``ObservableStateMachine``. ``timeout_s`` starts counting after the wait.
+        """
+        return (await self._query(request, serializable, timeout_s, wait_s)).result
+
+    def _query(
+        self, request: bytes, serializable: bool, timeout_s: float | None, wait_s: float = 0
+    ) -> asyncio.Future[Answer]:
+        """Checks and queues a query. A query that waits uses a separate stream, which tolerates longer silence."""
+        wait_ms = _checked_wait_ms(wait_s)
+        serializable = checked_flag("serializable", serializable)
+        session = self._core.waiting if wait_ms else self._session
+        timeout = self._timeout(timeout_s) + wait_s
+        return session.query(_checked_bytes(request), serializable, timeout, wait_ms)
+
+    def object(
+        self, cls: type[T], name: str = "", *, serializable: bool = False, timeout_s: float | None = None
+    ) -> AsyncObject[T]:
+        """Returns a handle to a replicated object, which must be of the given class; see ``paxos_rsm.objects``.
+
+        ::
+
+            inventory = client.object(Inventory)
+            await inventory.call(Inventory.add, "bolt", 3)
+
+        ``name`` is the name in the servers' ``--object`` setting, or empty if they run only this object
+        (``--machine``). For a folder such as ``--object carts/=...``, append any text, as in ``carts/42``. With
+        ``serializable``, the connected server answers queries at once from its own state, which may be stale.
+        """
+        from paxos_rsm.objects.remote import AsyncObject
+
+        namespace = self._namespace
+        if namespace.prefix and namespace.objects is None and not self._core.has_warned_of_shared_objects:
+            self._core.has_warned_of_shared_objects = True
+            log.warning(
+                "the object %r is shared with other namespaces. Write namespace(prefix, objects=True) to separate "
+                "them, or objects=False to share them",
+                name,
+            )
+        calls = _ObjectCalls(self, self._core, self._query, self._timeout)
+        return AsyncObject(calls, cls, name, serializable, timeout_s, namespace.of_objects)
+
+
+class _ObjectCalls:
+    """The client's interface for an AsyncObject. It returns futures, which saves a coroutine for each command."""
+
+    def __init__(
+        self,
+        client: MachineMethods,
+        core: ClientCore,
+        query: Callable[..., Awaitable[Answer]],
+        timeout: Callable[..., float],
+    ) -> None:
+        self.query, self.clean_up, self.leases = client.query, core.clean_up, core.object_leases
+        self._query, self._submit, self._timeout = query, core.session.submit, timeout
+        self.restores = lambda: core.session.cluster.replacements
+        if getattr(client.submit, "__func__", None) is not MachineMethods.submit:
+            # The program has replaced the method, for example to count commands.
+            self.submit = client.submit  # type: ignore[method-assign]
+
+    def submit(self, command: bytes, *, timeout_s: float | None = None) -> Awaitable[bytes]:
+        return self._submit(command, self._timeout(timeout_s))
+
+    async def read(
+        self, request: bytes, *, serializable: bool = False, timeout_s: float | None = None
+    ) -> tuple[bytes, int]:
+        answer = await self._query(request, serializable, timeout_s)
+        return answer.result, answer.leader_age_ms
+
+
+def _checked_wait_ms(wait_s: float) -> int:
+    if is_seconds(wait_s) and 0 <= wait_s <= WAIT_S_MAX:
+        return math.ceil(wait_s * 1000)
+    raise InvalidArgument(f"wait_s={wait_s!r} is not a time of 0 to {WAIT_S_MAX} seconds")
+
+
+def _checked_bytes(data: bytes) -> bytes:
+    if not isinstance(data, bytes):
+        raise InvalidArgument(f"a command or a query is bytes, not {type(data).__name__}")
+    return data

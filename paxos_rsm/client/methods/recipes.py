@@ -1,0 +1,345 @@
+"""The methods that start the recipes of ``coordination/``, which are built on the key-value store."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from paxos_rsm.client.commands import to_bytes
+from paxos_rsm.client.methods.store import StoreMethods
+from paxos_rsm.client.recipe_client import RecipeClient
+from paxos_rsm.client.types import StrOrBytes
+from paxos_rsm.util.arguments import checked_flag
+
+if TYPE_CHECKING:  # methods import these when they need them
+    from datetime import tzinfo
+
+    from paxos_rsm.client.coordination.barrier import AsyncBarrier
+    from paxos_rsm.client.coordination.elections import AsyncElection
+    from paxos_rsm.client.coordination.group import AsyncGroup
+    from paxos_rsm.client.coordination.hold import AsyncHold
+    from paxos_rsm.client.coordination.locks import AsyncLock, AsyncReadWriteLock, AsyncSemaphore
+    from paxos_rsm.client.coordination.view import AsyncLiveView
+    from paxos_rsm.client.leases import AsyncLease
+
+T = TypeVar("T")
+PartitionT = TypeVar("PartitionT", bound=int | str | bytes)
+
+
+class RecipeMethods(StoreMethods):
+    # ---- locks and elections -----------------------------------------------------------------------------
+
+    def lock(
+        self,
+        name: StrOrBytes,
+        *,
+        ttl_s: int = 10,
+        lease: AsyncLease | None = None,
+        raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
+    ) -> AsyncLock:
+        """Returns a cluster-wide mutual exclusion lock with a fencing token.
+
+        ::
+
+            async with kv.lock("locks/printer") as lock:
+                await lock.guard(print_it(fence=lock.fencing_token))
+
+        The lock is released ``ttl_s`` seconds after its holder dies or loses contact. Pass ``lease`` to use an existing
+        lease instead of a new one. With ``raise_if_lost``, leaving the block raises LeaseLost if the lock was lost.
+        ``timeout_s`` is how long to wait for other holders before raising Busy, and 0 means no waiting. ``owner`` is
+        the holder name that other clients see, by default the host name and process ID.
+
+        ``max_hold_s`` seconds after its admission, a holder loses the lock, even though its work may still be running.
+        The client then logs a warning, sets ``lost`` and deletes the key. By default there is no limit.
+
+        The lock is also a decorator, and callers may share it. The keys have etcd's format, NAME/LEASE, so etcd's own
+        lock command respects the lock.
+        """
+        from paxos_rsm.client.coordination.hold_request import HoldRequest
+        from paxos_rsm.client.coordination.locks import AsyncLock
+
+        claim = HoldRequest(RecipeClient(self), to_bytes(name, "a name"), ttl_s, lease, max_hold_s=max_hold_s)
+        return AsyncLock(claim, raise_if_lost, timeout_s, owner)
+
+    def semaphore(
+        self,
+        name: StrOrBytes,
+        limit: int,
+        *,
+        ttl_s: int = 10,
+        lease: AsyncLease | None = None,
+        raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
+    ) -> AsyncSemaphore:
+        """Returns a lock that admits up to ``limit`` holders, in order of arrival. See :meth:`lock`.
+
+        Each caller applies its own limit, so the limit can change during a rolling deployment.
+        """
+        from paxos_rsm.client.coordination.hold_request import HoldRequest
+        from paxos_rsm.client.coordination.locks import AsyncSemaphore, up_to
+
+        name = to_bytes(name, "a name")
+        claim = HoldRequest(RecipeClient(self), name, ttl_s, lease, up_to(limit), max_hold_s)
+        return AsyncSemaphore(claim, raise_if_lost, timeout_s, owner)
+
+    def read_write_lock(
+        self,
+        name: StrOrBytes,
+        *,
+        ttl_s: int = 10,
+        lease: AsyncLease | None = None,
+        raise_if_lost: bool = False,
+        timeout_s: float | None = None,
+        owner: StrOrBytes | None = None,
+        max_hold_s: float | None = None,
+    ) -> AsyncReadWriteLock:
+        """Returns a lock for many readers or one writer. First come, first served. See :meth:`lock`.
+
+        ::
+
+            schema = kv.read_write_lock("schema")
+            async with schema.read():
+                ...
+        """
+        from paxos_rsm.client.coordination.locks import AsyncReadWriteLock
+
+        lock = self.lock(
+            name,
+            ttl_s=ttl_s,
+            lease=lease,
+            raise_if_lost=raise_if_lost,
+            timeout_s=timeout_s,
+            owner=owner,
+            max_hold_s=max_hold_s,
+        )
+        return AsyncReadWriteLock(lock)
+
+    def election(
+        self,
+        name: StrOrBytes,
+        *,
+        ttl_s: int = 10,
+        lease: AsyncLease | None = None,
+        raise_if_lost: bool = False,
+    ) -> AsyncElection:
+        """Returns an election, in which one candidate leads and any client can see which. See :meth:`lock`."""
+        from paxos_rsm.client.coordination.elections import AsyncElection
+        from paxos_rsm.client.coordination.hold_request import HoldRequest
+
+        claim = HoldRequest(RecipeClient(self), to_bytes(name, "a name"), ttl_s, lease)
+        return AsyncElection(claim, raise_if_lost)
+
+    # ---- groups, barriers and views ----------------------------------------------------------------------
+
+    def group(
+        self, name: StrOrBytes, member: str | None = None, *, value: StrOrBytes = b"", ttl_s: int = 10
+    ) -> AsyncGroup:
+        """Returns a group of processes. Inside the block, this process is a member and can see all the others.
+
+        ::
+
+            async with kv.group("workers", "w1", value="10.0.0.5:80") as group:
+                print(group.members)
+
+        The process registers under the name ``member``, and registers again after an outage or if its key is deleted.
+        If two processes use one name, the last to join owns it. Without ``member``, the process only observes. A member
+        that dies or loses contact is removed after ``ttl_s`` seconds.
+        """
+        from paxos_rsm.client.coordination.group import AsyncGroup
+
+        return AsyncGroup(self, name, member, value, ttl_s)
+
+    def barrier(self, name: StrOrBytes, parties: int, *, ttl_s: int = 10) -> AsyncBarrier:
+        """Returns a reusable barrier, which lets ``parties`` callers of ``wait`` pass together.
+
+        ::
+
+            index = await kv.barrier("epoch", 4).wait(timeout_s=60)
+
+        A party that gave up does not count. A party that dies stops counting after ``ttl_s`` seconds.
+        """
+        from paxos_rsm.client.coordination.barrier import AsyncBarrier
+
+        return AsyncBarrier(self, name, parties, ttl_s)
+
+    async def update(
+        self,
+        key: StrOrBytes,
+        change: Callable[[bytes | None], StrOrBytes | Awaitable[StrOrBytes]],
+        *,
+        timeout_s: float | None = None,
+    ) -> bytes:
+        """Atomically replaces a value with ``change(value)``, and returns the new value. Keeps the key's lease.
+
+        ::
+
+            await kv.update("orders", lambda old: str(int(old or 0) + 1))
+
+        ``change`` gets None if the key does not exist. It is called again if another client has written meanwhile, so
+        it must have no side effects. It is not called again after UnknownOutcome. ``timeout_s`` applies to each
+        request. If you pass it, no new attempt starts once that time has elapsed.
+        """
+        from paxos_rsm.client.coordination.update import Update
+
+        return await Update(self, key, change, timeout_s).run()
+
+    @overload
+    async def view(
+        self, prefix: StrOrBytes, *, wait: bool = True, timeout_s: float | None = None
+    ) -> AsyncLiveView[bytes]: ...
+
+    @overload
+    async def view(
+        self, prefix: StrOrBytes, *, type: type[T], wait: bool = True, timeout_s: float | None = None
+    ) -> AsyncLiveView[T]: ...
+
+    @overload
+    async def view(
+        self, prefix: StrOrBytes, *, type: Any, wait: bool = True, timeout_s: float | None = None
+    ) -> AsyncLiveView[Any]: ...
+
+    async def view(
+        self, prefix: StrOrBytes, *, type: Any = bytes, wait: bool = True, timeout_s: float | None = None
+    ) -> AsyncLiveView[Any]:
+        """Reads the keys that start with ``prefix``, and returns a read-only mapping that stays up to date.
+
+        ::
+
+            flags = await kv.view("flags/", type=Flag)
+            await flags.put("beta", Flag(enabled=True))
+            print(flags["beta"].enabled)
+
+        ``type`` is a dataclass, a pydantic model or a JSON type such as ``dict[str, int]``; values are then stored as
+        JSON. Reading the mapping makes no network call. ``timeout_s`` applies to each page of the first read.
+
+        With ``wait=False`` the call returns at once, even during an outage. The view is then empty, and ``is_loaded``
+        is False, until its first read has succeeded.
+        """
+        from paxos_rsm.client.coordination.view import AsyncLiveView, follower_of
+
+        view = AsyncLiveView[Any](self, prefix, type)
+        wait = checked_flag("wait", wait)
+        await follower_of(view).start(self._timeout(timeout_s), wait)
+        return view
+
+    # ---- work that moves between processes ----------------------------------------------------------------
+
+    async def run_as_leader(
+        self,
+        name: StrOrBytes,
+        work: Callable[[AsyncHold], Awaitable[Any]],
+        *,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        """Calls ``work(lock)`` while this process leads, and campaigns again after any loss or outage.
+
+        ::
+
+            await kv.run_as_leader("beat", work)
+
+        When ``work`` must stop, ``lock.lost`` is set, and AsyncClient cancels it. The call returns when the client is
+        closed, or when ``work`` returns while it leads. LeaseLost, Unavailable, DeadlineExceeded and UnknownOutcome
+        from ``work`` are logged. Any other exception ends the call and frees the lock.
+
+        A dead leader is replaced after ``ttl_s`` seconds. When the client is closed or the call is interrupted,
+        ``work`` has ``grace_s`` seconds to return, during which the lock stays valid. See :meth:`lock` for ``owner``.
+        """
+        from paxos_rsm.client.coordination.leader import lead
+        from paxos_rsm.client.coordination.runner import Runner
+
+        await Runner(self, name, work, ("lock",), ttl_s, grace_s, owner).run(lead)
+
+    async def run_partitions(
+        self,
+        name: StrOrBytes,
+        partitions: Iterable[PartitionT],
+        work: Callable[[PartitionT, AsyncHold], Awaitable[Any]],
+        *,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        """Calls ``work(partition, lock)`` for each partition that this process owns, until the client is closed.
+
+        ::
+
+            await kv.run_partitions("billing", range(12), work)
+
+        A partition is an int, a str or bytes. The processes that use ``name`` share the partitions evenly. When a
+        partition moves, its next owner starts after ``work`` has returned here. If ``work`` returns without being told
+        to stop, it is called again after a second. See :meth:`run_as_leader` for errors and the other arguments.
+        """
+        from paxos_rsm.client.coordination.partitions import by_name, share
+        from paxos_rsm.client.coordination.runner import Runner
+
+        runner = Runner(self, name, work, ("partition", "lock"), ttl_s, grace_s, owner)
+        await runner.run(partial(share, by_name(partitions)))
+
+    async def run_every(
+        self,
+        name: StrOrBytes,
+        interval_s: float,
+        work: Callable[[float, AsyncHold], Awaitable[Any]],
+        *,
+        repeat: bool = True,
+        max_hold_s: float | None = None,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        """Calls ``work(scheduled_at, lock)`` once in each interval, in one of the processes that use ``name``.
+
+        ::
+
+            await kv.run_every("report", 3600, work)
+
+        ``scheduled_at`` is the start of the interval in seconds since 1970, by a server's clock. Runs never overlap,
+        and missed intervals are skipped. An exception in ``work`` is logged, and the run counts as done. With
+        ``repeat``, another process repeats a run whose process died, or that was told to stop. The call returns when
+        the client is closed. See :meth:`run_as_leader` for the other arguments. After ``max_hold_s``, a run loses its
+        lock. Even if it does not stop, other processes then continue at once, and this one after ``grace_s``.
+        """
+        from paxos_rsm.client.coordination.intervals import Timetable, follow
+        from paxos_rsm.client.coordination.runner import Runner
+
+        runner = Runner(self, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner, max_hold_s)
+        await runner.run(partial(follow, Timetable(self, name, interval_s, repeat=repeat)))
+
+    async def run_cron(
+        self,
+        name: StrOrBytes,
+        expression: str,
+        work: Callable[[float, AsyncHold], Awaitable[Any]],
+        *,
+        tz: str | tzinfo = "UTC",
+        max_delay_s: float = 3600,
+        repeat: bool = True,
+        max_hold_s: float | None = None,
+        ttl_s: int = 10,
+        grace_s: float = 10.0,
+        owner: StrOrBytes | None = None,
+    ) -> None:
+        """Calls ``work(scheduled_at, lock)`` on a cron schedule, in one of the processes that use ``name``.
+
+        ::
+
+            await kv.run_cron("report", "30 2 * * *", work, tz="Europe/Berlin")
+
+        The first run is at the next scheduled time. A missed run is made up once, if it is less than ``max_delay_s``
+        late. Daylight saving time follows Debian's cron. Needs the extra ``cron``. Raises InvalidArgument for a bad
+        expression or time zone. See :meth:`run_every` for the guarantees and the other arguments.
+        """
+        from paxos_rsm.client.coordination.cron import CronTimetable
+        from paxos_rsm.client.coordination.intervals import follow
+        from paxos_rsm.client.coordination.runner import Runner
+
+        runner = Runner(self, name, work, ("scheduled_at", "lock"), ttl_s, grace_s, owner, max_hold_s)
+        await runner.run(partial(follow, CronTimetable(self, name, expression, tz, max_delay_s, repeat)))

@@ -1,0 +1,388 @@
+"""The methods for the key-value store: keys, watches and leases."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine, Iterable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, overload
+
+from paxos_rsm._proto import kv_pb2
+from paxos_rsm.client.commands import (
+    ALL_KEYS,
+    Kind,
+    SortBy,
+    checked_ttl,
+    delete_of,
+    get_of,
+    get_query,
+    kv_command,
+    lease_id,
+    open_result,
+    put_of,
+    put_request,
+    range_bounds,
+    range_query,
+    range_request,
+    range_result,
+    to_bytes,
+)
+from paxos_rsm.client.methods.base import ClientBase
+from paxos_rsm.client.transport.wire import put_command
+from paxos_rsm.client.types import DeleteResult, GetResult, LeaseRef, PutResult, RangeResult, StrOrBytes
+from paxos_rsm.errors import InvalidArgument
+from paxos_rsm.util.arguments import checked_flag, checked_number
+
+if TYPE_CHECKING:  # methods import these when they need them
+    from paxos_rsm.client.leases import AsyncLease, GrantResult, TimeToLive
+    from paxos_rsm.client.scan import AsyncScan
+    from paxos_rsm.client.txn import Compare, Op, TxnBuilder, TxnResult
+    from paxos_rsm.client.watch import AsyncWatch, Leave
+
+
+class StoreMethods(ClientBase):
+    # ---- keys --------------------------------------------------------------------------------------------
+
+    async def put(
+        self,
+        key: StrOrBytes,
+        value: StrOrBytes = b"",
+        *,
+        lease: LeaseRef = 0,
+        prev_kv: bool = False,
+        ignore_value: bool = False,
+        ignore_lease: bool = False,
+        timeout_s: float | None = None,
+    ) -> PutResult:
+        """Writes a key. With ``prev_kv``, the result includes the previous version.
+
+        ::
+
+            await kv.put("greeting", "hello")
+
+        The key is attached to ``lease`` and deleted when the lease ends. Without ``lease``, the key is detached from
+        its old lease. ``ignore_value`` keeps the current value, and ``ignore_lease`` keeps the current lease. Raises
+        LeaseNotFound if the lease does not exist, and InvalidArgument if either option is used on a missing key.
+        """
+        if lease != 0 or prev_kv or ignore_value or ignore_lease:
+            request = put_request(self._key(key), value, lease, prev_kv, ignore_value, ignore_lease)
+            command = kv_pb2.KvCommand(put=request).SerializeToString()
+        else:
+            command = put_command(self._key(key), to_bytes(value, "a value"))
+        raw = await self._session.submit(command, self._timeout(timeout_s))
+        return put_of(open_result(raw, "put").put, self._strip)
+
+    async def get(
+        self,
+        key: StrOrBytes,
+        *,
+        revision: int = 0,
+        serializable: bool = False,
+        timeout_s: float | None = None,
+    ) -> GetResult:
+        """Reads a key, optionally at a past ``revision``. The result's value is None if the key does not exist.
+
+        The read is linearizable. With ``serializable`` the connected server answers at once from its own state, which
+        may be stale. Raises Compacted for a compacted revision, and OutOfRange for a future one.
+        """
+        query = get_query(self._key(key), revision, serializable)
+        answer = await self._session.query(query, serializable, self._timeout(timeout_s))
+        found = open_result(answer.result, "range").range
+        return get_of(to_bytes(key), found, answer.applied_slot, answer.leader_age_ms)
+
+    async def range(
+        self,
+        key: StrOrBytes | None = None,
+        end: StrOrBytes | None = None,
+        *,
+        prefix: StrOrBytes | None = None,
+        limit: int = 0,
+        revision: int = 0,
+        sort_by: SortBy | None = None,
+        descending: bool = False,
+        keys_only: bool = False,
+        count_only: bool = False,
+        serializable: bool = False,
+        min_mod_revision: int = 0,
+        max_mod_revision: int = 0,
+        min_create_revision: int = 0,
+        max_create_revision: int = 0,
+        timeout_s: float | None = None,
+    ) -> RangeResult:
+        """Reads the keys from ``key`` to ``end`` (exclusive), all keys that start with ``prefix``, or all keys.
+
+        A ``key`` without ``end``, or with an empty one, selects a single key. ``end=b"\\0"`` means no upper bound. Keys
+        are sorted by name, or by ``sort_by``. The ``min_`` and ``max_`` arguments filter keys by revision, and 0
+        disables a filter. See :meth:`get` for the other arguments, and :meth:`scan` for ranges of unknown size.
+        """
+        request = range_request(
+            self._namespace.bounds(range_bounds(key, end, prefix) or ALL_KEYS),
+            limit=limit,
+            revision=revision,
+            sort_by=sort_by,
+            descending=descending,
+            keys_only=keys_only,
+            count_only=count_only,
+            serializable=serializable,
+            min_mod_revision=min_mod_revision,
+            max_mod_revision=max_mod_revision,
+            min_create_revision=min_create_revision,
+            max_create_revision=max_create_revision,
+        )
+        answer = await self._session.query(range_query(request), serializable, self._timeout(timeout_s))
+        return await range_result(answer, self._strip)
+
+    def scan(
+        self,
+        key: StrOrBytes | None = None,
+        end: StrOrBytes | None = None,
+        *,
+        prefix: StrOrBytes | None = None,
+        page: int = 1_000,
+        revision: int = 0,
+        descending: bool = False,
+        keys_only: bool = False,
+        serializable: bool = False,
+        timeout_s: float | None = None,
+    ) -> AsyncScan:
+        """Iterates over a range of any size, in key order, as it is now or was at ``revision``.
+
+        ::
+
+            async for kv in client.scan(prefix="jobs/"):
+                print(kv.key, kv.value)
+
+        It reads pages of up to ``page`` keys, all at the same revision. ``timeout_s`` applies to each page. Raises
+        Compacted if the revision is compacted during the scan.
+        """
+        from paxos_rsm.client.scan import AsyncScan
+
+        timeout, session = self._timeout(timeout_s), self._session
+        request = range_request(
+            self._namespace.bounds(range_bounds(key, end, prefix) or ALL_KEYS),
+            revision=revision,
+            descending=descending,
+            keys_only=keys_only,
+            serializable=serializable,
+        )
+        return AsyncScan(partial(session.query, timeout_s=timeout), request, page, self._namespace)
+
+    async def delete(
+        self,
+        key: StrOrBytes | None = None,
+        end: StrOrBytes | None = None,
+        *,
+        prefix: StrOrBytes | None = None,
+        prev_kv: bool = False,
+        timeout_s: float | None = None,
+    ) -> DeleteResult:
+        """Deletes one key, the keys from ``key`` to ``end`` (exclusive), or all that start with ``prefix``.
+
+        Returns the number of deleted keys, as an int. With ``prev_kv``, its ``prev_kvs`` are the deleted keys.
+        """
+        bounds = range_bounds(key, end, prefix)
+        if bounds is None:
+            raise InvalidArgument("no key was given; give prefix='' to delete all keys")
+        start, range_end = self._namespace.bounds(bounds)
+        fields = {"key": start, "range_end": range_end, "prev_kv": checked_flag("prev_kv", prev_kv)}
+        result = await self._execute("delete_range", timeout_s, **fields)
+        return delete_of(result.delete_range, self._strip)
+
+    async def compare_and_swap(
+        self,
+        key: StrOrBytes,
+        expected: StrOrBytes | None,
+        new: StrOrBytes,
+        *,
+        lease: LeaseRef = 0,
+        ignore_lease: bool = False,
+        timeout_s: float | None = None,
+    ) -> bool:
+        """Writes ``new`` if the current value is ``expected``, and returns whether it did.
+
+        An ``expected`` of None means that the key must not exist. Like :meth:`put`, this call attaches the key to
+        ``lease``, or else detaches it from its old lease, so that it no longer expires. ``ignore_lease`` keeps the
+        current lease.
+        """
+        from paxos_rsm.client.txn import Compare, Op
+
+        put = Op.put(key, new, lease=lease, ignore_lease=ignore_lease)
+        if ignore_lease and expected is None:
+            raise InvalidArgument(
+                "a key that does not exist has no lease to keep; give lease=, not ignore_lease"
+            )
+        condition = Compare.missing(key) if expected is None else Compare.value(key, "==", expected)
+        return (await self._txn([condition], [put], [], timeout_s)).succeeded
+
+    @overload
+    def txn(self, *, timeout_s: float | None = None) -> TxnBuilder[Coroutine[Any, Any, TxnResult]]: ...
+
+    @overload
+    def txn(
+        self,
+        compares: Sequence[Compare],
+        success: Sequence[Op],
+        failure: Sequence[Op] = (),
+        *,
+        timeout_s: float | None = None,
+    ) -> Coroutine[Any, Any, TxnResult]: ...
+
+    def txn(
+        self,
+        compares: Sequence[Compare] | None = None,
+        success: Sequence[Op] = (),
+        failure: Sequence[Op] = (),
+        *,
+        timeout_s: float | None = None,
+    ) -> Coroutine[Any, Any, TxnResult] | TxnBuilder[Coroutine[Any, Any, TxnResult]]:
+        """Executes ``success`` if all ``compares`` hold, otherwise ``failure``, as one atomic step.
+
+        ::
+
+            await kv.txn([Compare.value("owner", "==", "me")], [Op.put("job", "done")], [Op.get("owner")])
+
+        Pass lists or tuples. Iterators are rejected, because they would be exhausted if you retried the transaction.
+        Called without lists, the method returns a builder:
+        ``await kv.txn().when(...).then(...).otherwise(...).commit()``.
+        """
+        from paxos_rsm.client.txn import builder_of
+
+        if compares is None:
+            return builder_of(self._txn, success, failure, timeout_s)
+        return self._txn(compares, success, failure, timeout_s)
+
+    async def _txn(
+        self,
+        compares: Sequence[Compare],
+        success: Sequence[Op],
+        failure: Sequence[Op],
+        timeout_s: float | None,
+    ) -> TxnResult:
+        from paxos_rsm.client.txn import for_old_servers, txn_command, txn_result
+
+        command, reads_only = txn_command(compares, success, failure, self._namespace)
+        # The caller may change its lists meanwhile.
+        compares, success, failure = tuple(compares), tuple(success), tuple(failure)
+        timeout = self._timeout(timeout_s)
+        if reads_only:
+            raw = (await self._session.query(command, False, timeout)).result
+        else:
+            raw = await self._session.submit(command, timeout)
+        try:
+            return txn_result(raw, success, failure, self._strip)
+        except InvalidArgument as error:
+            if not (success := for_old_servers(success, error)):
+                raise
+        return await self._txn(compares, success, failure, timeout_s)
+
+    async def compact(self, revision: int, *, timeout_s: float | None = None) -> None:
+        """Discards the history before ``revision``.
+
+        Raises Compacted if that history is already gone, and OutOfRange if the revision is in the future.
+        """
+        await self._execute("compact", timeout_s, revision=checked_number("revision", revision))
+
+    # ---- watches -----------------------------------------------------------------------------------------
+
+    def watch(
+        self,
+        key: StrOrBytes | None = None,
+        end: StrOrBytes | None = None,
+        *,
+        prefix: StrOrBytes | None = None,
+        start_revision: int = 0,
+        prev_kv: bool = False,
+        progress: bool = False,
+        leave_out: Leave | Iterable[Leave] = (),
+        timeout_s: float | None = None,
+    ) -> AsyncWatch:
+        """Watches a key, a range, or all keys. Reports each change once, in order, across server failures.
+
+        ::
+
+            async with kv.watch(prefix="jobs/") as watch:
+                async for event in watch:
+                    print(event.kind, event.key, event.value)
+
+        ``start_revision`` is the first revision to report, or 0 for new changes only. ``prev_kv`` adds the previous
+        version of the key to each event. ``progress`` requests a periodic ``"progress"`` event while nothing changes.
+        ``leave_out`` filters out ``"put"`` or ``"delete"`` events. ``timeout_s`` limits the wait for a server to create
+        the watch.
+
+        This call does not start the watch. It starts when you enter its block, call ``start()`` or first wait for an
+        event.
+        """
+        from paxos_rsm._proto.watch_pb2 import WatchCreateRequest
+        from paxos_rsm.client.subscription import Subscription
+        from paxos_rsm.client.watch import AsyncWatch, filters_of
+
+        if type(start_revision) is not int or not 0 <= start_revision < 2**63:
+            raise InvalidArgument(f"start_revision={start_revision!r} is not a revision")
+        start, range_end = self._namespace.bounds(range_bounds(key, end, prefix) or ALL_KEYS)
+        if not start and not range_end:
+            raise InvalidArgument("the key is empty; give prefix='' to watch all keys")
+        request = WatchCreateRequest(
+            key=start,
+            range_end=range_end,
+            start_revision=start_revision,
+            filters=filters_of(leave_out),
+            prev_kv=checked_flag("prev_kv", prev_kv),
+            progress_notify=checked_flag("progress", progress),
+            fragment=True,
+        )
+        return AsyncWatch(self._core.watches, Subscription(request, self._strip), self._timeout(timeout_s))
+
+    # ---- leases ------------------------------------------------------------------------------------------
+
+    def lease(self, ttl_s: int, *, id: int = 0, timeout_s: float | None = None) -> AsyncLease:
+        """Returns a lease that keeps itself alive. ``async with`` (or ``grant()``) grants it and revokes it at the end.
+
+        ``ttl_s`` is the time to live in whole seconds, which the cluster may increase. ``id`` is the lease ID, or 0 to
+        have one assigned. ``timeout_s`` applies to granting and revoking.
+        """
+        from paxos_rsm.client.leases import AsyncLease
+
+        return AsyncLease(self._core, ttl_s, id, self._timeout(timeout_s))
+
+    async def grant(self, ttl_s: int, *, id: int = 0, timeout_s: float | None = None) -> GrantResult:
+        """Grants a lease that expires after ``ttl_s`` seconds unless you call :meth:`keep_alive_once` in time.
+
+        Raises InvalidArgument if ``id`` is already in use, and OutOfRange if ``ttl_s`` is too long.
+        """
+        from paxos_rsm.client.leases import GrantResult
+        from paxos_rsm.locking.lease_ids import with_lease_id
+
+        result = await with_lease_id(
+            lease_id(id),
+            lambda number: self._execute("lease_grant", timeout_s, ID=number, TTL=checked_ttl(ttl_s)),
+        )
+        return GrantResult(result.lease_grant.ID, result.lease_grant.TTL)
+
+    async def revoke(self, lease: LeaseRef, *, timeout_s: float | None = None) -> None:
+        """Revokes a lease and deletes its keys. Raises LeaseNotFound if the lease does not exist."""
+        await self._execute("lease_revoke", timeout_s, ID=lease_id(lease))
+
+    async def keep_alive_once(self, lease: LeaseRef, *, timeout_s: float | None = None) -> int:
+        """Renews a lease. Returns its TTL in seconds, or 0 if the lease does not exist."""
+        return (await self._execute("lease_keep_alive", timeout_s, ID=lease_id(lease))).lease_keep_alive.TTL
+
+    async def time_to_live(
+        self, lease: LeaseRef, *, keys: bool = False, timeout_s: float | None = None
+    ) -> TimeToLive:
+        """Returns a lease's remaining time and, with ``keys``, its keys. The result is falsy if there is no lease."""
+        from paxos_rsm.client import leases
+
+        keys = checked_flag("keys", keys)
+        result = await leases.time_to_live(self._core.calls, lease_id(lease), keys, self._timeout(timeout_s))
+        return replace(result, keys=self._namespace.strip(result.keys))
+
+    async def leases(self, *, timeout_s: float | None = None) -> list[int]:
+        """Returns the IDs of all leases, sorted."""
+        from paxos_rsm.client import leases
+
+        return await leases.list_leases(self._core.calls, self._timeout(timeout_s))
+
+    async def _execute(self, kind: Kind, timeout_s: float | None, **fields: Any) -> kv_pb2.KvResult:
+        """Executes a key-value command with the request ``fields``, and decodes its result."""
+        raw = await self._session.submit(kv_command(kind, **fields), self._timeout(timeout_s))
+        return open_result(raw, kind)
